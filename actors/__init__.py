@@ -9,6 +9,7 @@ Rejected   refuses a command with a reason            @state     a class nested 
 Fields, @upcast  read what an older version of a class wrote
 @effect, Effect, Retry, GaveUp, @on_result, @runs  side effects (effect.py, webhook.py)
 @audience  the callers who may receive an actor's events
+Guest, Unbounded  what an app tells its web server (web_options.py)
 @invariant what must hold after every command (invariants.py)
 setting    a value of [app] in leftfold.toml (settings.py)
 unchecked  lets measurements read the clock within a handler
@@ -55,6 +56,7 @@ from .private_events import audience
 from .settings import setting
 from .table import Table
 from .versions import Fields, upcast
+from .web_options import Guest, Unbounded
 
 __all__ = [
     "Actor",
@@ -67,6 +69,7 @@ __all__ = [
     "Effect",
     "Fields",
     "GaveUp",
+    "Guest",
     "PermanentError",
     "Rejected",
     "Retry",
@@ -74,6 +77,7 @@ __all__ = [
     "Returned",
     "Table",
     "TargetQuarantined",
+    "Unbounded",
     "actor",
     "audience",
     "command",

@@ -23,12 +23,13 @@ T = TypeVar("T")
 
 NON_FINITE = ("nan", "inf", "-inf")
 HEXADECIMAL = re.compile(r"-?0x[0-9a-f]+")
+FRACTIONAL = re.compile(r"-?\d+(\.\d+|(\.\d+)?[eE][-+]?\d{1,9})")
 BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
 _TEXTS = tuple(row.info for row in FIELD_TYPES if row.group == "text")
 _ARRAYS = tuple(row.info for row in FIELD_TYPES if row.group == "array")
 NESTING = frozenset[type]((dict, list))
 # A float would round a number that is meant for a Decimal.
-_decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
+decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 _type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
 
 
@@ -37,7 +38,7 @@ def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
     try:
         return msgspec.json.decode(text, type=cls, dec_hook=_decode_union)
     except msgspec.ValidationError:
-        return from_plain(_decode_exactly(text), cls)
+        return from_plain(decode_exactly(text), cls)
 
 
 def from_plain(data: object, cls: type[T], *, strict: bool = True) -> T:
@@ -84,7 +85,7 @@ def _translated(data: Any, info: inspect.Type, *, is_key: bool = False) -> Any:
     members = alternatives(info)
     if type(data) is Decimal:
         is_exact = _find(members, inspect.DecimalType) and not _find(members, inspect.FloatType)
-        return data if is_exact else _float(data)
+        return data if is_exact else _float(_not_rounded(data, members))
     if data == "-0" and _find(members, inspect.DecimalType):
         return Decimal(data)  # Unless it is strict, msgspec would read the integer 0.
     if type(data) is str:
@@ -105,7 +106,17 @@ def _from_text(text: str, members: list[inspect.Type]) -> object:
         return float(text)
     if _find(members, inspect.IntType) and HEXADECIMAL.fullmatch(text):
         return int(text, 16)
+    if _find(members, inspect.IntType) and FRACTIONAL.fullmatch(text):
+        _not_rounded(Decimal(text), members)
     return text
+
+
+def _not_rounded(number: Decimal, members: list[inspect.Type]) -> Decimal:
+    """Unless it is strict, msgspec makes an integer of 1.5e1, by way of a float."""
+    is_integer = _find(members, inspect.IntType) and not _find(members, inspect.FloatType)
+    if is_integer and (rounded := float(number)).is_integer() and rounded != number:
+        raise msgspec.ValidationError(f"Expected `int`, got {number!s:.40}, which would be rounded")
+    return number
 
 
 def _item_types(members: list[inspect.Type]) -> Iterable[inspect.Type] | None:

@@ -148,6 +148,8 @@ class TransactionExecutor(Executor):
         except Rejected:  # Its reason may say which actor is missing.
             return False
         except BaseException as error:  # noqa: BLE001 (the function's, whatever it is)
+            if key not in target.instances and isinstance(error, AttributeError | LookupError):
+                return False  # It has read what only an existing actor has.
             if is_query:
                 return self.end_query(error, target.route.message_id)
             return self._end(error, target, key)

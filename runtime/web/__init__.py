@@ -6,8 +6,9 @@ config.py              its options and limits
 routes.py              which request goes where; CORS
 browser_connection.py  one WebSocket: what the browser may send, and how fast
 browser_protocol.py    what browser and web server send each other
-websocket.py           writes to a WebSocket without waiting
+websocket.py           writes to a WebSocket without waiting, and notices its silence
 http_api.py            commands, queries and events as JSON; json_requests.py validates them
+extreme_numbers.py     NaN and other numbers that a stranger may not send
 openapi.py             the description of that API
 static_files.py        the application's own pages
 logins.py              who is calling, and until when
@@ -24,7 +25,7 @@ event_feed.py          the subscriptions to the cluster; event_stream.py keeps t
 live_queries.py        queries that are rerun when an actor that they read has changed
 presence.py            tells the cluster who is connected
 leftfold.js            the client in the browser; leftfold.d.ts has its types, react.js its hooks
-leftfold-session.js    the part of its session that survives a reload
+leftfold-session.js    what outlasts its connections: the session, and the commands for leaving
 leftfold-values.js     encodes and decodes values
 
 Start with process.py. A browser's command has the same bytes in the WebSocket message as on the

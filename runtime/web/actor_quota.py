@@ -23,6 +23,8 @@ END_OF_ENTRY = 2**32 - 1
 
 Address = tuple[int, bytes]
 """An actor's type id and key."""
+Sent = tuple[Route, bytes]
+"""A command's route and key."""
 
 
 @define(eq=False)
@@ -41,23 +43,31 @@ class ActorQuota:
         self._known.clear()
         self._charged_index = None
 
-    def unknown(self, actors: Iterable[Address]) -> list[Address]:
-        """The actors that `charge` has to look up."""
-        return [actor for actor in actors if actor not in self._known]
+    def unknown(self, commands: Iterable[Sent]) -> list[Sent]:
+        """The commands whose actors `charge` has to look up."""
+        return [(route, key) for route, key in commands if (route.actor.id, key) not in self._known]
 
-    async def charge(self, quota: Quota, actors: list[Address]) -> set[Address]:
-        """Charge a caller for those of the actors that do not exist. Returns those over quota."""
-        denied: set[Address] = set()
+    async def charge(self, quota: Quota, caller: str, commands: list[Sent]) -> set[Sent]:
+        """Charge a caller for the actors that do not exist. Returns the commands over quota.
+
+        One that its guard refuses is free, or the quota would tell whether its actor exists.
+        """
+        denied: set[Sent] = set()
+        lookups = (
+            FindActor(route.actor.id, key, route.message_id, caller) for route, key in commands
+        )
         try:
             async with asyncio.timeout(FIND_ACTORS_S):
-                lookups = (self.calls.system_query(FindActor(*actor)) for actor in actors)
-                answers = await asyncio.gather(*lookups)
+                answers = await asyncio.gather(*map(self.calls.system_query, lookups))
         except TimeoutError:  # There is no leader, and the commands will be sent again.
             return denied
         now_s = asyncio.get_running_loop().time()
-        for actor, (_, answer) in zip(actors, answers, strict=True):
+        for (route, key), (_, answer) in zip(commands, answers, strict=True):
+            actor = route.actor.id, key
+            if actor in self._known or (answer is not None and answer.is_forbidden):
+                continue
             if answer is not None and not answer.exists and not quota.actors.take(now_s):
-                denied.add(actor)
+                denied.add((route, key))
                 continue
             self._known[actor] = None
             if len(self._known) > KNOWN_ACTORS_MAX:

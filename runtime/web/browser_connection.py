@@ -12,7 +12,6 @@ import contextlib
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
-import msgspec
 from aiohttp import WSCloseCode, WSMsgType
 
 from ...actors.message import message_version
@@ -23,18 +22,20 @@ from ...actors.protocol.web_requests import SetWill
 from ...actors.schema.routes import encode_body
 from .._native import lib
 from ..protocol import client_frames as frames
+from .actor_quota import Sent
 from .browser_protocol import (
+    ABSENT,
     CANCEL_WILL,
     EVENTS,
     EVENTS_HEAD,
     LIVE,
+    PRESENT,
     TOO_MANY_REQUESTS,
-    VERSION,
     WILL,
     Behind,
     Failed,
-    FromBrowser,
     Hello,
+    Page,
     Refused,
     Renew,
     Stop,
@@ -43,13 +44,16 @@ from .browser_protocol import (
     Sync,
     Synced,
     Token,
-    decode_text,
+    Violation,
+    decoded,
+    hello_of,
     text_of,
 )
 from .event_stream import Cursor
+from .exposure import LOGIN_NEEDED
 from .live_queries import WRAPPER_BYTES, Request
-from .logins import LoginFailed, LoginRequest, LoginWatch
-from .presence import owner_of
+from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
+from .presence import owner_of, page_owners
 from .websocket import WebSocket
 
 if TYPE_CHECKING:
@@ -62,7 +66,10 @@ FRAMES_PER_STEP = 256
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
 FAILURES_MAX = 4_096
-CHECKED_AS = {LIVE: SlotType.QUERY, WILL: SlotType.COMMAND, CANCEL_WILL: SlotType.COMMAND}
+CHECKED_AS = {LIVE: SlotType.QUERY} | dict.fromkeys(
+    (WILL, CANCEL_WILL, PRESENT, ABSENT), SlotType.COMMAND
+)
+TOO_MANY_PAGES = "This user has opened too many pages within an hour."
 TOO_LARGE = "the request is too large"
 
 
@@ -76,10 +83,6 @@ class Frame(NamedTuple):
     version: int
     key: bytes
     body: bytes
-
-
-class Violation(Exception):
-    """The browser has broken the protocol."""
 
 
 class BrowserConnection:
@@ -97,6 +100,10 @@ class BrowserConnection:
         self.subscriptions: dict[int, Cursor] = {}
         self.live: set[int] = set()
         self._quota = server.quotas.of("")
+        self._account = ""
+        self._may_write = True
+        self._page: tuple[bytes, bytes] | None = None
+        """See `page_owners`."""
         self._login: LoginWatch | None = None
         self._out: list[bytes] = []
         self._answers: dict[int, bytes] = {}
@@ -121,10 +128,10 @@ class BrowserConnection:
                     self.refuse(str(violation))
         await self.socket.close(*(self._closing or (WSCloseCode.OK, "")))
 
-    def refuse(self, reason: str, *, again: bool = False) -> None:
+    def refuse(self, reason: str, *, again: bool = False, login: bool = False) -> None:
         """Close the connection with this reason. With `again`, the page reconnects."""
         if self._closing is None:
-            self.send_text(Refused(reason, "later" if again else "never"))
+            self.send_text(Refused(reason, "later" if again else "never", login))
             self._closing = (
                 WSCloseCode.TRY_AGAIN_LATER if again else WSCloseCode.POLICY_VIOLATION,
                 reason,
@@ -144,21 +151,24 @@ class BrowserConnection:
         timer.cancel()
         if first is None:
             return False
-        hello, session = _hello_of(first)
+        hello, session = hello_of(first)
         try:
             login = await server.logins.check(hello.token, self._request)
         except LoginFailed as failed:
             self.refuse(str(failed), again=True)
             return False
         if login is None:
-            raise Violation("The token is not accepted." if hello.token else "A token is needed.")
-        quota = server.quotas.connect(login.caller)
+            reason = "The token is not accepted." if hello.token else "A token is needed."
+            self.refuse(reason, login=True)
+            return False
+        self._account, self._may_write = login.account(session.hex()), login.may_write
+        quota = server.quotas.connect(self._account)
         if quota is None:
             self.refuse("This user has too many connections.", again=True)
             return False
-        cleanup.callback(server.quotas.disconnect, login.caller, quota)
+        cleanup.callback(server.quotas.disconnect, self._account, quota)
         if not quota.take_session(session, loop.time()):
-            self.refuse("This user has opened too many pages within an hour.", again=True)
+            self.refuse(TOO_MANY_PAGES, again=True)
             return False
         self._quota, self.caller = quota, login.caller.encode()
         self.session = self.address = session
@@ -186,14 +196,15 @@ class BrowserConnection:
     def _leave(self) -> None:
         for number in [*self.subscriptions, *self.live]:
             self._stop(number)
+        if self._page is not None:
+            self.server.presence.disconnect(self._page[0])
         self.server.closed(self)
 
     # From the browser
 
     async def _receive(self) -> str | bytes | None:
-        message = await self.socket.response.receive()
-        is_data = message.type in (WSMsgType.TEXT, WSMsgType.BINARY)
-        return message.data if is_data and self._closing is None else None
+        message = await self.socket.receive()
+        return message if self._closing is None else None
 
     async def _read(self) -> None:
         while (message := await self._receive()) is not None:
@@ -216,7 +227,7 @@ class BrowserConnection:
 
     def _take_text(self, text: str) -> int:
         """Returns how many requests it counts as."""
-        match message := _decoded(text):
+        match message := decoded(text):
             case Subscribe():
                 return 1 + self._subscribe(message) // SCANNED_PER_REQUEST
             case Stop(number):
@@ -230,9 +241,20 @@ class BrowserConnection:
                 self.server.syncing.add(self)
                 self.server.poll_soon()
                 self._flush_soon()
+            case Page(id):
+                self._name_page(id.encode())
             case Hello():
                 raise Violation("Only the first message may name the session: use /leftfold.js.")
         return 1
+
+    def _name_page(self, id: bytes) -> None:
+        if self._page is not None:
+            raise Violation("A connection belongs to one page.")
+        # Without a caller, only the session connects a page with the one before the reload.
+        self._page = page_owners(self.caller, id if self.caller else self.session)
+        self.server.presence.connect(self._page[0])
+        if not self._quota.take_session(self._page[0], asyncio.get_running_loop().time()):
+            self.refuse(TOO_MANY_PAGES, again=True)
 
     def _frames_of(self, message: bytes) -> list[Frame]:
         """The requests in a message. Raises Violation."""
@@ -267,21 +289,22 @@ class BrowserConnection:
 
     async def _take_frames(self, requests: list[Frame]) -> None:
         server = self.server
-        denied: set[tuple[int, bytes]] = set()
-        if self.caller:
+        denied: set[Sent] = set()
+        if self._account:
             commands = server.exposure.commands
-            actors = {
-                (commands[frame.message_id].actor.id, frame.key)
+            sent = {
+                (commands[frame.message_id], frame.key)
                 for frame in requests
-                if frame.kind in (SlotType.COMMAND, WILL) and frame.message_id in commands
+                if frame.kind in (SlotType.COMMAND, WILL, PRESENT, ABSENT)
+                and frame.message_id in commands
             }
-            if (unknown := server.actor_quota.unknown(actors)) and server.link.connected:
-                denied = await server.actor_quota.charge(self._quota, unknown)
+            if (unknown := server.actor_quota.unknown(sent)) and server.link.connected:
+                denied = await server.actor_quota.charge(self._quota, self.caller.decode(), unknown)
         if self._closing is None:
             server.link.send(b"".join([self._pass_on(frame, denied) for frame in requests]))
         await self._spend(len(requests))
 
-    def _pass_on(self, frame: Frame, denied: set[tuple[int, bytes]]) -> bytes:
+    def _pass_on(self, frame: Frame, denied: set[Sent]) -> bytes:
         """The frame to forward to the cluster. The caller is set here, whatever the browser claims."""
         kind, id, number, _, version, key, body = frame
         if kind == SlotType.PING:
@@ -294,30 +317,49 @@ class BrowserConnection:
             return self._command(frame, denied)
         elif id not in self.server.exposure.queries:
             self._fail_query(frame, Status.UNKNOWN_MESSAGE, self._unlisted("query", id))
+        elif reason := self.server.exposure.refusal(
+            self.server.exposure.queries[id], version, body
+        ):
+            self._fail_query(frame, Status.BAD_REQUEST, reason)
         elif kind == LIVE:
             self._watch(frame)
         else:
             return frames.query(id, self.address, number, key, body, version, self.caller)
         return b""
 
-    def _command(self, frame: Frame, denied: set[tuple[int, bytes]]) -> bytes:
+    def _command(self, frame: Frame, denied: set[Sent]) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
         route = self.server.exposure.commands.get(id)
         if route is None:
             return self._fail_command(frame, Status.UNKNOWN_MESSAGE, self._unlisted("command", id))
+        if not self._may_write:
+            return self._fail_command(frame, Status.FORBIDDEN, READ_ONLY)
+        if reason := self.server.exposure.refusal(route, version, body):
+            return self._fail_command(frame, Status.BAD_REQUEST, reason)
         is_overdrawn = kind != CANCEL_WILL and self.server.actor_quota.is_overdrawn(
             self._quota, route
         )
-        if is_overdrawn or (route.actor.id, key) in denied:
+        if is_overdrawn or (route, key) in denied:
             reason = "this user has created too many actors: try again later"
             return self._fail_command(frame, TOO_MANY_REQUESTS, reason)
         if kind != SlotType.COMMAND:
             command = EncodedCommand(cast(Any, route.actor.key.__name__), key, id, version, body)
-            will = SetWill(self.owner, self.server.presence.grace_ns, command, kind == CANCEL_WILL)
+            will = self._will(kind, command)
             id, version, key, body = SYSTEM, message_version(SetWill), NO_KEY, encode_body(will)
             if COMMAND.size + len(body) > self.server.calls.frame_bytes_max:
                 return self._fail_command(frame, Status.BAD_REQUEST, TOO_LARGE)
         return frames.command(id, self.address, number, unanswered, key, body, version)
+
+    def _will(self, kind: int, command: EncodedCommand) -> SetWill:
+        grace_ns = self.server.presence.grace_ns
+        if kind in (WILL, CANCEL_WILL):
+            return SetWill(self.owner, grace_ns, command, cancel=kind == CANCEL_WILL)
+        if self._page is None:
+            raise Violation("A page must identify itself first: use /leftfold.js.")
+        present, absent = self._page
+        if kind == PRESENT:
+            return SetWill(present, grace_ns, command, former_owner=absent)
+        return SetWill(absent, 0, command, former_owner=present)
 
     def _fail_command(self, frame: Frame, status: int, reason: str) -> bytes:
         """A session's numbers have no gaps, so an empty command takes this one's place. If another
@@ -378,6 +420,9 @@ class BrowserConnection:
         if stream is None or message.message not in stream.listed:
             reason = self._unlisted("event", message.message)
             self.send_text(Failed(message.number, "UnknownMessage", reason))
+            return 0
+        if not self.caller and self.server.exposure.events_need_login(message.actor):
+            self.send_text(Failed(message.number, "Forbidden", LOGIN_NEEDED))
             return 0
         if len(key or b"") > frames.KEY_BYTES_MAX:
             self.send_text(Failed(message.number, "BadRequest", "the key is too long"))
@@ -517,26 +562,3 @@ def reply_frame(
     """A REPLY, ANSWER or LIVE for a page, which ignores the session."""
     length = REPLY.size + len(body)
     return REPLY.pack(length, kind, id, bytes(16), number, *position, status, version) + body
-
-
-def _decoded(text: str) -> FromBrowser:
-    try:
-        return decode_text(text)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise Violation(f"This is not a /leftfold.js message: {error}.") from None
-
-
-def _hello_of(message: str | bytes) -> tuple[Hello, bytes]:
-    """The first message, and its session. Raises Violation."""
-    hello = _decoded(message) if isinstance(message, str) else None
-    if not isinstance(hello, Hello):
-        raise Violation("The first message must name the session: use /leftfold.js.")
-    if hello.version != VERSION:
-        raise Violation(
-            "This page and the web server have different versions of /leftfold.js: reload it."
-        )
-    with contextlib.suppress(ValueError):
-        session = bytes.fromhex(hello.session)
-        if len(session) == 16 and any(session):
-            return hello, session
-    raise Violation("A session id must be 32 hexadecimal digits, not all 0.")

@@ -10,6 +10,8 @@ Binary messages hold frames, as clients and replicas exchange them (actors/proto
     from the browser  OPEN, CLOSE, COMMAND, QUERY, of its own session; PING
                       LIVE: as QUERY, answered again whenever the answer has changed, until Stop
                       WILL, CANCEL_WILL: as COMMAND, to be run when the user has left
+                      PRESENT: as WILL, to be run when this page is gone, and no other page of
+                      the user has it; ABSENT: as if this page were gone, for that command
     to the browser    REPLY, ANSWER, REFUSED, PONG
                       LIVE: as ANSWER, for a live query
                       EVENTS: the EVENT frames for one subscription
@@ -19,6 +21,7 @@ A web server that names the caller in its Welcome also supports Token, Sync and 
 messages and frames that it does not know.
 """
 
+import contextlib
 from struct import Struct
 from typing import Annotated, Any, Literal
 
@@ -37,6 +40,8 @@ EVENTS = 65
 WILL = 66
 CANCEL_WILL = 67
 REJECTION = 68
+PRESENT = 69
+ABSENT = 70
 TOO_MANY_REQUESTS = 429
 """The status of a request that exceeds a limit of the web server."""
 EVENTS_HEAD = Struct("<IHHII")
@@ -85,7 +90,13 @@ class Sync(msgspec.Struct, tag="sync", forbid_unknown_fields=True):
     index: int
 
 
-FromBrowser = Hello | Subscribe | Stop | Token | Sync
+class Page(msgspec.Struct, tag="page", forbid_unknown_fields=True):
+    """Identifies the page for PRESENT and ABSENT. Unlike its session, this ends with a reload."""
+
+    id: Annotated[str, msgspec.Meta(max_length=32)]
+
+
+FromBrowser = Hello | Subscribe | Stop | Token | Sync | Page
 decode_text = msgspec.json.Decoder(FromBrowser).decode
 encode_text = msgspec.json.Encoder().encode
 
@@ -100,6 +111,8 @@ class Welcome(msgspec.Struct, tag="welcome"):
     schema: msgspec.Raw | None = None
     """The messages (web_schema.py)."""
     caller: str = ""
+    presence: bool = True
+    """Older web servers take neither Page, PRESENT nor ABSENT."""
 
 
 class Renew(msgspec.Struct, tag="renew"):
@@ -147,8 +160,38 @@ class Refused(msgspec.Struct, tag="refused"):
     why: str
     again: Literal["never", "later"] = "never"
     """Whether reconnecting may help."""
+    login: bool = False
+    """Whether the token was refused, so that another one may help."""
 
 
 def text_of(message: Any) -> bytes:
     """A message of the web server, as it is sent."""
     return encode_text(message)
+
+
+class Violation(Exception):
+    """The browser has broken the protocol."""
+
+
+def decoded(text: str) -> FromBrowser:
+    """A text message of the browser. Raises Violation."""
+    try:
+        return decode_text(text)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise Violation(f"This is not a /leftfold.js message: {error}.") from None
+
+
+def hello_of(message: str | bytes) -> tuple[Hello, bytes]:
+    """The first message, and its session. Raises Violation."""
+    hello = decoded(message) if isinstance(message, str) else None
+    if not isinstance(hello, Hello):
+        raise Violation("The first message must name the session: use /leftfold.js.")
+    if hello.version != VERSION:
+        raise Violation(
+            "This page and the web server have different versions of /leftfold.js: reload it."
+        )
+    with contextlib.suppress(ValueError):
+        session = bytes.fromhex(hello.session)
+        if len(session) == 16 and any(session):
+            return hello, session
+    raise Violation("A session id must be 32 hexadecimal digits, not all 0.")

@@ -48,6 +48,8 @@ class WebLimits:
     """Queued for one browser, above which it gets no more events and is not read."""
     slow_s_max: float = 60.0
     """How long a browser may read nothing before its connection is closed."""
+    silence_s_max: float = 30.0
+    """How long a browser may send nothing, not even the answer to a ping."""
     hello_s_max: float = 5.0
     events_kept_max: int = 100_000
     """Per actor class."""
@@ -75,8 +77,12 @@ class WebConfig:
     origins: tuple[str, ...] = ()
     tokens: tuple[str, ...] = ()
     """Each browser must send one of these. If there are none, every browser is accepted."""
+    read_tokens: tuple[str, ...] = ()
+    """Those of `tokens` that may send no commands."""
     caller_of: Callable[..., Any] | None = None
     """The application's function that says who is calling (logins.py)."""
+    private_openapi: bool = False
+    """Whether /openapi.json needs a login."""
     recheck_s: float = 30.0
     """How often that function is called again for an open connection."""
     grace_s: float = 10.0
@@ -104,5 +110,12 @@ class WebConfig:
             )
         if self.prefix and not self.prefix.startswith("/"):
             raise OperatorError(f"A prefix begins with a slash: write --prefix /{self.prefix}.")
+        if self.tokens and self.caller_of is not None:
+            raise OperatorError(
+                "A browser sends one token, so --caller cannot be combined with --token or "
+                "--token-file: check the secret in the caller function."
+            )
+        if self.private_openapi and not self.tokens and self.caller_of is None:
+            raise OperatorError("--private-openapi needs a login: give --caller or --token.")
         if not all(self.tokens):
             raise OperatorError("An empty --token admits everybody: omit it, or choose one.")

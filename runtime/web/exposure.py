@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
+from ...actors.access import USERS, class_guard
 from ...actors.app import App
 from ...actors.message import is_boxed
 from ...actors.protocol.rejection import details_in, without_details
@@ -17,8 +18,10 @@ from ...actors.protocol.slot_layout import EVENT, SlotType, Status
 from ...actors.rejections import boxes_of, read_fields
 from ...actors.schema.routes import Route, encode_body
 from ..protocol.client_frames import EventFrame
+from .extreme_numbers import extreme_number, may_be_extreme
 from .web_schema import web_schema
 
+LOGIN_NEEDED = "These events are for users who are logged in."
 INTERNAL_ERROR = b"the application failed; the server's log has the details"
 EXCEPTION = re.compile(rb"(\w+): ")
 QUARANTINE = re.compile(rb" is quarantined: A1\d\d ")
@@ -65,7 +68,32 @@ class Exposure:
             f"{actor}.{name}"
             for (actor, name), (actor_type, _) in self.events.items()
             if self.app.actor_types[actor_type].audience is None
+            and class_guard(self.app.actor_types[actor_type].cls) is None
         ]
+
+    def unguarded(self) -> list[str]:
+        """The commands and queries for which the app has not said who may call them."""
+        return [".".join(names) for names, route in self.routes.items() if route.allow is None]
+
+    def guarded(self) -> list[str]:
+        """The commands and queries that need a caller."""
+        return [".".join(names) for names, route in self.routes.items() if route.guard is not None]
+
+    def events_need_login(self, actor_type: int) -> bool:
+        """Whether its events are for all users. No audience can say that, so the replicas do not."""
+        actor = self.app.actor_types[actor_type]
+        guard = class_guard(actor.cls)
+        return actor.audience is None and guard is not None and guard.allow == USERS
+
+    def refusal(self, route: Route, version: int, body: bytes) -> str | None:
+        """Why a page may not send this body, although the cluster would accept it."""
+        if not may_be_extreme(route.message):
+            return None
+        try:
+            message = route.decoder(version)(body)
+        except Exception:  # noqa: BLE001 (the cluster refuses it, with the reason)
+            return None
+        return extreme_number(message)
 
     def name_of(self, id: int) -> str:
         """The name of a message, for an error."""

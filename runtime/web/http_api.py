@@ -29,7 +29,8 @@ from ..protocol.client_frames import BEFORE_ALL, Position
 from .browser_connection import RUN_BYTES_MAX
 from .cluster_calls import ANSWER_S_MAX, Response, TooLarge, system_reply
 from .event_stream import Cursor
-from .exposure import Unreadable
+from .exposure import LOGIN_NEEDED, Unreadable
+from .extreme_numbers import extreme_number
 from .idempotency_keys import IdempotencyKeys
 from .json_requests import (
     Problem,
@@ -39,7 +40,7 @@ from .json_requests import (
     message_of_parameters,
     too_many,
 )
-from .logins import Login, LoginFailed, LoginRequest, LoginWatch
+from .logins import READ_ONLY, Login, LoginFailed, LoginRequest, LoginWatch
 from .openapi import openapi
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ GAP = b"event: gap\ndata: null\n\n"
 
 STATUSES: dict[int, HTTPStatus] = {
     Status.REJECTED: HTTPStatus.CONFLICT,
+    Status.FORBIDDEN: HTTPStatus.FORBIDDEN,
     Status.BAD_REQUEST: HTTPStatus.BAD_REQUEST,
     Status.NO_SUCH_ACTOR: HTTPStatus.NOT_FOUND,
     Status.UNKNOWN_MESSAGE: HTTPStatus.NOT_FOUND,
@@ -67,11 +69,13 @@ class Client(NamedTuple):
 
     token: str
     login: Login
+    account: str
+    """Whose limits it uses; empty if there are none."""
 
 
 def login_request(request: web.Request) -> LoginRequest:
     """What a caller function may see of a request."""
-    return LoginRequest(request.cookies, request.headers)
+    return LoginRequest(request.cookies, request.headers, request.remote or "")
 
 
 class HttpApi:
@@ -80,6 +84,11 @@ class HttpApi:
     def __init__(self, server: "WebServer") -> None:
         self._server, self._keys = server, IdempotencyKeys(server.calls)
         self._document: tuple[object, bytes] = None, b""
+
+    async def check_user(self, request: web.Request) -> None:
+        """Refuse guests, and clients that are not admitted."""
+        if (await self._client(request)).login.guest is not None:
+            raise _unauthorized()
 
     def describe(self) -> web.Response:
         """The OpenAPI document."""
@@ -98,13 +107,12 @@ class HttpApi:
         except LoginFailed as failed:
             raise _busy(str(failed)) from None
         if login is None:
-            detail, headers = "Send Authorization: Bearer TOKEN.", {"WWW-Authenticate": "Bearer"}
-            raise Problem(HTTPStatus.UNAUTHORIZED, "Unauthorized", detail, headers)
-        now_s = asyncio.get_running_loop().time()
-        if login.caller and not self._server.quotas.of(login.caller).requests.take(now_s):
+            raise _unauthorized()
+        now_s, account = asyncio.get_running_loop().time(), login.account(request.remote or "")
+        if account and not self._server.quotas.of(account).requests.take(now_s):
             rate = self._server.limits.requests_per_s_max
             raise too_many(f"A caller may send {rate} requests a second.", 1)
-        return Client(token, login)
+        return Client(token, login, account)
 
     async def _wait_for_cluster(self) -> None:
         try:
@@ -123,6 +131,8 @@ class HttpApi:
         if (request.content_length or 0) > server.limits.body_bytes_max:
             raise _too_large(f"A request has at most {server.limits.body_bytes_max} bytes.")
         client = await self._client(request)
+        if verb == "ask" and not client.login.may_write:
+            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", READ_ONLY)
         body = await request.read() or b"{}"
         await self._wait_for_cluster()
         if len(server.calls) >= WAITING_MAX or not server.writable.is_set():
@@ -167,6 +177,8 @@ class HttpApi:
         return route
 
     def _encoded(self, route: Route, key: bytes, message: object) -> EncodedCommand:
+        if reason := extreme_number(message):
+            raise bad_request(reason)
         try:
             id, body = self._server.exposure.app.encode(message)
         except (OverflowError, UnicodeError, RecursionError) as error:
@@ -183,8 +195,8 @@ class HttpApi:
         digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + caller)
         # A retry gets its stored reply, even if the first attempt has used up the quota.
         if (
-            name
-            and await self._has_too_many_actors(name, route, key)
+            client.account
+            and await self._has_too_many_actors(client, route, key)
             and not (idempotency_key and await self._keys.may_be_used(digest))
         ):
             raise too_many("This caller has created too many actors.", 60)
@@ -208,12 +220,12 @@ class HttpApi:
         outcome = system_reply(RunOnce, reply)
         return _outcome(reply) if outcome is None else (reply.index, outcome)
 
-    async def _has_too_many_actors(self, caller: str, route: Route, key: bytes) -> bool:
-        actors, quota = self._server.actor_quota, self._server.quotas.of(caller)
+    async def _has_too_many_actors(self, client: Client, route: Route, key: bytes) -> bool:
+        actors, quota = self._server.actor_quota, self._server.quotas.of(client.account)
         if actors.is_overdrawn(quota, route):
             return True
-        unknown = actors.unknown([(route.actor.id, key)])
-        return bool(unknown and await actors.charge(quota, unknown))
+        unknown = actors.unknown([(route, key)])
+        return bool(unknown and await actors.charge(quota, client.login.caller, unknown))
 
     async def _respond(self, index: int, outcome: Outcome) -> web.Response:
         server, status = self._server, outcome.status
@@ -245,18 +257,18 @@ class HttpApi:
     async def events(self, request: web.Request, names: list[str]) -> web.StreamResponse:
         """Server-sent events, from now on or after the last one that the client has."""
         server = self._server
-        token, login = await self._client(request)
+        token, login, account = await self._client(request)
         await self._wait_for_cluster()
         cursor, after = self._cursor(request, names, login.caller.encode())
         headers = {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
         response = web.StreamResponse(headers=headers)
         if request.method == "HEAD":
             return response
-        quota = server.quotas.connect(login.caller)
+        quota = server.quotas.connect(account)
         if quota is None:
             raise too_many("This caller has too many connections.", 5)
         with contextlib.suppress(TimeoutError, ConnectionError), contextlib.ExitStack() as cleanup:
-            cleanup.callback(server.quotas.disconnect, login.caller, quota)
+            cleanup.callback(server.quotas.disconnect, account, quota)
             async with asyncio.timeout(None) as streaming:
 
                 def end(_why: str = "") -> None:
@@ -283,6 +295,8 @@ class HttpApi:
             detail = f"{actor} has no event {event}: see /openapi.json."
             raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
         actor_type, id = server.exposure.events[actor, event]
+        if not caller and server.exposure.events_need_login(actor_type):
+            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", LOGIN_NEEDED)
         kind = server.exposure.app.actor_types[actor_type].key
         key = key_of(kind, names[1]) if len(names) == 3 else None
         stream = server.feed.streams[actor_type]
@@ -336,6 +350,11 @@ def _outcome(response: Response) -> tuple[int, Outcome]:
 
 def _digest(data: bytes) -> bytes:
     return blake2b(data, digest_size=16).digest()
+
+
+def _unauthorized() -> Problem:
+    detail, headers = "Send Authorization: Bearer TOKEN.", {"WWW-Authenticate": "Bearer"}
+    return Problem(HTTPStatus.UNAUTHORIZED, "Unauthorized", detail, headers)
 
 
 def _busy(detail: str) -> Problem:

@@ -13,7 +13,13 @@ import msgspec
 from aiohttp import web
 from msgspec import inspect
 
-from ...actors.codec.json_input import alternatives, decode_json, from_plain, unknown_field
+from ...actors.codec.json_input import (
+    alternatives,
+    decode_exactly,
+    decode_json,
+    from_plain,
+    unknown_field,
+)
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
 
@@ -109,7 +115,7 @@ def _parsed(text: str, kind: inspect.Type) -> object:
     members = alternatives(kind)
     has_nested = any(isinstance(member, NESTED) for member in members)
     if is_json(kind) or (has_nested and text.startswith(("[", "{")) and not _takes_text(members)):
-        return _validated(lambda: msgspec.json.decode(text))
+        return _validated(lambda: decode_exactly(text))
     for member in () if _takes_text(members) else members:
         if isinstance(member, inspect.LiteralType) and text not in member.values:
             return next((value for value in member.values if str(value) == text), text)

@@ -103,6 +103,10 @@ const isRecord = value => typeof value === "object" && value !== null &&
   ![Array, Map, Set, Date, Uint8Array].some(kind => value instanceof kind);
 /** A field may be called `constructor` or `valueOf`, which every object inherits. */
 const fieldOf = (value, name) => (name in Object.prototype && !Object.hasOwn(value, name) ? undefined : value[name]);
+/** A constant of a Literal or an Enum. JSON would round a large integer, so the schema has it as text. */
+const constantOf = value => (value?.bigint ? BigInt(value.bigint) : value);
+/** The encoder would replace half of a surrogate pair with U+FFFD. */
+const isText = value => typeof value === "string" && !/\p{Surrogate}/u.test(value);
 const TAG = "$type";
 /** The names of a union's classes in the schema, by tag. */
 const classesOf = type => new Map(parts(type)[0] !== "union" ? [] :
@@ -122,7 +126,7 @@ function write(out, type, value, where, schema) {
   const mismatch = () => {
     const actual = typeof value === "string" ? JSON.stringify(value) : String(value);
     const hint = TEXTS.has(kind) && kind !== "str" ? ", as text" : "";
-    return new TypeError(`${where} is ${kind === "literal" ? `one of ${of.join(", ")}` : kind}${hint}, and not ${actual}`);
+    return new TypeError(`${where} is ${kind === "literal" ? `one of ${of.map(constantOf).join(", ")}` : kind}${hint}, and not ${actual}`);
   };
   if (kind === "datetime" && value instanceof Date && !Number.isNaN(+value)) value = value.toISOString();
   if (isSet(kind) && value instanceof Set) value = [...value];
@@ -140,7 +144,7 @@ function write(out, type, value, where, schema) {
     out.u8(0xcb);
     out.f64(value);
   } else if (TEXTS.has(kind)) {
-    if (typeof value !== "string") throw mismatch();
+    if (!isText(value)) throw mismatch();
     out.string(value);
   } else if (kind === "bytes") {
     if (!(value instanceof Uint8Array)) throw mismatch();
@@ -149,7 +153,7 @@ function write(out, type, value, where, schema) {
   } else if (LISTS.includes(kind)) {
     if (!Array.isArray(value) || (kind === "tuple" && value.length !== of.length)) throw mismatch();
     out.head(value.length, 0x90, 16, [0xdc, 0xdd]);
-    value.forEach((item, at) => write(out, kind === "tuple" ? of[at] : of[0], item, `${where}[${at}]`, schema));
+    for (const [at, item] of value.entries()) write(out, kind === "tuple" ? of[at] : of[0], item, `${where}[${at}]`, schema);
   } else if (kind === "dict") {
     const isMap = value instanceof Map;
     if (!isMap && (of[0] !== "str" || !isRecord(value))) throw mismatch();
@@ -160,8 +164,8 @@ function write(out, type, value, where, schema) {
       write(out, of[1], item, `${where}[${String(name)}]`, schema);
     }
   } else if (kind === "literal" || kind === "enum") {
-    const allowed = kind === "literal" ? of : Object.values(schema.enums[of[0]]);
-    const plain = typeof value === "bigint" ? Number(value) : value;
+    const allowed = (kind === "literal" ? of : Object.values(schema.enums[of[0]])).map(constantOf);
+    const plain = typeof value === "bigint" && Number.isSafeInteger(Number(value)) ? Number(value) : value;
     if (!allowed.includes(plain)) throw mismatch();
     write(out, plain === null ? "None" : { string: "str", boolean: "bool" }[typeof plain] ?? "int", plain, where, schema);
   } else if (kind === "union") {
@@ -225,7 +229,9 @@ export class Reader {
     const kinds = parts(type)[0] === "union" ? parts(type).slice(1) : [type];
     if (this.bigint && kinds.includes("int")) return BigInt(big);
     const number = Number(big);
-    if (Number.isSafeInteger(number) || !kinds.includes("int")) return number;
+    const isFloat = kinds.includes("float") && !kinds.includes("int");
+    if (Number.isSafeInteger(number) || isFloat) return number;
+    if (this.bigint) return big; // It is a constant of a Literal or an Enum.
     throw tooLarge(big);
   }
 
@@ -333,7 +339,7 @@ export class Reader {
 }
 
 export function encodeKey(kind, key, actor) {
-  if (kind === "str" && typeof key === "string") {
+  if (kind === "str" && isText(key)) {
     return isShortAscii(key) ? copyAscii(key, new Uint8Array(key.length), 0) : encoder.encode(key);
   }
   if (kind === "UUID" && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(key)) return unhex(key.replaceAll("-", ""));

@@ -1,6 +1,6 @@
 /** The types of leftfold.js. `leftfold types` writes a copy whose last part is that of one app. */
 
-/** "behind": events come late. "lost": the connection has ended permanently. */
+/** "behind": events come late. "lost": the page was refused or closed, and its calls fail. */
 export type State = "live" | "reconnecting" | "behind" | "lost";
 
 /** `name` says why a call failed: Rejected, Unknown, TooManyRequests, ActorFailed and others. */
@@ -11,7 +11,25 @@ export class LeftfoldError extends Error {
 
 export interface LiveOptions {
   error?: (error: LeftfoldError) => void;
+  /** Called when what was received must no longer be shown, because the login has ended. Without it, a live query
+   *  draws null. With it, events start over for the next user. */
+  reset?: () => void;
 }
+
+export interface PresenceOptions<Enter, Leave> {
+  enterFields?: Enter;
+  leaveFields?: Leave;
+  /** Called each time before `enter` is sent. */
+  entering?: () => void;
+  error?: (error: LeftfoldError) => void;
+}
+
+/** Sends `enter` on every connection until it is stopped, and `leave` once the user has no such page. */
+export type Presence<Commands> = <Enter extends keyof Commands, Leave extends keyof Commands>(
+  enter: Enter,
+  leave: Leave,
+  options?: PresenceOptions<Commands[Enter], Commands[Leave]>,
+) => () => void;
 
 export interface EventOptions extends LiveOptions {
   /** Start after this position, as passed to a callback. */
@@ -23,7 +41,7 @@ export interface EventOptions extends LiveOptions {
 }
 
 export interface ConnectOptions {
-  /** A function is called for each connection, and again before its token expires. */
+  /** A function is called for each connection, before its token expires, and at intervals after a refusal. */
   token?: string | (() => string | null | Promise<string | null>);
   /** The WebSocket of one web server, or of several. Default: the server that served the script. */
   url?: string | string[];
@@ -36,6 +54,8 @@ export interface ConnectOptions {
 export interface Connection {
   /** Who is logged in. */
   readonly caller: string | null;
+  /** Whether the state is "lost" because the token was refused. */
+  readonly isLoggedOut: boolean;
   /** Calls the watcher now and at each change. Returns a function that unsubscribes it. */
   status(watcher: (state: State, reason: string) => void): () => void;
   /** Resolves when the live queries show all commands that have been answered. */
@@ -60,6 +80,8 @@ export interface AnyActors {
 
 export interface AnyActor extends AnyActors {
   readonly "~queries"?: Record<string, { fields: object; answer: any }>;
+  readonly "~commands"?: Record<string, object>;
+  presence: Presence<Record<string, object>>;
   ask(command: string, fields?: object): Promise<any>;
   onLeave(command: string, fields?: object): Promise<() => Promise<void>>;
   query(query: string, fields?: object): Promise<any>;

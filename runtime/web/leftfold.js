@@ -12,19 +12,20 @@
  * has a number in the page's session, and is sent again with that number until it is answered. The
  * session, and its unanswered commands, survive a reload of the page (on https and on localhost).
  * A session belongs to one caller, and its commands are never sent under another one's login.
+ * When a login ends, live queries drop their answers, and all subscriptions wait for the next one.
  *
  * The web server describes the messages and their types. Values are never rounded: an
  * integer that a number cannot hold is an error, unless connect({ bigint: true }) asks for BigInt.
  */
 
-import { SessionStore } from "./leftfold-session.js";
+import { Leaving, SessionStore } from "./leftfold-session.js";
 import { Reader, Writer, decodeKey, encodeKey, hex, unhex, writeFields } from "./leftfold-values.js";
 
 const PATH = "/leftfold";
 const VERSION = 1;
 
 const TYPE = { OPEN: 2, COMMAND: 3, CLOSE: 4, QUERY: 5, PING: 8, REPLY: 17, ANSWER: 18, EVENT: 19, REFUSED: 22,
-  LIVE: 64, EVENTS: 65, WILL: 66, CANCEL_WILL: 67, REJECTION: 68 };
+  LIVE: 64, EVENTS: 65, WILL: 66, CANCEL_WILL: 67, REJECTION: 68, PRESENT: 69, ABSENT: 70 };
 
 // The offsets of the fields in frames, as in actors/protocol/slot_layout.py.
 const COMMAND = { session: 8, request: 24, unanswered: 32, key_length: 36, version: 38, size: 40 };
@@ -40,7 +41,9 @@ const STATUS = ["", "Rejected", "ActorFailed", "Quarantined", "OutOfOrder", "Ses
 const TOO_MANY_REQUESTS = 429;          // the web server's own status
 
 const PAUSE_MS = [50, 2_000];           // between attempts to connect: the first and the longest
+const LOGIN_PAUSE_MS = [500, 30_000];   // the same after a refused token
 const ATTEMPT_MS = 5_000;
+const TOKEN_MS = 10_000;                // how long a token function may take
 const SILENCE_MS = { asking: 2_000, idle: 15_000 };
 const SLOW_BYTES_PER_MS = 2;            // a ping waits behind what was sent before it, on a link this slow
 const SLOWNESS_MAX = 16;
@@ -92,17 +95,22 @@ class Client {
   identified = false;           // whether the caller of a new request is known
   token = undefined;            // of the last attempt to connect
   written = 0;                  // the log index of the newest reply to a command
+  refusals = 0;                 // of tokens, since the last login; while there are any, the page is logged out
+  closed = false;
+  listening = new AbortController();
   syncs = [];                   // { index, resolve, reject }
 
   constructor(options) {
     this.options = options;
     this.urls = [options.url ?? defaultUrls()].flat();
     this.store = new SessionStore(this.urls[0]);
+    this.leaving = new Leaving(this, TYPE);
     this.begin();
   }
 
   async begin() {
     const saved = await this.store.resume();
+    if (this.closed) return;
     if (saved) {
       this.session = saved;
       this.cluster = saved.cluster;
@@ -113,16 +121,20 @@ class Client {
     } else {
       this.session = { id: await this.store.begin(), opened: false, last: 0, at: [0, 0] };
     }
-    if (this.state === "lost") return;
+    if (this.closed) return;
+    const { signal } = this.listening;
     this.connect();
     this.watchdog = setInterval(() => this.checkLiveness(), SILENCE_MS.asking / 2);
     globalThis.addEventListener?.("online", () => {
       this.tries = 0;
-      clearTimeout(this.retryTimer);
       if (this.socket) this.reconnect("the network is back");
       else this.connect();
-    });
-    globalThis.document?.addEventListener("visibilitychange", () => this.checkLiveness());
+    }, { signal });
+    globalThis.document?.addEventListener("visibilitychange", () => {
+      // The user may have logged in on another tab.
+      if (this.refusals && !this.socket && !document.hidden) this.connect();
+      else this.checkLiveness();
+    }, { signal });
   }
 
   // Connecting
@@ -130,11 +142,22 @@ class Client {
   /** The token to log in with now. */
   async currentToken() {
     const { token } = this.options;
-    return (typeof token === "function" ? await token() : token) ?? "";
+    if (typeof token !== "function") return token ?? "";
+    let timer;
+    const late = new Promise((_, reject) => { timer = setTimeout(reject, TOKEN_MS, new Error("no answer in time")); });
+    try {
+      return await Promise.race([token(), late]) ?? "";
+    } finally {
+      clearTimeout(timer);
+    }
   }
 
+  /** Whether only `renew` can connect it again. */
+  get hasEnded() { return this.state === "lost" && !this.refusals; }
+
   async connect() {
-    if (this.state === "lost") return;
+    if (this.hasEnded) return;
+    clearTimeout(this.retryTimer);
     const attempt = this.attempt = {};
     let token;
     try {
@@ -144,7 +167,7 @@ class Client {
       if (this.attempt === attempt) this.retry(`there is no token: ${error?.message ?? error}`);
       return;
     }
-    if (this.attempt !== attempt || this.state === "lost") return;
+    if (this.attempt !== attempt || this.hasEnded) return;
     // Requests were made under a token that no web server has seen, so the new one may be another user's.
     if (!this.identified && this.token !== undefined && token !== this.token) this.dropEarlyCommands();
     this.token = token;
@@ -165,33 +188,61 @@ class Client {
   }
 
   reconnect(reason) {
-    if (this.state === "lost" || !this.socket) return;
-    const old = this.socket;
-    this.socket = null;
-    this.ready = this.behind = false;
-    this.pinged_ms = 0;
-    old.close();
+    if (!this.socket) return;
+    this.disconnect();
     this.retry(reason);
   }
 
+  disconnect() {
+    const old = this.socket;
+    this.socket = this.attempt = null;
+    this.ready = this.behind = false;
+    this.pinged_ms = 0;
+    old?.close();
+  }
+
+  /** A page that is logged out stays "lost" while it tries. */
   retry(reason) {
-    if (this.state === "lost") return;
-    this.setState("reconnecting", reason);
-    clearTimeout(this.retryTimer);
-    const pause = Math.min(PAUSE_MS[0] * 1.5 ** this.tries, PAUSE_MS[1]) * (0.5 + Math.random() / 2);
+    if (this.hasEnded) return;
+    const [count, [first, longest]] = this.refusals ? [this.refusals++ - 1, LOGIN_PAUSE_MS] : [this.tries, PAUSE_MS];
     this.tries++;
-    this.retryTimer = setTimeout(() => this.connect(), pause);
+    clearTimeout(this.retryTimer);
+    this.retryTimer = setTimeout(() => this.connect(), Math.min(first * 1.5 ** count, longest) * (0.5 + Math.random() / 2));
+    if (!this.refusals) this.setState("reconnecting", reason);
   }
 
   /** The page says that its login has changed. New requests wait until the web server has named the caller. */
   renew() {
+    if (this.closed) return;
     if (!this.identified) this.dropEarlyCommands();
-    this.identified = false;
-    this.token = this.attempt = undefined;
+    this.disconnect();
+    this.token = undefined;
     this.keepsToken = false;
-    this.tries = 0;
-    if (this.socket) this.reconnect("the login has changed");
-    else if (this.session) this.retry("the login has changed");
+    this.tries = this.refusals = 0;
+    this.forgetCaller();
+    this.setState("reconnecting", "the login has changed");
+    if (this.session) this.retry("the login has changed");
+  }
+
+  /** The login has ended, or may have: nothing that was received under it may stay on the screen. */
+  forgetCaller() {
+    this.identified = false;
+    this.leaving.forgetCaller();
+    for (const subscription of [...this.subscriptions.values()]) subscription.reset();
+  }
+
+  /** A token function is asked again later, since its service may have answered with an error page. */
+  logOut(reason) {
+    const told = this.refusals ? [] : [...this.subscriptions.values()];
+    this.refusals ||= 1;
+    this.end(reason);
+    for (const subscription of told) this.tellLoggedOut(subscription);
+    if (typeof this.options.token === "function" && this.refusals) this.retry(reason);
+  }
+
+  /** It stays subscribed. Being logged out is no failure, so it is never reported as uncaught. */
+  tellLoggedOut({ options: { error, reset } }) {
+    if (this.refusals && error && !reset) guarded(() => error(new LeftfoldError("Disconnected", this.reason)));
   }
 
   dropEarlyCommands() {
@@ -212,7 +263,7 @@ class Client {
     const now = Date.now();
     const asking = this.commands.size > 0 || this.queries.size > 0;
     const silence_ms = asking ? SILENCE_MS.asking : SILENCE_MS.idle;
-    if (!this.socket || this.state === "lost") return;
+    if (!this.socket) return;
     if (this.socket.readyState === WebSocket.CONNECTING) {
       if (now - this.began_ms > ATTEMPT_MS) this.reconnect("no answer in time");
     } else if (this.pinged_ms) {
@@ -238,6 +289,7 @@ class Client {
       case "welcome": this.welcome(message); break;
       case "lost":
         this.ready = false;
+        this.refusals = 0;
         this.setState("reconnecting", `the web server has no connection to the cluster: ${message.why}`);
         break;
       case "behind":
@@ -259,11 +311,16 @@ class Client {
         break;
       case "refused":
         if (message.again === "later") this.reconnect(message.why);
-        else this.end(message.why);
+        else if (message.login) this.logOut(message.why);
+        else this.giveUp(message.why);
     }
   }
 
   welcome(message) {
+    if (this.refusals) {
+      this.refusals = 0;
+      this.state = "reconnecting"; // Watchers hear of the state that follows.
+    }
     if (this.cluster && this.cluster !== message.cluster) {
       // Another cluster, restored from a backup perhaps: it knows nothing of this session.
       for (const subscription of this.subscriptions.values()) subscription.after = null;
@@ -280,10 +337,14 @@ class Client {
           : new LeftfoldError("CallerChanged", "another user logged in before this command was sent"));
       }
       this.commands.clear();
+      for (const { reject } of this.queries.values()) reject(new LeftfoldError("CallerChanged", "another user has logged in"));
+      this.queries.clear();
       this.session.caller = message.caller;
-      this.identified = false;
       this.keepsToken = true;   // Requests made meanwhile were made under this token.
+      this.leaving.forgetRegistrations();
       this.expire("another user has logged in");
+      this.forgetCaller();
+      this.setState("reconnecting", "another user has logged in");
       return;
     }
     this.caller = this.session.caller = message.caller;
@@ -296,15 +357,18 @@ class Client {
       .map(([id, description]) => [`${description.kind} ${description.actor} ${description.name}`, [id, description]]));
     this.ready = true;
     this.tries = 0;
-    if (this.fresh) for (const subscription of [...this.subscriptions.values()]) this.start(subscription);
+    this.hasPresence = message.presence;
+    const starting = this.fresh ? [...this.subscriptions.values()] : [];
+    if (this.fresh) this.isPageNamed = false;
     this.fresh = false;
+    const early = this.early.splice(0); // A callback below may change the login, and make requests under the new one.
+    this.leaving.enterAgain();
+    for (const subscription of starting) this.start(subscription);
     for (const query of this.queries.values()) this.send(query.frame());
     for (const { index } of this.syncs) this.text({ type: "sync", index });
-    this.setState(this.behind ? "behind" : "live");
     this.resend();
-    const early = this.early;
-    this.early = [];
     for (const { run } of early) run();
+    if (this.ready) this.setState(this.behind ? "behind" : "live");
   }
 
   isOfAnotherCaller(caller) {
@@ -315,15 +379,17 @@ class Client {
     return session.caller !== caller;
   }
 
-  /** End permanently. Unsent commands are dropped, and the outcome of the others is unknown. */
+  /** Unsent commands are dropped, and the outcome of the others is unknown. */
   end(reason) {
-    this.setState("lost", reason);
-    clearInterval(this.watchdog);
+    this.disconnect();
+    clearTimeout(this.retryTimer);
     const error = new LeftfoldError("Disconnected", reason);
     for (const { reject } of [...this.early, ...this.queries.values(), ...this.syncs.splice(0)]) reject(error);
-    for (const { number, sent, reject } of [...this.commands.values()]) {
-      reject?.(sent ? new LeftfoldError("Unknown", `${reason}: this command may or may not have run`) : error);
-      if (!sent) {
+    for (const { number, sent, reject } of [...this.commands.values()].reverse()) {
+      // The session may continue later, so its numbers must have no gap.
+      const isDropped = !sent && number === this.session.last;
+      reject?.(isDropped ? error : new LeftfoldError("Unknown", `${reason}: this command may or may not have run`));
+      if (isDropped) {
         this.commands.delete(number);
         this.session.last--;
       }
@@ -331,17 +397,30 @@ class Client {
     if (this.session) this.save();
     this.early = [];
     this.queries.clear();
-    this.socket?.close();
-    this.socket = null;
+    if (this.refusals) this.forgetCaller();
+    this.setState("lost", reason);
   }
 
+  /** Another token would not help. */
+  giveUp(reason) {
+    this.refusals = 0;
+    this.end(reason);
+    const error = new LeftfoldError("Disconnected", reason);
+    for (const { isStarted, fail } of [...this.subscriptions.values()]) if (!isStarted) fail(error);
+  }
+
+  /** A session with unanswered commands stays stored, for the page's next connection. */
   close() {
+    if (this.closed) return;
     if (this.session?.opened && this.commands.size === 0) this.send(this.request(TYPE.CLOSE, 0, 0));
-    this.store.forget();
-    this.end("the page has closed the connection");
+    this.closed = true;
+    clearInterval(this.watchdog);
+    this.listening.abort();
+    this.giveUp("the page has closed the connection");
+    this.store.close(!this.session || this.commands.size > 0);
   }
 
-  text(message) { this.socket.send(JSON.stringify(message)); }
+  text(message) { this.send(JSON.stringify(message)); }
   send(bytes) { if (this.socket?.readyState === WebSocket.OPEN) this.socket.send(bytes); }
 
   request(type, id, number, { key = new Uint8Array(), body = key, version = 0 } = {}, unanswered = 0) {
@@ -392,14 +471,10 @@ class Client {
 
   ask(actor, key, name, fields = {}, type = TYPE.COMMAND) {
     return new Promise((resolve, reject) => this.whenIdentified(() => {
-      if (type !== TYPE.COMMAND) this.require("onLeave");
+      if (type >= TYPE.PRESENT) this.require("presence", this.hasPresence === true);
+      else if (type !== TYPE.COMMAND) this.require("onLeave");
       this.enqueue(Object.assign(this.encode("command", actor, key, name, fields), { type, sent: 0, resolve, reject }));
     }, reject, true));
-  }
-
-  async onLeave(actor, key, name, fields) {
-    await this.ask(actor, key, name, fields, TYPE.WILL);
-    return async () => { await this.ask(actor, key, name, fields, TYPE.CANCEL_WILL); };
   }
 
   synced() {
@@ -410,8 +485,8 @@ class Client {
     }, reject));
   }
 
-  require(feature) {
-    if (this.caller === undefined) throw new LeftfoldError("Unsupported", `${feature} needs a newer web server`);
+  require(feature, isOffered = this.caller !== undefined) {
+    if (!isOffered) throw new LeftfoldError("Unsupported", `${feature} needs a newer web server`);
   }
 
   enqueue(command) {
@@ -463,6 +538,10 @@ class Client {
     let bytes = 0;
     for (const command of this.commands.values()) {
       if (command.number < this.next || command.number > answered + this.window) continue;
+      if (command.type >= TYPE.PRESENT && !this.isPageNamed) {
+        this.text({ type: "page", id: this.leaving.page });
+        this.isPageNamed = true;
+      }
       const unanswered = command.number - Math.min(answered, command.number - 1);
       frames.push(this.request(command.type ?? TYPE.COMMAND, command.id, command.number, command, unanswered));
       command.sent++;
@@ -491,7 +570,8 @@ class Client {
 
   frames(bytes) {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    for (let at = 0; at < bytes.length; at += view.getUint32(at, true)) {
+    const { socket } = this; // A callback may end the login, and the rest is then the previous user's.
+    for (let at = 0; at < bytes.length && this.socket === socket; at += view.getUint32(at, true)) {
       const frame = bytes.subarray(at, at + view.getUint32(at, true));
       const type = view.getUint16(at + 4, true);
       if (type === TYPE.EVENTS) this.events(frame);
@@ -604,6 +684,10 @@ class Client {
     }
     const moving = all ? [] : waiting.filter(({ resumed, sent }) => !resumed && sent <= 1);
     const id = await this.store.begin();
+    if (this.closed) {
+      for (const { reject } of moving) reject(new LeftfoldError("Disconnected", this.reason));
+      return;
+    }
     const since = [...this.commands.values()];
     this.commands.clear();
     this.session = { id, caller: this.session.caller, opened: false, last: 0, at: [0, 0] };
@@ -613,33 +697,49 @@ class Client {
 
   // Subscriptions
 
-  live(actor, key, name, fields, render, { error } = {}) {
+  live(actor, key, name, fields, render, { error, reset } = {}) {
     const number = ++this.numbers;
     const fail = reporter(error);
-    this.whenIdentified(() => this.subscribe(number, {
+    let shownAt = null;
+    return this.subscribe(number, {
       fail,
+      options: { error, reset },
+      reset: () => {
+        const at = shownAt;
+        shownAt = null;
+        if (at) guarded(reset ?? (() => render(null, at)));
+      },
       begin: () => {
         const call = this.encode("query", actor, key, name, fields ?? {});
         this.send(this.request(TYPE.LIVE, call.id, number, call));
       },
       render: (failure, read, at) => {
+        // A user whose access has ended must not keep the last answer either.
+        if (failure?.name === "Forbidden") this.subscriptions.get(number).reset();
+        shownAt = at;
         if (failure?.name === "NoSuchActor") guarded(() => render(null, at));
         else settle({ resolve: answer => guarded(() => render(answer, at)), reject: fail }, failure, read);
       },
-    }), fail);
-    return () => this.stop(number);
+    });
   }
 
-  on(actor, key, name, listener, { after = null, last = 0, gap, error } = {}) {
+  on(actor, key, name, listener, { after = null, last = 0, gap, error, reset } = {}) {
     const number = ++this.numbers;
-    const fail = reporter(error);
-    this.whenIdentified(() => {
-      const subscription = { after: null, last, listener, gap, name, fail };
-      const from = after && /^([0-9a-f]+):(\d+)\.(\d+)\.(\d+)$/.exec(after);
-      if (after && !from) throw new TypeError(`${after} is not a valid position: pass one that a callback has received`);
-      if (from && this.cluster.startsWith(from[1])) subscription.after = from.slice(2).map(Number);
-      else if (from) guarded(() => gap?.());
-      subscription.begin = () => {
+    const subscription = {
+      after: null, last, listener, gap, name,
+      fail: reporter(error),
+      options: { error, reset },
+      reset: () => {
+        if (!reset || !subscription.after) return;
+        subscription.after = null;
+        guarded(reset);
+      },
+      begin: () => {
+        const from = after && /^([0-9a-f]+):(\d+)\.(\d+)\.(\d+)$/.exec(after);
+        if (after && !from) throw new TypeError(`${after} is not a valid position: pass one that a callback has received`);
+        after = null;
+        if (from && this.cluster.startsWith(from[1])) subscription.after = from.slice(2).map(Number);
+        else if (from) guarded(() => gap?.());
         const entry = Object.entries(this.schema.messages)
           .find(([, message]) => message.name === name && message.emitted?.includes(actor));
         if (!entry) throw new TypeError(`${actor} has no event ${name} for browsers: give it web=True, or list it in App(web=[...])`);
@@ -648,29 +748,30 @@ class Client {
         this.text({ type: "subscribe", number, actor: id, message: Number(entry[0]),
           key: key === ALL_KEYS ? null : hex(encodeKey(kind, key, actor)),
           after: subscription.after, last: subscription.last });
-      };
-      this.subscribe(number, subscription);
-    }, fail);
-    return () => this.stop(number);
+      },
+    };
+    return this.subscribe(number, subscription);
   }
 
   /** Names are looked up on each connection, since the app may have been upgraded. */
   start(subscription) {
+    if (!this.subscriptions.has(subscription.number)) return; // A callback has just stopped it.
+    subscription.isStarted = true;
     try { subscription.begin(); } catch (error) { subscription.fail(error); }
   }
 
   /** Whether the web server has the page's subscriptions. It keeps them while it looks for a new leader. */
   get subscribing() { return this.socket !== null && !this.fresh; }
 
+  /** Returns the function that stops it. */
   subscribe(number, subscription) {
-    if (this.stopped?.delete(number)) return;
-    this.subscriptions.set(number, subscription);
-    if (this.subscribing) this.start(subscription);
-  }
-
-  stop(number) {
-    if (!this.subscriptions.delete(number)) (this.stopped ??= new Set()).add(number);
-    else if (this.subscribing) this.text({ type: "stop", number });
+    this.subscriptions.set(number, Object.assign(subscription, { number }));
+    if (this.hasEnded) subscription.fail(new LeftfoldError("Disconnected", this.reason));
+    else if (this.subscribing) this.start(subscription);
+    else this.tellLoggedOut(subscription);
+    return () => {
+      if (this.subscriptions.delete(number) && this.subscribing) this.text({ type: "stop", number });
+    };
   }
 
   subscribed(subscription, { after, gap }) {
@@ -684,7 +785,9 @@ class Client {
   events(frames) {
     const view = new DataView(frames.buffer, frames.byteOffset, frames.byteLength);
     const subscription = this.subscriptions.get(view.getUint32(EVENTS.number, true));
-    for (let at = EVENTS.size; subscription && at < frames.length; at += view.getUint32(at, true)) {
+    const { socket } = this;
+    const isWanted = () => this.socket === socket && this.subscriptions.has(subscription?.number);
+    for (let at = EVENTS.size; at < frames.length && isWanted(); at += view.getUint32(at, true)) {
       const position = [getUint64(view, at + EVENT.index), view.getUint32(at + EVENT.ordinal, true),
         view.getUint32(at + EVENT.number, true)];
       const body = at + EVENT.size + view.getUint16(at + EVENT.key_length, true);
@@ -743,10 +846,14 @@ function defaultUrls() {
 function actorOf(client, name) {
   const actor = key => ({
     [ADDRESS]: [client, name, key],
-    ask: (command, fields) => client.ask(name, key, command, fields),
+    ask: (command, fields) => {
+      client.leaving.reconcile(); // The command may depend on a presence that has just begun.
+      return client.ask(name, key, command, fields);
+    },
     query: (query, fields) => client.query(name, key, query, fields),
     live: (query, fields, render, options) => client.live(name, key, query, fields, render, options),
-    onLeave: (command, fields) => client.onLeave(name, key, command, fields),
+    onLeave: (command, fields) => client.leaving.onLeave(name, key, command, fields),
+    presence: (enter, leave, { error, ...fields } = {}) => client.leaving.presence(name, key, { enter, leave, ...fields, fail: reporter(error) }),
     on: (event, listener, options) => client.on(name, key, event, listener, options),
   });
   actor[ADDRESS] = [client, name];
@@ -768,6 +875,7 @@ export function connect(options = {}) {
       return () => client.watchers.delete(watcher);
     },
     get caller() { return client.identified && client.caller || null; },
+    get isLoggedOut() { return client.refusals > 0; },
     renew: () => client.renew(),
     synced: () => client.synced(),
     close: () => client.close(),

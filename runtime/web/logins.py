@@ -3,8 +3,8 @@
     def who(token: str) -> str | None
     async def who(token: str, request: LoginRequest) -> tuple[str, float] | None
 
-The function returns a name or a number, optionally with the time at which the login expires, or None
-to refuse. It never runs on the event loop unless it is async, so a slow one delays only its own page.
+The function returns a name, a number, a UUID or a Guest, optionally with the time at which the login
+expires, or None to refuse. It never runs on the event loop unless it is async, so a slow one delays only its own page.
 An open connection is checked again at an interval, which is how a revocation reaches it.
 """
 
@@ -15,17 +15,22 @@ import math
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from typing import Any, cast
+from uuid import UUID
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
+from ...actors.web_options import Guest
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from .config import WebConfig
 
 THREADS_MAX = 256
 RENEW_BEFORE_S = 10.0
 """How long before its expiry a page is asked for a new token; at most half of what is left."""
+READ_ONLY = "this token has the role read, so it may send no commands"
 EXPIRED = "The login has expired."
 
 
@@ -41,6 +46,8 @@ class LoginRequest:
 
     cookies: Mapping[str, str]
     headers: Mapping[str, str]
+    address: str = ""
+    """The IP address of the peer, which may be a proxy."""
 
 
 @frozen
@@ -51,6 +58,16 @@ class Login:
     """Empty if callers are not told apart."""
     expires_s: float = math.inf
     """In seconds since 1970."""
+    guest: Guest | None = None
+    may_write: bool = True
+
+    def account(self, own: str) -> str:
+        """Whose limits it uses; empty if it has no lasting ones. `own` identifies a guest."""
+        return self.caller if self.guest is None else f"\0{self.guest.group or own}"
+
+    def continues(self, earlier: "Login") -> bool:
+        """Whether it differs in its expiry at most."""
+        return evolve(self, expires_s=earlier.expires_s) == earlier
 
 
 class LoginFailed(Exception):
@@ -63,19 +80,16 @@ class Logins:
 
     config: WebConfig
     warn: Callable[[str], None]
-    _takes_request: bool = field(default=False, init=False)
+    _request_parameter: inspect.Parameter | None = field(default=None, init=False)
     _threads: ThreadPoolExecutor = field(
         factory=lambda: ThreadPoolExecutor(THREADS_MAX, "caller"), init=False
     )
 
     def __attrs_post_init__(self) -> None:
         if self.config.caller_of is not None:
-            try:
-                inspect.signature(self.config.caller_of).bind("token")
-            except TypeError:
-                self._takes_request = True
-            except ValueError:  # A built-in, such as str.
-                pass
+            with suppress(ValueError):  # A built-in, such as str, has no signature.
+                _, *others = inspect.signature(self.config.caller_of).parameters.values()
+                self._request_parameter = next(filter(_takes_request, others), None)
 
     async def check(self, token: str, request: LoginRequest) -> Login | None:
         """The login for this token; None if it is not accepted. Raises LoginFailed."""
@@ -83,15 +97,20 @@ class Logins:
         if function is None:
             offered = token.encode(errors="replace")
             matches = sum(hmac.compare_digest(offered, known.encode()) for known in tokens)
-            return Login("") if matches or not tokens else None
-        arguments = (token, request) if self._takes_request else (token,)
+            may_write = token not in self.config.read_tokens
+            return Login("", may_write=may_write) if matches or not tokens else None
+        call, parameter = partial(function, token), self._request_parameter
+        if parameter is not None and parameter.kind is parameter.POSITIONAL_ONLY:
+            call = partial(call, request)
+        elif parameter is not None:
+            call = partial(call, **{parameter.name: request})
         try:
             async with asyncio.timeout(self.config.limits.login_s_max):
                 if inspect.iscoroutinefunction(function):
-                    result = function(*arguments)
+                    result = call()
                 else:
                     loop = asyncio.get_running_loop()
-                    result = await loop.run_in_executor(self._threads, function, *arguments)
+                    result = await loop.run_in_executor(self._threads, call)
                 login = _login_of(await result if inspect.isawaitable(result) else result)
         except Exception as error:
             self.warn(f"--caller failed on a token: {error!r}")
@@ -99,17 +118,30 @@ class Logins:
         return login if login is not None and login.expires_s > time.time() else None
 
 
+def _takes_request(parameter: inspect.Parameter) -> bool:
+    """One with a default may be for something else, as in `who(token, secret=SECRET)`."""
+    if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+        return False
+    is_named_so = parameter.name in ("request", "req") or "Request" in str(parameter.annotation)
+    return is_named_so or parameter.default is parameter.empty
+
+
 def _login_of(result: object) -> Login | None:
     name, expires = cast(tuple[Any, Any], result) if isinstance(result, tuple) else (result, None)
     if name is None or name is False or name == "":
         return None
-    if isinstance(name, bool) or not isinstance(name, str | int):
-        raise TypeError(f"it returned {type(name).__name__}; return a name, (name, expiry) or None")
-    if len(str(name).encode()) > CALLER_BYTES_MAX:
-        raise ValueError(f"it returned a name of more than {CALLER_BYTES_MAX} bytes")
     if isinstance(expires, datetime):
         expires = expires.timestamp()
-    return Login(str(name), math.inf if expires is None else float(expires))
+    expires_s = math.inf if expires is None else float(expires)
+    if isinstance(name, Guest):
+        return Login("", expires_s, name)
+    if isinstance(name, bool) or not isinstance(name, str | int | UUID):
+        raise TypeError(
+            f"it returned {type(name).__name__}; return a name, (name, expiry), Guest() or None"
+        )
+    if len(str(name).encode()) > CALLER_BYTES_MAX:
+        raise ValueError(f"it returned a name of more than {CALLER_BYTES_MAX} bytes")
+    return Login(str(name), expires_s)
 
 
 @define(eq=False)
@@ -156,7 +188,7 @@ class LoginWatch:
         except LoginFailed as failed:
             self.end(str(failed))
             return
-        if login is None or login.caller != self.login.caller:
+        if login is None or not login.continues(self.login):
             self.end(EXPIRED)
             return
         self.login, self._checking = login, None

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 from attrs import Factory, define
@@ -19,6 +19,10 @@ from .exposure import Exposure
 from .json_requests import is_json, parameter_forms
 
 VERSION = "3.1.0"
+NON_FINITE = (
+    "In a response, null stands for NaN or an infinity. A request needs a finite number; a field "
+    'that is declared Unbounded also takes "nan", "inf" and "-inf".'
+)
 PROBLEM: dict[str, Any] = {
     "type": "object",
     "properties": {
@@ -30,6 +34,7 @@ PROBLEM: dict[str, Any] = {
 FAILURES = {
     "400": "A key or a field is not valid",
     "401": "The token is missing or not accepted",
+    "403": "This caller, or this origin, is not allowed",
     "429": "The caller has exceeded a limit; see Retry-After",
     "default": "Not executed",
 }
@@ -52,6 +57,7 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
     classes |= dict.fromkeys(box for fields in boxes.values() for box in fields.values())
     references, components = _schema_components(list(classes))
     schemas = dict(zip(classes, references, strict=True))
+    _describe_non_finite(components)
     for cls in filter(is_boxed, classes):
         schemas[cls] = components.pop(schemas[cls]["$ref"].rpartition("/")[2])["properties"][
             "value"
@@ -110,6 +116,18 @@ def _problem(boxes: dict[str, dict[str, type]], schemas: dict[type, Any]) -> dic
     return PROBLEM | {"properties": PROBLEM["properties"] | extra}
 
 
+def _describe_non_finite(schema: Any) -> None:
+    """Amend every float in a schema, or in a list or dict of them."""
+    cls = cast(type, type(schema))
+    if cls is dict and schema.get("type") == "number":
+        schema |= {"type": ["number", "null"], "description": NON_FINITE}
+    elif cls is dict:
+        _describe_non_finite([*schema.values()])
+    elif cls is list:
+        for part in schema:
+            _describe_non_finite(part)
+
+
 def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any]:
     replies = {"anyOf": [schemas[reply] for reply in route.replies]}
     return {
@@ -152,7 +170,7 @@ def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[s
 
 
 def _key(actor: ActorType) -> dict[str, Any]:
-    schema = {"type": "integer" if actor.key is int else "string"}
+    schema = {"type": "integer", "format": "int64"} if actor.key is int else {"type": "string"}
     return {"name": "key", "in": "path", "required": True, "schema": schema}
 
 

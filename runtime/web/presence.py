@@ -27,6 +27,16 @@ def owner_of(caller: bytes, session: bytes) -> bytes:
     return blake2b(name, digest_size=OWNER_BYTES).digest()
 
 
+def page_owners(caller: bytes, page: bytes) -> tuple[bytes, bytes]:
+    """The owners of a page's presence: while it lasts, and once it has ended. Nobody postpones the
+    second one, so moving a will there runs it, unless the page moves it back in time."""
+    present, absent = (
+        blake2b(b"%s %d %s %s" % (kind, len(page), page, caller), digest_size=OWNER_BYTES).digest()
+        for kind in (b"present", b"absent")
+    )
+    return present, absent
+
+
 @define(eq=False)
 class Presence:
     """The owners that are connected to this web server."""

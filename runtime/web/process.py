@@ -41,6 +41,7 @@ from .logins import Logins
 from .presence import Presence
 from .quotas import Bucket, Quotas
 from .routes import Routes
+from .websocket import SILENCE_CHECKS
 
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 """The poll interval: its minimum, and its maximum with a stale live query and with no live query."""
@@ -367,11 +368,17 @@ class WebServer:
 
     # Running
 
+    async def _drop_silent(self) -> None:
+        while True:
+            await asyncio.sleep(self.limits.silence_s_max / SILENCE_CHECKS)
+            for connection in [*self.browsers.values()]:
+                connection.socket.check_silence()
+
     async def run(self, ready: Callable[[str, int, int], None]) -> None:
         """Serve until cancelled; `ready` is called with the host, the port and the second port, or 0.
         Raises OperatorError."""
         config = self.config
-        work = [self.link.run, self._follow_changes, self.presence.run]
+        work = [self.link.run, self._follow_changes, self.presence.run, self._drop_silent]
         tls = None
         if config.tls_certificate:
             certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))

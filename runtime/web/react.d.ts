@@ -1,13 +1,16 @@
 /** React hooks for leftfold. With the types that `leftfold types` writes, names, fields and results are checked. */
 
-import type { EventOptions, LeftfoldError, State } from "./leftfold.js";
+import type { EventOptions, LeftfoldError, PresenceOptions, State } from "./leftfold.js";
 
+interface WithCommands { readonly "~commands"?: Record<string, unknown> }
 interface WithQueries { readonly "~queries"?: Record<string, { fields: unknown; answer: unknown }> }
 interface WithEvents { readonly "~events"?: Record<string, { event: unknown; key: unknown }> }
+type Commands<Actor extends WithCommands> = NonNullable<Actor["~commands"]>;
 type Queries<Actor extends WithQueries> = NonNullable<Actor["~queries"]>;
 type Events<Actor extends WithEvents> = NonNullable<Actor["~events"]>;
 
-/** The current answer to a query. `data` is undefined until it has arrived, and null while there is no such actor. */
+/** The current answer to a query. `data` is undefined until it has arrived for the user who is logged in, and null
+ *  while there is no such actor. */
 export function useLive<Actor extends WithQueries, Name extends keyof Queries<Actor> & string>(
   actor: Actor | null | undefined,
   query: Name,
@@ -24,8 +27,21 @@ export function useEvents<Actor extends WithEvents, Name extends keyof Events<Ac
   options?: EventOptions,
 ): void;
 
+/** Send `enter` on every connection while the component is mounted, and `leave` once the user has no such page. */
+export function usePresence<
+  Actor extends WithCommands,
+  Enter extends keyof Commands<Actor> & string,
+  Leave extends keyof Commands<Actor> & string,
+>(
+  actor: Actor | null | undefined,
+  enter: Enter,
+  leave: Leave,
+  options?: Pick<PresenceOptions<Commands<Actor>[Enter], Commands<Actor>[Leave]>, "enterFields" | "leaveFields">,
+): { error: LeftfoldError | null };
+
 /** The state of the connection, why it is not "live", and who is logged in. */
 export function useStatus(app: {
   readonly caller: string | null;
+  readonly isLoggedOut: boolean;
   status(watcher: (state: State, reason: string) => void): () => void;
-}): { state: State; why: string; caller: string | null };
+}): { state: State; why: string; caller: string | null; isLoggedOut: boolean };

@@ -2,7 +2,8 @@
  *
  *     const { data: price } = useLive(app.Lot(id), "PriceOf");
  *     useEvents(app.Lot(id), "Sold", sold => notify(sold));
- *     const { state } = useStatus(app);
+ *     usePresence(app.Lot(id), "Watch", "Unwatch");
+ *     const { state, caller } = useStatus(app);
  *
  * Actors and fields are compared by value, so both can be written inline. A null actor subscribes to nothing.
  */
@@ -27,9 +28,14 @@ export function useLive(actor, query, fields = {}) {
   const [latest, setLatest] = useState(null);
   useEffect(() => {
     const show = result => setLatest({ client, subject, result });
-    return actor?.live(query, fields, data => show({ data, error: null }), {
+    const stop = actor?.live(query, fields, data => show({ data, error: null }), {
       error: error => show({ data: undefined, error }),
+      reset: () => setLatest(null),
     });
+    return () => {
+      stop?.();
+      setLatest(null); // Another user may be logged in when this query is next asked for.
+    };
   }, [client, subject]);
   // The answer to an earlier query must not be shown for this one.
   return latest?.subject === subject && latest.client === client ? latest.result : LOADING;
@@ -53,14 +59,32 @@ export function useEvents(actor, event, listener, options = {}) {
       last: options.last,
       gap: options.gap && (() => callbacks.current.gap?.()),
       error: options.error && (error => callbacks.current.error?.(error)),
+      reset: options.reset && (() => {
+        resume.after = undefined;
+        callbacks.current.reset?.();
+      }),
     });
   }, [client, subject]);
 }
 
-export function useStatus(app) {
-  const [status, setStatus] = useState({ state: "reconnecting", why: "", caller: null });
+export function usePresence(actor, enter, leave, { enterFields, leaveFields } = {}) {
+  const [client, ...address] = actor?.[ADDRESS] ?? [];
+  const subject = fingerprint([address, enter, leave, enterFields, leaveFields]);
+  const [error, setError] = useState(null);
   useEffect(() => {
-    const stop = app.status((state, reason) => setStatus({ state, why: reason, caller: app.caller }));
+    const stop = actor?.presence(enter, leave, { enterFields, leaveFields, error: setError, entering: () => setError(null) });
+    return () => {
+      stop?.();
+      setError(null);
+    };
+  }, [client, subject]);
+  return { error };
+}
+
+export function useStatus(app) {
+  const [status, setStatus] = useState({ state: "reconnecting", why: "", caller: null, isLoggedOut: false });
+  useEffect(() => {
+    const stop = app.status((state, why) => setStatus({ state, why, caller: app.caller, isLoggedOut: app.isLoggedOut }));
     return () => { stop(); };
   }, [app]);
   return status;

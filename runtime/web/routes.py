@@ -105,6 +105,8 @@ class Routes:
             return await self._connect(request)
         if path == "/healthz":
             return self._health()
+        if path == "/openapi.json" and self._server.config.private_openapi:
+            await self._api.check_user(request)
         page = await self._page(request, path)
         if page.status == HTTPStatus.NOT_FOUND and is_api:
             return await self._call_api(request, first, names)

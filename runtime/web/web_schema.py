@@ -25,6 +25,7 @@ from ...actors.rejections import boxes_of
 from ...actors.schema.schema import split_type
 from ..errors import OperatorError
 
+SAFE_INTEGER_MAX = 2**53 - 1
 KINDS = {"handler": "command", "query": "query"}
 
 
@@ -110,11 +111,17 @@ def _plain(type_: Any) -> Any:
         case "dict" | "tuple" | "union":
             return [kind, *map(_plain, inner)]
         case "literal":
-            return [kind, *inner]
+            return [kind, *map(_exact, inner)]
         case "class" | "enum":
             return [kind, inner]
         case _:
             return kind
+
+
+def _exact(constant: object) -> object:
+    """JavaScript would round a large integer while it parses the schema."""
+    is_large = isinstance(constant, int) and abs(constant) > SAFE_INTEGER_MAX
+    return {"bigint": str(constant)} if is_large else constant
 
 
 def _parts(
@@ -127,7 +134,7 @@ def _parts(
     while pending:
         for kind, name in _names(pending.pop()):
             if kind == "enum":
-                enums[name] = schema["enums"][name]
+                enums[name] = {key: _exact(value) for key, value in schema["enums"][name].items()}
             elif name not in classes:
                 classes[name] = _fields(schema["classes"][name])
                 pending += [field[1] for field in classes[name]]

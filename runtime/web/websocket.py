@@ -1,12 +1,16 @@
-"""The sending side of a WebSocket that aiohttp has accepted.
+"""A WebSocket that aiohttp has accepted.
 
-aiohttp does the handshake, reads, and answers control frames. Its own `send` is a coroutine, which
+A browser that falls silent is pinged, and then dropped. Browsers answer pings below the page, so
+this does not depend on the page's timers, which a background tab runs late.
+
+aiohttp does the handshake and parses frames. Its own `send` is a coroutine, which
 would cost a task switch for every page of a broadcast. So messages are written here, straight to the
 transport: a server's frames are unmasked, and compression is off.
 """
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import Callable
 from struct import Struct
 
@@ -23,6 +27,11 @@ CLOSE_S = 2.0
 CORKED_BYTES_MAX = 4 * 1024
 """More is written at once, so that `draining` is up to date."""
 
+SILENCE_CHECKS, PING_AT_CHECK = 6, 4
+"""A browser is dropped at this many checks in a row without a message from it."""
+LAST_DATA_MS = Struct("52xI")
+"""tcpi_last_data_recv, in the kernel's struct tcp_info."""
+
 
 @define(eq=False)
 class WebSocket:
@@ -36,11 +45,15 @@ class WebSocket:
     draining: "asyncio.Task[None] | None" = field(default=None, init=False)
     """Set while the browser has too much unread output."""
     _corked: bytearray | None = field(default=None, init=False)
+    _silent_checks: int | None = field(default=None, init=False)
+    """None unless the web server is waiting for a message."""
 
     @classmethod
     async def accept(cls, request: web.Request, limits: WebLimits) -> "WebSocket":
         """Complete the handshake. Raises an HTTPException for one that is invalid."""
-        response = web.WebSocketResponse(max_msg_size=limits.message_bytes_max + 1, compress=False)
+        response = web.WebSocketResponse(
+            max_msg_size=limits.message_bytes_max + 1, compress=False, autoping=False
+        )
         transport = request.transport
         if transport is None:
             raise ConnectionResetError
@@ -49,6 +62,36 @@ class WebSocket:
             raise ConnectionResetError
         transport.set_write_buffer_limits(high=limits.output_bytes_max)
         return cls(response, transport, writer, limits)
+
+    async def receive(self) -> str | bytes | None:
+        """The next message; None at the end of the connection."""
+        while True:
+            self._silent_checks = 0
+            message = await self.response.receive()
+            self._silent_checks = None
+            if message.type is WSMsgType.PING:
+                self.send(WSMsgType.PONG, bytes(message.data))
+                if self.draining is not None:
+                    await asyncio.shield(self.draining)
+            elif message.type is not WSMsgType.PONG:
+                return message.data if message.type in (WSMsgType.TEXT, WSMsgType.BINARY) else None
+
+    def check_silence(self) -> None:
+        """Call this SILENCE_CHECKS times in `silence_s_max`. A backlog has a limit of its own."""
+        if self._silent_checks is None or self.draining is not None or self.transport.is_closing():
+            return
+        self._silent_checks += 1
+        if self._silent_checks == PING_AT_CHECK:
+            self.send(WSMsgType.PING, b"")
+        elif self._silent_checks >= SILENCE_CHECKS and not self._is_uploading():
+            self.transport.abort()
+
+    def _is_uploading(self) -> bool:
+        """On a slow link, one message may take longer than the limit."""
+        connection: socket.socket = self.transport.get_extra_info("socket")
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, LAST_DATA_MS.size)
+        (since_ms,) = LAST_DATA_MS.unpack(info)
+        return 0 < since_ms < 1000 * self.limits.silence_s_max / SILENCE_CHECKS
 
     def send(self, kind: WSMsgType, message: bytes) -> None:
         """Queue a message, unless the connection is closing."""

@@ -196,6 +196,12 @@ def test_a_name_must_match_exactly_in_a_subclass_too(allow, key, caller, strange
     refusal(fold.at(cls, key, caller=stranger).knock)
 
 
+def test_a_function_that_needs_an_existing_actor_refuses_for_a_missing_one():
+    fold, cls = door(lambda door: door.knocks[0])
+
+    refusal(fold.at(cls, "a", caller="ann").knock)
+
+
 def test_a_function_that_returns_a_verdict_or_reads_the_clock_admits_nobody():
     clock = [time.time]
     for allow, reason in ((lambda _: True, "returns the callers"), (lambda _: clock[0](), "time")):

@@ -30,6 +30,7 @@ SIGNATURE = "by `leftfold types`."
 BIGINT_LINE = "type Bigint = {};\n"
 _OWN_NAMES = """
 Leftfold LeftfoldError State LiveOptions EventOptions ConnectOptions Connection Bigint Rejection
+Presence PresenceOptions
 Array Date Error Map Promise Record Set Uint8Array
 """
 _KEYWORDS = """
@@ -159,6 +160,7 @@ class Declarations:
         return self._name(("message", str(id)), message["name"])
 
     def _calls(self, actor: str) -> Iterator[str]:
+        commands: list[str] = []
         queries: list[str] = []
         for id, message in self.schema["messages"].items():
             if message.get("actor") != actor:
@@ -169,11 +171,15 @@ class Declarations:
             if message["kind"] == "command":
                 yield f"ask(command: {name}, fields{optional_mark}: {fields_type}): Promise<{reply}>;"
                 yield f"onLeave(command: {name}, fields{optional_mark}: {fields_type}): Promise<() => Promise<void>>;"
+                commands.append(f"{name}: {fields_type}")
             else:
                 yield f"query(query: {name}, fields{optional_mark}: {fields_type}): Promise<{reply}>;"
                 draw = f"(answer: {reply} | null, at: string) => void"
                 yield f"live(query: {name}, fields: {fields_type}, draw: {draw}, options?: LiveOptions): () => void;"
                 queries.append(f"{name}: {{ fields: {fields_type}; answer: {reply} }}")
+        fields = f"{{ {'; '.join(commands)} }}"
+        yield f"presence: Presence<{fields}>;"
+        yield f'readonly "~commands"?: {fields};'
         yield f'readonly "~queries"?: {{ {"; ".join(queries)} }};'  # For the hooks of react.d.ts.
 
     def _events(self, actor: str, key: str) -> Iterator[str]:
@@ -219,15 +225,19 @@ class Declarations:
             case "union":
                 return " | ".join(self._alternatives(of, sent=sent))
             case "literal":
-                return " | ".join(map(json.dumps, of))
+                return " | ".join(map(_constant, of))
             case "enum":
-                return " | ".join(map(json.dumps, self.schema["enums"][of[0]].values()))
+                return " | ".join(map(_constant, self.schema["enums"][of[0]].values()))
             case "class":
                 self._undeclared.append((of[0], sent))
                 type_name = f"{of[0]}ToSend" if sent else of[0]
                 return self._name(("sent" if sent else "class", of[0]), type_name)
             case _:
                 return PLAIN.get(kind, "string")
+
+
+def _constant(value: Any) -> str:
+    return f"{value['bigint']}n" if isinstance(value, dict) else json.dumps(value)
 
 
 def _block(name: str, lines: list[str]) -> str:

@@ -9,7 +9,7 @@ import json as json_module
 import resource
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -21,8 +21,9 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
+from ...runtime.web.exposure import Exposure
 from ...shm import die_with_parent
-from ..replicas.replica_tokens import read_tokens
+from ..replicas.replica_tokens import find_tokens
 from ..replicas.sidecar import with_heartbeat
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import DAY_S, Pid, Port, between
@@ -47,8 +48,10 @@ def web(
     token: tuple[str, ...] = (),
     token_file: Path | None = None,
     caller: str = "",
+    private_openapi: bool = False,
     recheck_s: Annotated[float, between(0.1, DAY_S)] = 30.0,
     grace_s: Annotated[float, between(0.1, 3_600)] = 10.0,
+    silence_s: Annotated[float, between(1, 3_600)] = LIMITS.silence_s_max,
     tls_certificate: str = "",
     tls_key: str = "",
     insecure_i_know: bool = False,
@@ -96,15 +99,19 @@ def web(
     token
         A secret that browsers must send first. To rotate it, pass both the old and the new one.
     token_file
-        Read those secrets from this file, one per line.
+        Read those secrets from this file, one per line. One with role=read may send no commands.
     caller
         The function, as module:function, that maps a browser's token to the name in
-        `context.caller`, or to None to refuse the browser. It may be async, take the request as a
-        second argument, and return (name, expiry).
+        `context.caller`, to Guest(), or to None to refuse the browser. It may be async, take the
+        request as a second argument, and return (name, expiry).
+    private_openapi
+        Serve /openapi.json only to clients that are logged in.
     recheck_s
         How often the --caller function is called again for an open connection.
     grace_s
         How long a user may be disconnected before their `onLeave` commands run.
+    silence_s
+        How long a browser may be silent, and answer no ping, before it counts as disconnected.
     tls_certificate
         PEM file with the certificate for browsers, and its chain. A renewed file is reloaded
         without a restart.
@@ -141,6 +148,9 @@ def web(
             raise
         raise OperatorError("aiohttp is not installed: pip install aiohttp.") from None
     loaded = load_app(app)
+    plain, named, _ = (
+        find_tokens(token, token_file, is_reloaded=False) if token or token_file else ((), (), "")
+    )
     options = WebConfig(
         app=app,
         connect=connect,
@@ -154,7 +164,9 @@ def web(
         recheck_s=recheck_s,
         grace_s=grace_s,
         origins=origin,
-        tokens=read_tokens(token, token_file)[0] if token or token_file else (),
+        tokens=(*plain, *(each.secret for each in named)),
+        read_tokens=tuple(each.secret for each in named if each.role == "read"),
+        private_openapi=private_openapi,
         caller_of=load_function(caller, "--caller") if caller else None,
         tls_certificate=tls_certificate,
         tls_key=tls_key,
@@ -162,6 +174,7 @@ def web(
         credentials=Credentials.from_environment(),
         limits=WebLimits(
             connections_max=connections,
+            silence_s_max=silence_s,
             requests_per_s_max=rate,
             requests_burst_max=2 * rate,
             caller_connections_max=caller_connections,
@@ -184,13 +197,8 @@ def web(
         url = f"{'https' if tls_certificate else 'http'}://{address_text((host, port))}"
         plain = f", with plain HTTP on port {http_port}" if http_port else ""
         message = f"Ready on {url}, for {connect}{plain}."
-        if caller and (public := server.exposure.public_events()):
-            notice = (
-                f"Every user may subscribe to {', '.join(public)}, unless emitted with "
-                "to=[...]: such an event reaches only the users that it names. An @audience "
-                "method makes all events of its actor private."
-            )
-            report("notice", notice, sentence=notice, public_events=public)
+        for notice, fields in _notices(server.exposure, options):
+            report("notice", notice, sentence=notice, **fields)
         report("ready", message, url=url, address=[host, port], http_port=http_port or None)
 
     try:
@@ -198,6 +206,40 @@ def web(
     except KeyboardInterrupt:
         report("stopped", "Stopped.")
     return 0
+
+
+def _notices(exposure: Exposure, config: WebConfig) -> Iterator[tuple[str, dict[str, list[str]]]]:
+    """What is more open, or more closed, than the operator may think; each with its JSON fields."""
+    if config.caller_of is None:
+        if guarded := exposure.guarded():
+            notice = (
+                f"Without --caller nobody is logged in, so no page may call {', '.join(guarded)}."
+            )
+            yield notice, {"guarded": guarded}
+        limits = config.limits
+        if (
+            limits.caller_connections_max,
+            limits.caller_keys_max,
+            limits.caller_actors_per_hour_max,
+        ) != (
+            LIMITS.caller_connections_max,
+            LIMITS.caller_keys_max,
+            LIMITS.caller_actors_per_hour_max,
+        ):
+            yield "--caller-connections, --caller-keys and --caller-actors need --caller.", {}
+        return
+    if unguarded := exposure.unguarded():
+        notice = (
+            f"Every user may call {', '.join(unguarded)}, for every key. Say who may with allow= on "
+            'the class or the method: "owner", "users", "anyone" or a function.'
+        )
+        yield notice, {"unguarded": unguarded}
+    if public := exposure.public_events():
+        notice = (
+            f"Every user may subscribe to {', '.join(public)}, unless emitted with to=[...]. "
+            "allow= on the actor's class covers its events too."
+        )
+        yield notice, {"public_events": public}
 
 
 def _fastest_loop() -> Callable[[], asyncio.AbstractEventLoop] | None:

@@ -18,14 +18,6 @@ from ...runtime.replica.token_file import Token, read_token_file
 HIDDEN = "..."
 
 
-def read_tokens(
-    arguments: Sequence[str], file: Path | None, last_start: StartOptions | None = None
-) -> tuple[tuple[str, ...], str]:
-    """Like `find_tokens`, for callers without roles: return all secrets, and the file's name."""
-    plain, from_file, name = find_tokens(arguments, file, last_start, is_reloaded=False)
-    return (*plain, *(token.secret for token in from_file)), name
-
-
 def find_tokens(
     arguments: Sequence[str],
     file: Path | None,

@@ -2,21 +2,23 @@
 OpenAPI, the JavaScript client, export, import and the console."""
 
 import json
+import math
 import re
 import subprocess
 from dataclasses import make_dataclass
+from decimal import Decimal
 from functools import cache
 from itertools import count
 from pathlib import Path
 from types import new_class
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import attrs
 import jsonschema
 import pytest
 from samples.edge_values import SAMPLES, Cash, nestings
 
-from leftfold import App, Command, Context, actor, handler, message, query
+from leftfold import App, Command, Context, Unbounded, actor, handler, message, query
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json
 from leftfold.actors.codec.set_order import SetOrder
@@ -25,7 +27,8 @@ from leftfold.runtime.streams.records import EventRecords, MessageReader
 from leftfold.runtime.web import web_schema
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.exposure import Exposure
-from leftfold.runtime.web.json_requests import message_of_parameters
+from leftfold.runtime.web.extreme_numbers import extreme_number
+from leftfold.runtime.web.json_requests import Problem, message_of_parameters
 from leftfold.runtime.web.openapi import openapi
 from leftfold.tools.commands.types import Declarations
 from leftfold.tools.console import values
@@ -106,6 +109,47 @@ def test_openapi_describes_what_is_sent(at):
     assert not validator.is_valid(json.loads(text) | {"f0": [[[]]]})
 
 
+def test_openapi_allows_the_null_of_a_non_finite_float():
+    app, Put, _ = app_of({"ratios": dict[str, list[float]]})
+    document = json.loads(encode_json(openapi(Exposure(app), WebConfig(app="store:app"))))
+    validator = jsonschema.Draft202012Validator(document | {"$ref": "#/components/schemas/Put"})
+
+    validator.validate(json.loads(encode_json(Put({"a": [math.nan, 1.5]}))))
+
+
+@pytest.mark.parametrize(
+    "number", [math.nan, -math.inf, *map(Decimal, ["NaN", "Infinity", "1E+101", "0E-101"])], ids=str
+)
+def test_an_extreme_number_is_refused_at_any_depth_unless_its_field_asks_for_it(number):
+    kind, fine = type(number), type(number)("1E+100")
+    Part = make_dataclass("Part", [("size", kind)])
+    shapes = [
+        (kind | None, lambda held: held),
+        (dict[str, tuple[int, list[kind]]], lambda held: {"a": (1, [fine, held])}),
+        (dict[kind, int], lambda held: {held: 1}),
+        (list[Part | Cash], lambda held: [Part(held)]),
+    ]
+    for hint, holding in shapes:
+        Put, Asking = (app_of({"given": each})[1] for each in (hint, Annotated[hint, Unbounded]))
+
+        assert extreme_number(Put(holding(number))).startswith("`given")
+        assert extreme_number(Put(holding(fine))) is None
+        assert extreme_number(Asking(holding(number))) is None
+    assert extreme_number(app_of({"limit": kind}, limit=number)[1]()) is None
+
+
+@pytest.mark.parametrize("text", ["9007199254740993.0", "1.0000000000000000001", "1e-400"])
+def test_a_query_string_rounds_nothing(text):
+    hints = {"one": int | None, "many": dict[int, int], "prices": dict[str, Decimal]}
+    Get = app_of(hints, many={}, prices={})[2]
+    for parameter in ("one", text), ("many", f'{{"1": {text}}}'), ("many", f'{{"{text}": 1}}'):
+        with pytest.raises(Problem, match="would be rounded"):
+            message_of_parameters(Get, [parameter])
+
+    exact = message_of_parameters(Get, [("one", "1.5e1"), ("prices", f'{{"a": {text}}}')])
+    assert (exact.one, exact.prices) == (15, {"a": Decimal(text)})
+
+
 def test_an_apps_own_problem_class_keeps_its_schema():
     app, _, _ = app_of({"problem": make_dataclass("Problem", [("number", int)])})
     schemas = openapi(Exposure(app), WebConfig(app="store:app"))["components"]["schemas"]
@@ -180,6 +224,21 @@ def test_javascript_never_rounds_or_wraps_a_key(tmp_path):
     script = """[() => encodeKey("int", 2n ** 64n + 1n, "A"), () => decodeKey("int", encodeKey("int", 2n ** 53n + 1n))]
       .map(call => { try { return String(call()); } catch (error) { return error.name; } })"""
     assert in_node(tmp_path, script, None) == ["TypeError", "RangeError"]
+
+
+def test_javascript_changes_neither_a_large_constant_nor_broken_text(tmp_path):
+    large = 2**53 + 1
+    app, Put, _ = app_of({"id": Literal[1, large], "texts": list[str]}, texts=[])
+    schema, body = web_schema.web_schema(app), encode(Put(large)).hex()
+    script = f"""[
+      () => new Reader(unhex(written(given, {{ id: {large}n }})), given, true).message(1).id,
+      () => new Reader(unhex("{body}"), given, false).message(1).id,
+      ...[{{ id: {large - 1}n }}, {{ id: 1, texts: ["\\ud83d"] }}, {{ id: 1, texts: [, "a"] }}]
+        .map(fields => () => written(given, fields)),
+    ].map(call => {{ try {{ return String(call()); }} catch (error) {{ return error.name; }} }})"""
+
+    assert in_node(tmp_path, script, schema) == [str(large), "RangeError", *["TypeError"] * 3]
+    assert f"id: 1 | {large}n;" in Declarations(schema, True).text()
 
 
 def test_typescript_reaches_an_actor_with_a_lowercase_name_as_the_script_does():

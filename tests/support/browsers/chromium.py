@@ -4,7 +4,9 @@ import base64
 import contextlib
 import itertools
 import json
+import os
 import shutil
+import signal
 import subprocess
 import tempfile
 import time
@@ -124,12 +126,30 @@ class Page(Tab):
         file.write_bytes(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
 
 
+@contextlib.contextmanager
+def stopped(pid: int) -> Iterator[None]:
+    """Stop a browser with all its processes, as closing a laptop does. Its connections stay open."""
+    pids = [pid]
+    try:
+        for parent in pids:
+            with contextlib.suppress(OSError):
+                os.kill(parent, signal.SIGSTOP)
+                for file in Path(f"/proc/{parent}/task").glob("*/children"):
+                    pids += map(int, file.read_text().split())
+        yield
+    finally:
+        for each in pids:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(each, signal.SIGCONT)
+
+
 @define(eq=False)
 class Browser:
     """A running browser."""
 
     port: int
     connections: contextlib.ExitStack
+    pid: int
 
     def open(self, url: str = "about:blank") -> Page:
         """Open a new tab."""
@@ -158,7 +178,9 @@ class Browser:
 
     def _attach(self, target: dict[str, Any]) -> Page:
         connection = self.connections.enter_context(
-            connect(target["webSocketDebuggerUrl"], max_size=None, compression=None)
+            connect(
+                target["webSocketDebuggerUrl"], max_size=None, compression=None, ping_interval=None
+            )
         )
         page = Page(target["id"], connection)
         page.call("Runtime.enable")
@@ -190,7 +212,7 @@ def browser() -> Iterator[Browser]:
                 return int(file.read_text().split()[0]) if file.exists() and file.read_text() else 0
 
             with contextlib.ExitStack() as connections:
-                yield Browser(wait_until(port, "the browser"), connections)
+                yield Browser(wait_until(port, "the browser"), connections, process.pid)
         finally:
             process.terminate()
             process.wait(DEADLINE_S)

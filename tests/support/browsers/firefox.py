@@ -38,6 +38,7 @@ class Firefox:
     """A running browser. All tabs share one connection."""
 
     connection: ClientConnection
+    pid: int
     errors: defaultdict[str, list[str]] = field(factory=lambda: defaultdict(list))
     frames: defaultdict[str, list[bytes]] = field(factory=lambda: defaultdict(list))
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
@@ -139,7 +140,7 @@ def firefox() -> Iterator[Firefox]:
 
             url = f"ws://127.0.0.1:{wait_until(port, 'the browser')}/session"
             with connect(url, max_size=None, compression=None, ping_interval=None) as connection:
-                started = Firefox(connection)
+                started = Firefox(connection, process.pid)
                 started.call("session.new", capabilities={})
                 started.call("session.subscribe", events=["log.entryAdded", "script.message"])
                 yield started

@@ -9,7 +9,12 @@ import pytest
 from leftfold.runtime.client.credentials import TOKEN_VARIABLE
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.start_options import StartOptions
-from leftfold.tools.replicas.replica_tokens import environment_without_token, read_tokens
+from leftfold.tools.replicas.replica_tokens import environment_without_token, find_tokens
+
+
+def read_tokens(*arguments) -> tuple[tuple[str, ...], str]:
+    plain, from_file, name = find_tokens(*arguments, is_reloaded=False)
+    return (*plain, *(token.secret for token in from_file)), name
 
 
 @pytest.fixture(autouse=True)
@@ -44,8 +49,8 @@ def test_missing_tokens_are_an_error(tmp_path: Path) -> None:
 
 def test_a_token_on_the_command_line_is_hidden_from_the_process_list() -> None:
     code = (
-        "from leftfold.tools.replicas.replica_tokens import read_tokens; import pathlib; "
-        "read_tokens(('sesame',), None); print(pathlib.Path('/proc/self/cmdline').read_bytes())"
+        "from leftfold.tools.replicas.replica_tokens import find_tokens; import pathlib; "
+        "find_tokens(('sesame',), None); print(pathlib.Path('/proc/self/cmdline').read_bytes())"
     )
     command = [
         sys.executable,

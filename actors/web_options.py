@@ -1,0 +1,32 @@
+"""What an app tells its web server (runtime/web/), which replicas ignore."""
+
+from attrs import frozen
+
+
+class Unbounded:
+    """Lets pages and HTTP clients send NaN, infinities and extreme Decimals in a field.
+
+        class Sensor(Actor[str]):
+            last: float = 0.0
+
+            @command(web=True)
+            def report(self, reading: Annotated[float, Unbounded]) -> None:
+                self.last = reading
+
+    The web server otherwise refuses them, since NaN passes checks such as `amount <= 0`.
+    """
+
+
+@frozen
+class Guest:
+    """What a caller function returns to admit a visitor who is not logged in.
+
+        def who(token: str) -> str | Guest | None:
+            return user_of(token) if token else Guest()
+
+    Handlers see no `context.caller`. Each guest's page has limits of its own, and so has each
+    address that sends HTTP requests.
+    """
+
+    group: str = ""
+    """Guests of the same group, such as `request.address`, share their limits instead."""

@@ -1,0 +1,95 @@
+"""Finds the numbers that a stranger may not send: NaN, infinities and absurd Decimals.
+
+NaN fails every comparison, so it passes a handler's checks, and arithmetic on 1E+999999 can stall a
+replica. A field accepts them if its annotation has `Unbounded`, or if the value is its default.
+"""
+
+import dataclasses
+import math
+from collections.abc import Collection, Iterable, Mapping
+from decimal import Decimal
+from functools import lru_cache
+from typing import Any, cast, get_args, get_type_hints
+
+import attrs
+
+from ...actors.codec.message_codec import CLASSES_MAX
+from ...actors.codec.records import field_names, is_record
+from ...actors.codec.unions import is_tagged_union
+from ...actors.web_options import Unbounded
+
+EXPONENT_MAX = 100
+"""A Decimal has at most about this many digits on each side of its point."""
+PLAIN = frozenset((int, str, bytes, bool, type(None)))
+
+
+def may_be_extreme(cls: type) -> bool:
+    """Whether messages of this class need the check."""
+    return bool(_checked_fields(cls))
+
+
+def extreme_number(message: object) -> str | None:
+    """The reason for refusing a decoded message, if there is one."""
+    found = _find(message)
+    if found is None:
+        return None
+    path, number = found
+    is_finite = isinstance(number, Decimal) and number.is_finite()
+    wanted = f"have at most {EXPONENT_MAX} digits on each side of the point"
+    return f"`{path[1:]}` must {wanted if is_finite else 'be a finite number'}, not {number!s:.40}"
+
+
+def _find(value: Any) -> tuple[str, float | Decimal] | None:
+    """The first extreme number in a value, and the names of the fields that lead to it."""
+    cls = cast(type[Any], type(value))
+    if cls in PLAIN:
+        return None
+    if isinstance(value, float | Decimal):
+        return ("", value) if _is_extreme(value) else None
+    if is_record(cls):
+        for name in _checked_fields(cls):
+            found = _find(held := getattr(value, name))
+            if found and repr(held) != repr(_default(cls, name)):
+                return f".{name}{found[0]}", found[1]
+        return None
+    parts: Iterable[object] = ()
+    if issubclass(cls, Mapping):
+        parts = value.items()
+    elif issubclass(cls, Collection):
+        parts = value
+    return next(filter(None, map(_find, parts)), None)
+
+
+def _is_extreme(number: float | Decimal) -> bool:
+    if not isinstance(number, Decimal):
+        return not math.isfinite(number)
+    exponent = number.as_tuple().exponent
+    return isinstance(exponent, str) or exponent < -EXPONENT_MAX or number.adjusted() > EXPONENT_MAX
+
+
+def _default(cls: type, name: str) -> object:
+    if attrs.has(cls):
+        default: Any = attrs.fields_dict(cls)[name].default
+        factory = getattr(default, "factory", None)
+        return factory() if factory and not default.takes_self else default
+    field = cast(Any, cls).__dataclass_fields__[name]
+    has_factory = field.default_factory is not dataclasses.MISSING
+    return field.default_factory() if has_factory else field.default
+
+
+@lru_cache(CLASSES_MAX)
+def _checked_fields(cls: type) -> list[str]:
+    """Those whose annotation has anything besides integers and text, and not `Unbounded`."""
+    hints = get_type_hints(cls, include_extras=True)
+    leaves = {name: [*_leaves(hints[name])] for name in field_names(cls)}
+    return [
+        name
+        for name, found in leaves.items()
+        if not any(leaf is Unbounded for leaf in found)
+        and not all(isinstance(leaf, type) and leaf in PLAIN for leaf in found)
+    ]
+
+
+def _leaves(hint: Any) -> Iterable[object]:
+    parts = hint.alternatives if is_tagged_union(hint) else get_args(hint)
+    return (leaf for part in parts for leaf in _leaves(part)) if parts else [hint]
