@@ -13,11 +13,12 @@ import enum
 from dataclasses import dataclass
 from decimal import Decimal
 from math import inf, nan
-from typing import Literal
+from typing import Annotated, Literal
 from uuid import UUID
 
 import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
+from leftfold import Unbounded
 from leftfold import actor as actor_class
 from leftfold import command, effect, event, handler, index, invariant, message, on_result
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
@@ -79,6 +80,27 @@ def _annotated(cls):
     return [(name, type_.annotation()) for name, type_ in cls.fields]
 
 
+def _accepted(field, fields):
+    """The same parameters, as the web server is to check them."""
+    return [
+        (
+            name,
+            f"Annotated[{hint}, Unbounded]"
+            if field.is_unbounded and name == field.argument
+            else hint,
+        )
+        for name, hint in fields
+    ]
+
+
+def _guarded(decorator, allow):
+    if not allow:
+        return decorator
+    return (
+        f"{decorator[:-1]}, allow={allow})" if "(" in decorator else f"{decorator}(allow={allow})"
+    )
+
+
 def _options(**options):
     given = ", ".join(f"{name}={value!r}" for name, value in options.items() if value)
     return f"({given})" if given else ""
@@ -118,7 +140,9 @@ class _Actor:
             f"{head}\n" + indent("\n\n".join([fields, *self.members]), "    ")
         )
 
-    def _method(self, role, name, body, fields=(), returns="None", was="", is_internal=False):
+    def _method(
+        self, role, name, body, fields=(), returns="None", was="", is_internal=False, allow=""
+    ):
         """Add a command, a query or a timer, with its message class if the style needs one."""
         message, is_web = self.actor.message_name(name), role != "timer" and not is_internal
         if role == "command" and self.module.rejects_all:
@@ -128,14 +152,14 @@ class _Actor:
         if self.actor.is_plain:
             options = _options(web=is_web, internal=is_internal, was=was * (was != name))
             parameters = [f"{field}: {annotation}" for field, annotation in fields]
-            self._member(f"@{role}{options}", name, parameters, returns, body)
+            self._member(_guarded(f"@{role}{options}", allow), name, parameters, returns, body)
             return
         self.module.message(message, "" if role == "timer" else f"Command[{returns}]", fields)
         self.module.web += [message] * is_web
         decorator = {"command": "@handler", "query": "@query", "timer": "@on_timer"}[role]
         body = "".join(f"{field} = sent.{field}\n" for field, _ in fields) + body
         decorator += _options(internal=is_internal)
-        self._member(decorator, name, [f"sent: {message}"], returns, body)
+        self._member(_guarded(decorator, allow), name, [f"sent: {message}"], returns, body)
 
     def _member(self, decorator, name, parameters, returns, body):
         if not self.actor.is_plain:
@@ -165,6 +189,7 @@ class _Actor:
         if ECHOING_READER in self.module.readers:
             reply = field.argument if actor.is_plain else f"{returns}({field.argument})"
             was = f"{former.method}_echo"
+            fields = _accepted(field, fields)
             self._method("query", f"{field.method}_echo", f"return {reply}", fields, returns, was)
         if field.index:
             self._lookup(field, former)
@@ -196,16 +221,17 @@ class _Actor:
         )
         message = command_type(actor, field, name)
         returns = reply_type(actor, field).annotation() if route.has_reply else "None"
+        accepted = _accepted(field, _annotated(message))
         if route.is_function:
             was = command_type(self.former, former, name).name
             decorator = f"@command{_options(web=True, was=was * (was != message.name))}"
-            parameters = ["context: Context", *map(": ".join, _annotated(message))]
+            parameters = ["context: Context", *map(": ".join, accepted)]
             self.module.functions.append(
                 _function(decorator, message.name, parameters, returns, body)
             )
             return
         method, was = method_name(field, name), method_name(former, name)
-        self._method("command", method, body, _annotated(message), returns, was)
+        self._method("command", method, body, accepted, returns, was, allow=field.allow)
         if route.later in ("timer", "schedule"):
             body = self._write(field, name, field.argument)
             if route.later == "schedule":

@@ -25,9 +25,23 @@ class Field:
     """Whether only `CONFIDANT` receives its events."""
     changes: tuple = ()
     """Those of `FIELD_CHANGES` that the upgrade makes."""
+    allow: str = ""
+    """One of `GUARDS`, for the methods that write it."""
+    is_unbounded: bool = False
+    """Whether the web server lets NaN and the like into its arguments."""
 
 
 CONFIDANT = "ann"
+GUARDS = {
+    "": lambda caller, is_sound: True,
+    '"anyone"': lambda caller, is_sound: True,
+    '"users"': lambda caller, is_sound: caller is not None,
+    'lambda: ["ann", "cy"]': lambda caller, is_sound: caller in ("ann", "cy"),
+    'lambda actor: {"ann", "cy"} if actor.is_sound else "bob"': lambda caller, is_sound: (
+        caller in (("ann", "cy") if is_sound else ("bob",))
+    ),
+}
+"""The source of an `allow=`, and whom it admits to an actor whose invariant holds or not."""
 BOOKKEEPING = (Field("is_sound", BOOL, True), Field("ticks", INT, 0), Field("alarm", INT, 0))
 """Every actor has these: its invariant, a count by which a test sees that delayed work is done,
 and the id of its running schedule."""

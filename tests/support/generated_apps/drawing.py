@@ -4,7 +4,7 @@ from random import Random
 
 from attrs import evolve
 
-from .cases import FIELD_CHANGES, ActorType, Call, Case, Field
+from .cases import FIELD_CHANGES, GUARDS, ActorType, Call, Case, Field
 from .field_types import (
     FLAVORS,
     NONE,
@@ -154,7 +154,9 @@ def _draw_field(rng, names, scope, is_plain):
     name, method = (names.of_member(scope, ACTOR_BASE * is_plain) for _ in range(2))
     argument, event = names.of_member([]), names.of_class()
     is_private = rng.random() < 0.2
-    return Field(name, type_, default, method, argument, event, index, is_private, tuple(changes))
+    field = Field(name, type_, default, method, argument, event, index, is_private, tuple(changes))
+    allow = rng.choice(list(GUARDS)) if rng.random() < 0.4 else ""
+    return evolve(field, allow=allow, is_unbounded=rng.random() < 0.5)
 
 
 def can_be_indexed(type_):

@@ -2,7 +2,7 @@
 
 from attrs import define, field, frozen
 
-from .cases import ENDINGS, REASON, Call
+from .cases import ENDINGS, GUARDS, REASON, Call
 from .field_types import NONE, Class, Type
 from .routes import ROUTES, command_type, later_type, reply_of, route_reply_type
 from .values import Member, Record, source
@@ -104,10 +104,23 @@ class Model:
         key = [call.key] * ROUTES[call.route].is_function
         return type_, type_.of(*key, call.value, call.ending)
 
+    def is_forbidden(self, call, via, caller):
+        """Imports and posts are not checked, and the app's functions have no guards."""
+        fields = self.actors[call.actor].fields
+        if via in ("import", "post") or ROUTES[call.route].is_function:
+            return False
+        return not GUARDS[fields[call.field].allow](caller, self._values(call)[len(fields)])
+
     def run(self, call, via, caller):
         """Run a call's command and whatever it sets off. Return the command's run."""
         actor, route = self.actors[call.actor], ROUTES[call.route]
         declared, before = actor.fields[call.field], self.state
+        if self.is_forbidden(call, via, caller):
+            sent = (call.actor, call.key), self.message(call)
+            command = self._log(before, via, caller, *sent, "FORBIDDEN")
+            if via == "on_leave":
+                self._tick(call, via, caller, "left")
+            return command
         status, reason = ("OK", None) if route.later else self._write(call)
         if call.route == "catch" and call.ending in ("reject", "raise"):
             status, reason = "OK", None

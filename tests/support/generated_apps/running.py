@@ -1,5 +1,7 @@
 """Runs one case, and collects everything in which the product and the model disagree."""
 
+from attrs import evolve
+
 from .cases import Call
 from .findings import Refused, expect
 from .in_process import InProcess
@@ -63,7 +65,7 @@ def _send(world, call):
         raise answer
     run = world.model.run(call, source.via, source.caller)
     with world.checking(f"the route {call.route}"):
-        world.settle(call)
+        world.settle(evolve(call, route="put") if run.status == "FORBIDDEN" else call)
     if answer is None:
         return
     expect("status", answer.status, run.status)

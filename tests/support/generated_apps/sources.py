@@ -14,7 +14,7 @@ from .cases import CONFIDANT
 from .findings import expect
 from .routes import ROUTES, command_type
 from .values import source as source_of
-from .web_clients import USER, actor_expression, key_text
+from .web_clients import USER, actor_expression, key_text, may_be_refused
 from .worlds import answer_of, attempt
 
 IMPORTED = "imported.jsonl"
@@ -71,7 +71,11 @@ def web_name(type_):
     return type_.name.rpartition(".")[2]
 
 
-@source("HTTP", "client", USER)
+def _is_admitted(call, field):
+    return not may_be_refused(call, field)
+
+
+@source("HTTP", "client", USER, can_carry=_is_admitted)
 def _http(world, call, headers=None):
     type_, message = world.model.message(call)
     address = world.model.actors[call.actor].name, key_text(call.key)
@@ -79,11 +83,12 @@ def _http(world, call, headers=None):
     return world.web.request("ask", names, type_.to_json(message), headers)
 
 
-@source("HTTP with an idempotency key", "idempotency_key", USER)
+@source("HTTP with an idempotency key", "idempotency_key", USER, can_carry=_is_admitted)
 def _http_twice(world, call):
     headers = {"Idempotency-Key": f"step {len(world.model.history)}"}
     answer = _http(world, call, headers)
-    expect("answer to the repeat", _http(world, call, headers), answer)
+    if answer.status != "FORBIDDEN":  # That is not stored, so the repeat would be a second run.
+        expect("answer to the repeat", _http(world, call, headers), answer)
     return answer
 
 
@@ -95,7 +100,7 @@ def call_expression(model, call, verb, app="app"):
     return f"{to}.{verb}({json.dumps(web_name(type_))}, {type_.to_javascript(message)})"
 
 
-@source("JavaScript", "client", USER)
+@source("JavaScript", "client", USER, can_carry=_is_admitted)
 def _javascript(world, call):
     return world.page.run(f"return {call_expression(world.model, call, 'ask')}")
 
@@ -103,7 +108,8 @@ def _javascript(world, call):
 def _can_be_left(call, field):
     """Its timers would run in no particular order with the command that signals the leaving."""
     size = len(source_of((call.key, field.argument, call.value, call.ending)).encode())
-    return size < ON_LEAVE_BYTES_MAX // 2 and not ROUTES[call.route].later
+    is_plain = not ROUTES[call.route].later and _is_admitted(call, field)
+    return size < ON_LEAVE_BYTES_MAX // 2 and is_plain
 
 
 @source("onLeave", "on_leave", LEAVER, can_carry=_can_be_left)

@@ -13,7 +13,7 @@ from random import Random
 
 from attrs import frozen
 
-from leftfold import ActorFailed, Rejected
+from leftfold import ActorFailed, Forbidden, Rejected
 
 from .app_source import app_source
 from .field_types import Items
@@ -48,6 +48,8 @@ def answer_of(reply):
     """From a Python client's reply or exception."""
     if isinstance(reply, Rejected):
         return Answer("REJECTED", reply.reason)
+    if isinstance(reply, Forbidden):
+        return Answer("FORBIDDEN", reply.reason)
     if isinstance(reply, ActorFailed):
         return Answer("FAILED", str(reply))
     if isinstance(reply, Exception):
@@ -58,7 +60,7 @@ def answer_of(reply):
 def attempt(send, *arguments, **options):
     try:
         return answer_of(send(*arguments, **options))
-    except (Rejected, ActorFailed) as error:
+    except (Rejected, Forbidden, ActorFailed) as error:
         return answer_of(error)
 
 

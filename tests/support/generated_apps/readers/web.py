@@ -14,7 +14,7 @@ from ..model import Model
 from ..programs import leftfold
 from ..routes import reply_of, reply_type
 from ..sources import call_expression
-from ..web_clients import USER, actor_expression, fetch, key_text
+from ..web_clients import USER, actor_expression, fetch, key_text, may_be_refused
 from .registry import expected_events, reader
 
 TYPESCRIPT = Path("typescript")
@@ -57,7 +57,7 @@ def _parameters(world):
             texts = [_parameter(*child) for child in inner.children(call.value)]
         elif inner.family == "array":
             continue  # Left out, it would be None.
-        if keys and None not in texts:
+        if keys and None not in texts and not may_be_refused(call, field):
             names = [actor.name, key_text(keys[0]), _web_method(actor, f"{field.method}_echo")]
             query = "?" + urlencode([(field.argument, text) for text in texts])
             with world.checking():
