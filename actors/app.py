@@ -87,6 +87,8 @@ class App:
             )
         self.namespace: dict[str, Any] = sys._getframe(1).f_globals  # pyright: ignore[reportPrivateUsage]
         """The globals of the module that creates the App, where its invariants are."""
+        self.recursion_limit = sys.getrecursionlimit()
+        """What the app's modules have set: see determinism/stack_allowance.py."""
         self.name = name
         self.build = build
         self._contents = Contents(actors, functions, self.namespace)

@@ -386,7 +386,9 @@ class Context:
         apart. With `catch_up=False`, only the first of them does.
         """
         self._check_handler("schedule")
-        schedule, first_ns = new_schedule(cron, every, zone, catch_up, self.time_ns)
+        schedule, first_ns = new_schedule(
+            cron, every, zone, catch_up, self.time_ns, self._state, self._rules
+        )
         id = self.set_timer(message, at_ns=first_ns)
         cast(SetTimer, self._outputs[-1]).schedule = attrs.evolve(schedule, timer_id=id)
         return id

@@ -27,6 +27,7 @@ from attrs import define, frozen
 from .app import App
 from .app_warnings import AppWarning, Listener
 from .clock.instants import datetime_of, instant_ns
+from .determinism.address_hashes import ReversedSets
 from .effect import Effect, GaveUp
 from .errors import ActorsError, Rejected  # noqa: F401 (it was released here)
 from .limits import SECOND_NS, Limits
@@ -351,6 +352,10 @@ class Folded:
 
         The outputs must match at each entry, and the state at the end.
         """
+        with ReversedSets():
+            self._replay(every)
+
+    def _replay(self, every: int) -> None:
         app, load = self._builds()
         limits, seed = self.machine.limits, self.machine.seed
         machine = Machine(app, limits, seed, load=load)

@@ -2,4 +2,5 @@
 
 instants.py    nanoseconds to and from `datetime` and `timedelta`
 schedules.py   recurring timers
+zones.py       the rules of time zones, as a build keeps them
 """

@@ -1,29 +1,41 @@
 """Recurring timers: when each run is due.
 
 A schedule is a timer that is set again, under the same id, just before its method runs. Both happen in
-one log entry, so each run happens exactly once. Cron expressions are read by cronsim, in zones from the
-tzdata package: the machine's own zone files could differ between replicas.
+one log entry, so each run happens exactly once. Cron expressions are read by cronsim, with the
+active build's rules for their zone (zones.py).
 """
 
-from datetime import UTC, timedelta, tzinfo
-from functools import cache
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta, tzinfo
 
 from attrs import evolve
 
 from .. import _native
-from ..errors import ContextMisuse
+from ..errors import ActorsError, ContextMisuse
 from ..machine_state.pending_effects import NEVER_NS
-from ..machine_state.timers import Schedule, Timer, Timers
+from ..machine_state.state import State
+from ..machine_state.timers import Schedule, Timer
+from ..protocol.build_record import environment_of
+from ..protocol.rules import Rules
 from .instants import datetime_of, duration_ns, instant_ns
+from .zones import zone_of
 
 LIBRARIES = ("cronsim", "tzdata")
 """Their versions are part of the build of an app that has schedules."""
 EVERY_MIN = timedelta(milliseconds=1)
 CRON_LENGTH_MAX = 200
+SHIFT_MAX_NS = 3 * 3600 * 10**9
+"""How far a new release of tzdata is assumed to move a zone whose old rules are unknown."""
 
 
 def new_schedule(
-    cron: object, every: object, zone: object, catch_up: bool, now_ns: int
+    cron: object,
+    every: object,
+    zone: object,
+    catch_up: bool,
+    now_ns: int,
+    state: State,
+    rules: Rules,
 ) -> tuple[Schedule, int]:
     """The schedule that a handler asks for, still without an id, and the time of its first run."""
     if (cron is None) == (every is None):
@@ -39,9 +51,11 @@ def new_schedule(
         raise ContextMisuse('write a schedule as text: "0 9 * * MON", zone="Europe/Berlin"')
     else:
         schedule = Schedule(0, 0, cron, "UTC" if zone is None else str(zone), bool(catch_up))
-    mode = _native.swap_call_mode(0)  # Loading a zone reads a file.
+    mode = _native.swap_call_mode(0)  # The first use imports modules, and reads files.
     try:
-        first_ns = _next_run_ns(schedule, now_ns, now_ns)
+        first_ns = _native.call_with_stack(
+            _native.STACK_CALLS_MIN, _next_run_ns, schedule, now_ns, now_ns, state.build, rules
+        )
     finally:
         _native.swap_call_mode(mode)
     if first_ns is None:
@@ -49,46 +63,108 @@ def new_schedule(
     return schedule, first_ns
 
 
-def take_run(timers: Timers, timer: Timer, now_ns: int) -> None:
+def take_run(state: State, timer: Timer, rules: Rules) -> None:
     """Remove a timer that is due. If it is a schedule, set it again for its next run."""
+    timers = state.timers
     schedule = timers.schedules.get(timer.id)
     timers.take(timer.id)
     if schedule is None:
         return
-    after_ns = timer.deadline_ns if schedule.catch_up else now_ns
-    next_ns = _next_run_ns(schedule, timer.deadline_ns, after_ns)
+    after_ns = timer.deadline_ns if schedule.catch_up else state.time_ns
+    next_ns = _next_run_ns(schedule, timer.deadline_ns, after_ns, state.build, rules)
     if next_ns is not None:
         timers.restore(evolve(timer, deadline_ns=next_ns))
         timers.schedules[timer.id] = schedule
 
 
-def _next_run_ns(schedule: Schedule, last_ns: int, after_ns: int) -> int | None:
+def check_zones(state: State, build: bytes) -> None:
+    """Raises ActorsError if this build cannot continue a schedule, because its tzdata is too old."""
+    zones = environment_of(build).zones
+    for schedule in state.timers.schedules.values() if zones else ():
+        if schedule.cron and zone_of(schedule.zone, zones) is None:
+            raise ActorsError(
+                f"a schedule uses the time zone {schedule.zone}, which its tzdata lacks: "
+                "install a newer tzdata"
+            )
+
+
+def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
+    """Another build has taken effect. Move each pending run to where its rules put the same local
+    time: otherwise they could make that time come again, or have it pass unnoticed."""
+    old, new = environment_of(former_build).zones, environment_of(state.build).zones
+    timers = state.timers
+    for id, schedule in timers.schedules.items() if new else ():
+        if old.get(schedule.zone) == new.get(schedule.zone) or not schedule.cron:
+            continue
+        timer, parked = timers.by_id[id], timers.parked.get(id)
+        due_ns = (parked or timer).deadline_ns
+        old_zone = zone_of(schedule.zone, old) if old else None
+        moved_ns = _moved_run_ns(schedule, due_ns, old_zone, state.build, rules)
+        if parked is not None:
+            timers.parked[id] = evolve(parked, deadline_ns=moved_ns)
+        elif moved_ns != due_ns:
+            timers.restore(evolve(timer, deadline_ns=moved_ns))
+
+
+def _moved_run_ns(
+    schedule: Schedule, due_ns: int, old_zone: tzinfo | None, build: bytes, rules: Rules
+) -> int:
+    match_ns = _next_run_ns(schedule, due_ns, due_ns - 1, build, rules) or due_ns
+    if old_zone is None:  # A run that is late is harmless. One that is early would be repeated.
+        return match_ns if match_ns - due_ns <= SHIFT_MAX_NS else due_ns
+    old_time, zone = datetime_of(due_ns).astimezone(old_zone), _zone(schedule.zone, build)
+    is_unmoved = old_time.utcoffset() == old_time.astimezone(zone).utcoffset()
+    if is_unmoved or (match_ns == due_ns and not _has_fixed_times(schedule.cron)):
+        return due_ns
+    return instant_ns(_first_occurrence(old_time, zone), "cron")
+
+
+def _next_run_ns(
+    schedule: Schedule, last_ns: int, after_ns: int, build: bytes, rules: Rules
+) -> int | None:
     """The first run after `after_ns`; None if there is none before log time ends."""
     if schedule.every_ns:
         next_ns = after_ns + schedule.every_ns - (after_ns - last_ns) % schedule.every_ns
         return next_ns if next_ns < NEVER_NS else None
-    from cronsim import CronSim, CronSimError  # Few applications need it.
-
-    try:
-        moments = CronSim(schedule.cron, datetime_of(after_ns).astimezone(_zone(schedule.zone)))
-    except CronSimError as error:
-        raise ContextMisuse(f"{schedule.cron!r} is not a valid cron expression: {error}") from None
-    for moment in moments:
+    zone = _zone(schedule.zone, build)
+    for moment in _matches(schedule.cron, datetime_of(after_ns), zone, rules):
         # In the hour that is repeated when clocks go back, the first match may be in the past.
         if (next_ns := instant_ns(moment, "cron")) > after_ns:
             return next_ns if next_ns < NEVER_NS else None
     return None
 
 
-@cache
-def _zone(name: str) -> tzinfo:
-    if name == "UTC":
-        return UTC
-    from importlib.resources import files
-    from zoneinfo import ZoneInfo
+def _matches(cron: str, after: datetime, zone: tzinfo, rules: Rules) -> Iterator[datetime]:
+    from cronsim import CronSim, CronSimError  # Few applications need it.
 
-    package = files("tzdata")
-    if name not in package.joinpath("zones").read_text().split():
+    local = after.astimezone(zone)
+    try:
+        # cronsim allows for clock changes only if there are five fields.
+        has_six = rules.six_fields_follow_clock_changes and len(cron.split()) == 6
+        if has_six and _has_fixed_times(cron):
+            on_the_clock = CronSim(cron, local.replace(tzinfo=None))
+            return (_first_occurrence(time, zone) for time in on_the_clock)
+        return CronSim(cron, local)
+    except CronSimError as error:
+        raise ContextMisuse(f"{cron!r} is not a valid cron expression: {error}") from None
+
+
+def _has_fixed_times(cron: str) -> bool:
+    """Whether the expression follows the clock on the wall, and not elapsed time."""
+    minute, hour = cron.split()[-5:-3]
+    return not minute.startswith("*") and not hour.startswith("*")
+
+
+def _first_occurrence(time: datetime, zone: tzinfo) -> datetime:
+    """When the zone's clocks first show this time. If they skip it, the end of that gap."""
+    local = time.replace(tzinfo=zone, fold=0)
+    while local != local.astimezone(UTC).astimezone(zone):
+        local = local.replace(second=0) + timedelta(minutes=1)
+    return local
+
+
+def _zone(name: str, build: bytes) -> tzinfo:
+    zone = zone_of(name, environment_of(build).zones)
+    if zone is None:
         raise ContextMisuse(f"{name!r} is not a time zone: use a name such as 'Europe/Berlin'")
-    with package.joinpath(f"zoneinfo/{name}").open("rb") as file:
-        return ZoneInfo.from_file(file, key=name)
+    return zone

@@ -3,6 +3,9 @@
 advice.py          the sources of nondeterminism, and what to use in place of each
 handler_code.py    checks a handler's bytecode when its class is defined
 handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
+caching.py         recognizes the functions that fill a cache, which that check leaves alone
+address_hashes.py  finds results that depend on a set whose order differs in each process
+stack_allowance.py how many calls a handler may nest; with stack_allowance.c
 secure_random.py   random numbers that clients cannot predict
 portable_math.py   `**` and `math` with the same results on every machine
 portable_sum.c     `sum` with the results of a chosen Python

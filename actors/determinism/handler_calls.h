@@ -1,6 +1,6 @@
 /* Calls a handler with its nondeterministic calls intercepted; see handler_calls.c. */
 #pragma once
-#include "conversions.h"
+#include "stack_allowance.h"
 
 /* The handler that runs in a thread. */
 struct running_handler {
@@ -19,6 +19,7 @@ enum {
     PORTABLE_FLOATS = 1,
     CHECKED_CALLS = 2,
     TRACKED_WRITES = 4,
+    REVERSED_SETS = 8, /* in tests: see address_hashes.py */
     SORTED_SETS = 16,
     TABLE_ORDER = 32, /* an exception to SORTED_SETS, for old entries: see in_reading_order */
     /* At most one of these: `sum` gives the results of that version of Python. */

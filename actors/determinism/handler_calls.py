@@ -4,8 +4,8 @@ hook divert those calls here.
 
 The verdict is replicated state, so changing the lists here requires a new rule (rules.py). It must
 not depend on a process's history, or on who is observing it. Imports, logging, debuggers, signal
-handlers and finalizers are therefore exempt. Libraries and caching functions may read, since they
-do so only on first use.
+handlers and finalizers are therefore exempt. Libraries and functions that may cache can read, since
+they do so only on first use. One that certainly fills a cache may call anything, with a warning.
 
 The failure message has no file or line, because replicas of one build may differ in comments and
 file names. Each machine keeps the line outside its state (`RefusedCall.line`).
@@ -28,14 +28,17 @@ from datetime import date, datetime
 from functools import cache, partial, wraps
 from inspect import CO_VARARGS
 from types import BuiltinFunctionType, CodeType, FrameType
-from typing import Any
+from typing import Any, ClassVar
 
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
 from ..app import App
+from ..app_warnings import Place, warn
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed
+from ..protocol.rules import NEWEST, Rules
 from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Source
+from .caching import fills_cache
 from .handler_code import STORE_GLOBAL
 from .python_versions import RUNNING, sum_of
 
@@ -93,6 +96,12 @@ _application_packages: set[str] = set()
 """The packages that define actors."""
 _import_locks: object = getattr(sys.modules["_frozen_importlib"], "_module_locks", True)
 """Empty unless a module is being imported, which saves most sums a walk over the stack."""
+
+
+class Checks:
+    """One thread runs all handlers of a process, so its machine records the active rules here."""
+
+    rules: ClassVar[Rules] = Rules(NEWEST)
 
 
 def install(app: App) -> None:
@@ -210,6 +219,17 @@ def _check(source: Source, call: str) -> None:
     if source.may_be_cached and (_is_library(app_frames) or any(map(_may_cache, app_frames))):
         return
     if any(map(_is_bystander, frames)):
+        return
+    caching = next(filter(fills_cache, app_frames), None) if Checks.rules.caches_unchecked else None
+    if caching is not None:
+        warn(
+            "W401",
+            f"{caching.f_code.co_qualname} uses {source.name} while it fills a cache, so each "
+            "process may cache another value",
+            f"If the value depends on it, {source.remedy}; if not, put the call under "
+            "`with leftfold.unchecked():`",
+            at=Place(caching.f_code.co_filename, caching.f_lineno),
+        )
         return
     ends = app_frames[:1] + app_frames[1:][-1:]
     locations = (f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in ends)

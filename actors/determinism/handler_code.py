@@ -234,6 +234,7 @@ def _refused(value: object) -> tuple[str, str] | None:
     return None
 
 
+SET_ORDER = "makes a set, whose order may differ in each process"
 CONSTANT = (int, float, str, bytes, bool, tuple, frozenset)
 """Global values that change only if a function assigns to their names."""
 
@@ -254,6 +255,14 @@ def suspicion(function: Callable[..., object]) -> str:
     return constants[0] if constants else f"look for it in {file}:{code.co_firstlineno}"
 
 
+def likely_causes(function: Callable[..., object], sorts_sets: bool) -> Iterator[str]:
+    """The lines of a method that depend on something that may differ in each process."""
+    code, names = getattr(function, "__code__", None), getattr(function, "__globals__", {})
+    for line, description, is_certain in _dependencies(code, names) if code else ():
+        if code and is_certain and not (sorts_sets and description == SET_ORDER):
+            yield f"{file_name(code.co_filename)}:{line} {description}"
+
+
 def _dependencies(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[int, str, bool]]:
     """Yield (line, description, whether it is mutable) for each dependency of a method."""
     line = code.co_firstlineno
@@ -262,6 +271,8 @@ def _dependencies(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[int, 
         name = str(instruction.argval)
         if instruction.opname == "STORE_GLOBAL":
             yield line, f"changes the global {name}", True
+        elif instruction.opname == "BUILD_SET" or "<setcomp>" in name:
+            yield line, SET_ORDER, True
         elif instruction.opname != "LOAD_GLOBAL":
             continue
         elif name in names:
@@ -269,8 +280,10 @@ def _dependencies(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[int, 
             if value is not None and not callable(value) and not isinstance(value, ModuleType):
                 changes = not isinstance(value, CONSTANT) or _is_assigned(name, names)
                 yield line, f"reads the global {name}", changes
-        elif name in ("id", "hash", "set", "frozenset"):
-            yield line, f"uses {name}(), whose result or order differs in each process", True
+        elif name in ("set", "frozenset"):
+            yield line, SET_ORDER, True
+        elif name in ("id", "hash"):
+            yield line, f"uses {name}(), whose result may differ in each process", True
 
 
 def _is_assigned(name: str, names: dict[str, Any]) -> bool:

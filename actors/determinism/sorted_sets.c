@@ -7,7 +7,7 @@
 #include "handler_calls.h"
 #include "type_object.h"
 
-static PyObject *sort_members;
+static PyObject *sort_members, *reverse_members;
 static struct {
     getiterfunc iterate;
     reprfunc repr;
@@ -46,10 +46,20 @@ PyObject *in_reading_order(PyObject *items)
 
 /* The slots of sets */
 
+static int may_be_reversed(void) { return (running_mode() & (SORTED_SETS | REVERSED_SETS)) == REVERSED_SETS; }
+
+static PyObject *iterate_reversed(PyObject *set)
+{
+    PyObject *new_members = call_unintercepted(reverse_members, Py_BuildValue("(N)", members_in_table_order(set)), NULL);
+    PyObject *new_iterator = !new_members ? NULL : new_members == Py_None ? original.iterate(set) : PyObject_GetIter(new_members);
+    Py_XDECREF(new_members);
+    return new_iterator;
+}
+
 static PyObject *iterate_set(PyObject *set)
 {
     if (!(running_mode() & SORTED_SETS))
-        return original.iterate(set);
+        return may_be_reversed() ? iterate_reversed(set) : original.iterate(set);
     PyObject *new_members = sorted_members(set), *new_iterator = new_members ? PyObject_GetIter(new_members) : NULL;
     Py_XDECREF(new_members);
     return new_iterator;
@@ -79,6 +89,11 @@ static PyObject *call_list(PyObject *class, PyObject *const *arguments, size_t c
     /* The highest bit of the count is a flag. */
     if (count << 1 == 2 && !names && needs_sorting(arguments[0]))
         return sorted_members(arguments[0]);
+    if (count << 1 == 2 && !names && PyAnySet_CheckExact(arguments[0]) && may_be_reversed()) {
+        PyObject *new_iterator = iterate_reversed(arguments[0]), *new_list = new_iterator ? PySequence_List(new_iterator) : NULL;
+        Py_XDECREF(new_iterator);
+        return new_list;
+    }
     return original.call_list(class, arguments, count, names);
 }
 
@@ -126,11 +141,21 @@ static PyObject *intercept_set_iteration(PyObject *module, PyObject *sort)
     Py_RETURN_NONE;
 }
 
+static PyObject *intercept_unsorted_sets(PyObject *module, PyObject *reverse)
+{
+    (void)module;
+    if (!reverse_members)
+        reverse_members = Py_NewRef(reverse);
+    Py_RETURN_NONE;
+}
+
 int add_sorted_sets(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"intercept_set_iteration", intercept_set_iteration, METH_O, "(sort): in SORTED_SETS, sets iterate over sort(members)."},
+        {"intercept_unsorted_sets", intercept_unsorted_sets, METH_O,
+         "(reverse): in REVERSED_SETS, they iterate over reverse(members), unless that is None."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0;
+    return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, REVERSED_SETS) == 0;
 }

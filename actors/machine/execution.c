@@ -526,7 +526,10 @@ PyObject *answer_query(PyObject *self, PyObject *arguments)
     unsigned long long index;
     if (!PyArg_ParseTuple(arguments, "y*K", &slot, &index))
         return NULL;
-    PyObject *new_answer = answer_slot((struct command_loop *)self, slot.buf, (size_t)slot.len, index);
+    struct command_loop *loop = (struct command_loop *)self;
+    int limit = allow_stack(loop->executor ? ((struct handler_times *)loop->handlers)->calls_max : 0);
+    PyObject *new_answer = answer_slot(loop, slot.buf, (size_t)slot.len, index);
+    restore_stack(limit);
     PyBuffer_Release(&slot);
     return new_answer;
 }

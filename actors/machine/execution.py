@@ -15,6 +15,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Container
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
 import attrs
@@ -25,7 +26,7 @@ from ..app import App
 from ..codec.message_codec import codec_for
 from ..codec.set_order import SetOrder
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
-from ..determinism import handler_calls, python_versions
+from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
 from ..errors import Rejected, StrictViolation
 from ..limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from ..machine_state.state import State
@@ -111,7 +112,7 @@ class Executor(ABC):
         self._sorts_sets = app.sorts_sets(rules)
         query_mode = _native.PORTABLE_FLOATS if rules.floats_portable else 0
         query_mode |= _native.TRACKED_WRITES if rules.transactions else 0
-        query_mode |= _native.SORTED_SETS if self._sorts_sets else 0
+        query_mode |= _native.SORTED_SETS if self._sorts_sets else address_hashes.call_mode()
         query_mode |= python_versions.call_mode(rules, state.writer_python)
         self._call_mode = query_mode | (_native.CHECKED_CALLS if checks_calls else 0)
         self.context = self._new_context(seed)
@@ -120,8 +121,11 @@ class Executor(ABC):
         if self._call_mode:
             check_interpreter(with_sets=app.has_sets)
             handler_calls.install(app)
-        self.handlers = _native.HandlerTimes(metrics, self._call_mode)
-        self._query_handlers = _native.HandlerTimes(metrics, query_mode)
+        calls_max = stack_allowance.calls_max(app, state, rules)
+        self.handlers = _native.HandlerTimes(metrics, self._call_mode, calls_max)
+        self._query_handlers = _native.HandlerTimes(metrics, query_mode, calls_max)
+        self._with_stack = partial(_native.call_with_stack, calls_max)
+        """Decodes or encodes a message, which may be nested as deeply as in execution.c."""
         self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)
         """Position and line of the last refused calls."""
         self.last_error: BaseException | None = None
@@ -172,7 +176,7 @@ class Executor(ABC):
 
     def begin_entry(self, index: int, time_ns: int) -> None:
         """The executions that follow belong to this entry."""
-        DefaultValue.rules = self._rules
+        DefaultValue.rules = handler_calls.Checks.rules = self._rules
         SetOrder.is_encoded_sorted = self._sorts_sets
         self.context._index = index
         self.context.time_ns = time_ns
@@ -270,7 +274,7 @@ class Executor(ABC):
                 return self._text(Status.BAD_REQUEST, refusal)
             decode = route.decoder(version)
         try:
-            message = decode(body)
+            message = self._with_stack(decode, body)
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
@@ -343,7 +347,7 @@ class Executor(ABC):
         try:
             codec = self._query_codecs.get((id, version))
             if codec is None or (message := codec.decode(body)) is None:
-                message = target.route.decoder(version)(body)
+                message = self._with_stack(target.route.decoder(version), body)
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
@@ -506,7 +510,7 @@ class Executor(ABC):
 
     def _decode(self, target: Target, body: bytes) -> Any:
         try:
-            return target.decode(body)
+            return self._with_stack(target.decode, body)
         except MemoryError:
             raise
         except Exception as error:

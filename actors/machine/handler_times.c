@@ -74,7 +74,10 @@ static PyObject *call_from_python(PyObject *object, PyObject *arguments)
         PyErr_SetString(PyExc_ValueError, "there is no such row");
         return NULL;
     }
-    return call_handler(self, (size_t)row, call, (PyObject *[]){instance, message, context}, 3, NULL);
+    int limit = allow_stack(self->calls_max);
+    PyObject *new_result = call_handler(self, (size_t)row, call, (PyObject *[]){instance, message, context}, 3, NULL);
+    restore_stack(limit);
+    return new_result;
 }
 
 int has_handler_row(const struct handler_times *self, size_t row) { return !self->rows || row < self->rows; }
@@ -83,13 +86,14 @@ static PyObject *handlers_new(PyTypeObject *type, PyObject *arguments, PyObject 
 {
     (void)names;
     PyObject *words;
-    int mode = 0;
-    if (!PyArg_ParseTuple(arguments, "O|i", &words, &mode))
+    int mode = 0, calls_max = 0;
+    if (!PyArg_ParseTuple(arguments, "O|ii", &words, &mode, &calls_max))
         return NULL;
     struct handler_times *self = new_instance(type);
     if (!self)
         return NULL;
     self->mode = mode;
+    self->calls_max = calls_max;
     self->until = 1;
     self->random = 2463534242;
     if (words == Py_None)
@@ -122,7 +126,7 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(words or None[, mode]): calls of handlers, counted in rows of four words."},
+    {Py_tp_doc, "(words or None[, mode, calls_max]): calls of handlers, counted in rows of four words."},
     {Py_tp_new, handlers_new},
     {Py_tp_dealloc, handlers_end},
     {Py_tp_methods, methods},

@@ -23,7 +23,7 @@ from attrs import Factory, define
 
 from .. import _native
 from ..app import App
-from ..clock.schedules import take_run
+from ..clock.schedules import check_zones, follow_new_zones, take_run
 from ..determinism.secure_random import mix_entropy
 from ..errors import ActorsError
 from ..limits import Limits
@@ -280,18 +280,19 @@ class Machine:
         self.refused_name = self.refused_build = ""
         if self._load is not None:
             app = self._load(record)
-            if app.written is not self.app.written:
-                try:
+            try:
+                check_zones(former, body)
+                if app.written is not self.app.written:
                     self.state = build_change.convert(
                         self.app, app, self.state, self.limits, self.seed, body
                     )
-                except ActorsError as refused:
-                    self.refused_name = record.name
-                    self.refused_build = str(refused)[:REFUSAL_MAX]
-                    # Handlers import from the modules of the build that was loaded last.
-                    self._load(before or BuildRecord("", FIRST))
-                    return
-                self.app = app
+                    self.app = app
+            except ActorsError as refused:
+                self.refused_name = record.name
+                self.refused_build = str(refused)[:REFUSAL_MAX]
+                # Handlers import from the modules of the build that was loaded last.
+                self._load(before or BuildRecord("", FIRST))
+                return
         state = self.state
         is_same = before is not None and (
             before.name == record.name or record.is_called(before.name)
@@ -299,7 +300,7 @@ class Machine:
         if not is_same:
             state.previous_build = b"" if withdrawn else former.build
             state.withdrawn_build = withdrawn
-        state.build = body
+        former_build, state.build = former.build, body
         # A new release alone may change the name: of an app that includes the cache, or in a log
         # that has named no build so far.
         has_run = is_same or state.actors_count > 0
@@ -313,6 +314,8 @@ class Machine:
                 quarantines.end_all(state)
         for id in [] if is_same and new.transactions else list(state.timers.parked):
             state.timers.unpark(id)
+        if old.runs_follow_zone_rules or new.runs_follow_zone_rules:
+            follow_new_zones(state, former_build, new)
         if new.transactions and not old.transactions:
             adoption.adopt_all(self.app, state)
         elif old.transactions and not new.transactions:
@@ -548,11 +551,11 @@ class Machine:
             if timer.message_id != EFFECT or position in self._skips:
                 self._witness.timer(position, timer, id in timers.schedules)
             if position in self._skips:
-                take_run(timers, timer, state.time_ns)
+                take_run(state, timer, self.active_rules)
                 self._witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
             elif timer.message_id == EFFECT:
                 self._executor.begin(ordinal, EFFECT)
                 Effects(self.app, state, self._executor).fire(timer)
             else:
-                take_run(timers, timer, state.time_ns)
+                take_run(state, timer, self.active_rules)
                 self._executor.run_timer(ordinal, timer)

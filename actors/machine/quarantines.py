@@ -20,7 +20,7 @@ it resets the output digest, so that later divergences are detected.
 
 When another build of the application takes effect, quarantined actors accept messages again, with
 their current state. The exceptions are those whose state was lost: no snapshot could hold it, or
-the replicas have not agreed on one.
+the replicas have not agreed on one. An operator releases those (requests/quarantined_actors.py).
 """
 
 from typing import Any

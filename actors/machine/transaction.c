@@ -418,19 +418,32 @@ static PyObject *run(PyObject *object, PyObject *arguments)
         return NULL;
     if (number < 0 || number >= self->routes_count)
         return PyErr_Format(PyExc_ValueError, "there is no such route");
-    return run_checked(self, &self->routes[number], key, message);
+    int limit = allow_stack(self->times->calls_max);
+    PyObject *new_reply = run_checked(self, &self->routes[number], key, message);
+    restore_stack(limit);
+    return new_reply;
 }
 
 static PyObject *read_with(PyObject *object, PyObject *function)
 {
     struct transaction *self = (struct transaction *)object;
-    return is_active(self) ? call_in_mode(self->times->mode, function, NULL, 0, NULL) : NULL;
+    if (!is_active(self))
+        return NULL;
+    int limit = allow_stack(self->times->calls_max);
+    PyObject *new_result = call_in_mode(self->times->mode, function, NULL, 0, NULL);
+    restore_stack(limit);
+    return new_result;
 }
 
 static PyObject *prepare(PyObject *object, PyObject *unused)
 {
     (void)unused;
-    return none_if(is_active((struct transaction *)object) && prepare_commit((struct transaction *)object));
+    struct transaction *self = (struct transaction *)object;
+    if (!is_active(self))
+        return NULL;
+    int limit = allow_stack(self->times->calls_max), done = prepare_commit(self);
+    restore_stack(limit);
+    return none_if(done);
 }
 
 static PyObject *commit(PyObject *object, PyObject *unused)

@@ -186,7 +186,7 @@ class TransactionExecutor(Executor):
             reply = transaction.run(self._numbers[target.route], key, message)
             reply_id = target.replies[type(reply)]
             # Before the sends, which may change what the reply refers to.
-            body = encode_body(reply) if reply_id else b""
+            body = self._with_stack(encode_body, reply) if reply_id else b""
             del reply  # The commit copies whatever has a second reference.
             transaction.prepare()
         except BaseException as error:
@@ -239,7 +239,7 @@ class TransactionExecutor(Executor):
         def run() -> tuple[int, bytes]:
             reply = self._transaction.run(self._numbers[target.route], key, message)
             reply_id = target.replies[type(reply)]
-            return reply_id, encode_body(reply) if reply_id else b""
+            return reply_id, self._with_stack(encode_body, reply) if reply_id else b""
 
         try:
             reply_id, body = self._read(run, target.route.method.name)

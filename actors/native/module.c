@@ -12,6 +12,7 @@
  *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
  *   intercept       determinism/handler_calls.c       the clock, files, `**` and `sum`, when a handler reaches them
  *                   determinism/sorted_sets.c         the order of sets
+ *   call_with_stack determinism/stack_allowance.c     how deep a handler may recurse
  *   call_and_check  machine/legacy/nested_values.c           wrong values inside of an actor
  *   Sessions        machine_state/session_table.c     the session table; its rules are in machine_state/sessions.c
  *   RetainedEvents  machine_state/retained_events.c   the last events
@@ -88,7 +89,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
         add_index_functions(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_savepoint_functions(module) &&
-        add_context_calls(module) && add_handler_calls(module) && add_sorted_sets(module) &&
+        add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
         add_trial_rollback(module) && add_python_versions(module) && add_nested_values(module))
         return module;
     Py_XDECREF(module);

@@ -26,6 +26,7 @@ struct handler_times {
     uint32_t until;  /* calls until one is timed again */
     uint32_t random;
     int mode;        /* in which handlers are called: see call_in_mode */
+    int calls_max;   /* how many calls they may nest: see allow_stack */
     struct handler_thread thread; /* while the commands of an entry run */
 };
 

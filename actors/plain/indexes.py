@@ -128,14 +128,19 @@ def _kinds(info: inspect.Type) -> set[type]:
     return {scalar_class(info) or object}
 
 
-def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, _native.Index]:
-    """The indexes of one actor type. With `checks`, raises IndexViolated if its data does not fit."""
+def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
+    """The instances to index. Replicas may disagree about those that are quarantined."""
     instances = state.actors.get(actor.id) or Table[bytes, object]()
     if actor.indexes and any(id == actor.id for id, _ in state.quarantined):
-        in_service = (
+        return Table(
             item for item in instances.items() if (actor.id, item[0]) not in state.quarantined
         )
-        instances = Table(in_service)  # Replicas may disagree about the others.
+    return instances
+
+
+def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, _native.Index]:
+    """The indexes of one actor type. With `checks`, raises IndexViolated if its data does not fit."""
+    instances = in_service(actor, state)
     built: dict[str, _native.Index] = {}
     for name, field in actor.indexes.items():
         owner, holds = slot_owner(actor.cls, name), KINDS.get(field.kind, 0)

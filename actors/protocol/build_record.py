@@ -12,10 +12,11 @@ without a zero byte changes nothing: the first release logged only the names.
 import re
 import zlib
 from contextlib import suppress
+from functools import lru_cache
 from struct import Struct
 
 import msgspec
-from attrs import frozen
+from attrs import field, frozen
 
 END_OF_NAMES = b"\0"
 _RULES = Struct("<H")
@@ -55,17 +56,34 @@ class BuildRecord:
         return bool(name) and name in self.names.split("\n")
 
 
+@frozen
+class Environment:
+    """What a build had around it when it first ran, as far as the machine needs to know. It follows
+    the sources (`Extras` in runtime/builds/source_archive.py). Older releases recorded less."""
+
+    libraries: dict[str, str] = field(factory=dict[str, str])
+    """The versions of Python and of what the build imports."""
+    recursion_limit: int = 0
+    zones: dict[str, bytes] = field(factory=dict[str, bytes])
+    """The rules of the time zones (clock/zones.py), if the build may have schedules."""
+
+
+@lru_cache(4)
+def environment_of(body: bytes) -> Environment:
+    """The environment in this record; an empty one if it has none."""
+    record, modules = BuildRecord.read(body), zlib.decompressobj()
+    with suppress(zlib.error):
+        modules.decompress(record.sources if record else b"")
+        return msgspec.msgpack.decode(zlib.decompress(modules.unused_data), type=Environment)
+    return Environment()
+
+
 def python_of(body: bytes) -> int | None:
     """The minor version of the Python that wrote this record, or these names; None if they do not say.
 
-    Most builds have a name that ends with it. Others list it among the libraries that follow their
-    sources (runtime/builds/source_archive.py).
+    Most builds have a name that ends with it. Others list it among their libraries.
     """
     if named := _PYTHON_IN_NAME.search(body.partition(END_OF_NAMES)[0]):
         return int(named[1])
-    record, modules = BuildRecord.read(body), zlib.decompressobj()
-    with suppress(zlib.error, LookupError):
-        modules.decompress(record.sources if record else b"")
-        extras = msgspec.msgpack.decode(zlib.decompress(modules.unused_data))
-        return int(extras["libraries"]["Python"].partition(".")[2])
-    return None
+    minor = environment_of(body).libraries.get("Python", "").partition(".")[2]
+    return int(minor) if minor else None

@@ -104,6 +104,18 @@ class Rules:
     classes, if the build ran on Python 3.14 or later."""
     wills_wait_for_last_page = Rule(7)
     """A will does not run while another page of its caller has the same one. Before, it did."""
+    stack_allowance_fixed = Rule(7)
+    """A handler may nest as many calls as the build's recursion limit. Before, the frames of the
+    replica itself counted too."""
+    caches_unchecked = Rule(7)
+    """A function that fills a cache may make any call (determinism/caching.py). Before, its command
+    failed unless a query had filled the cache."""
+    six_fields_follow_clock_changes = Rule(7)
+    """A cron expression with seconds runs once if its time is skipped or repeated. Before, never or
+    twice."""
+    runs_follow_zone_rules = Rule(7)
+    """A pending run keeps its local time when a build has other rules for its zone. Before, it kept
+    its instant, and could happen twice."""
     restored_actors_checked = Rule(7)
     """A wrong value also fails its command if a failed call had deleted and recreated the actor.
     Before, the value stayed, and no snapshot could hold it."""

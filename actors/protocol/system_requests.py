@@ -221,6 +221,45 @@ class DiscardParked(Command[Affected]):
     id: int | None
 
 
+# Quarantined actors
+
+
+@attrs.frozen
+class QuarantinedRow:
+    """One of them as an operator sees it."""
+
+    actor_type: int
+    key: bytes
+    actor: str
+    key_text: str
+    index: int
+    code: str
+    reason: str
+
+
+@system_message()
+class QuarantinedRows:
+    rows: list[QuarantinedRow]
+    total: int
+
+
+@system_message(70, since=7)
+class ReleaseActor(Command[Done]):
+    """End the quarantine that began at this index."""
+
+    actor_type: int
+    key: bytes
+    index: int
+    deletes: bool
+
+
+@system_message(71, since=7)
+class ListQuarantined(Command[QuarantinedRows]):
+    """A query: a page of them, oldest first."""
+
+    skip: Count = 0
+
+
 # Export
 
 

@@ -2,10 +2,12 @@
 
 A build that may use files is written to a real directory, so that `__file__`, importlib.resources
 and pkgutil find its data files as they were. Files that the log does not keep are links to the
-current ones.
+current ones. Code that reads its own tracebacks keeps the file names with which it first ran.
 """
 
 import decimal
+import io
+import linecache
 import os
 import re
 import sys
@@ -75,6 +77,17 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
                 path.symlink_to(os.path.abspath(current_files[name]))
         self.root = root
 
+    def show_sources(self) -> None:
+        """Make tracebacks quote this build, although other code may be in its files by now."""
+        for path, text in self.archive.tracebacks.items():
+            lines = io.StringIO(text if text.endswith("\n") else f"{text}\n").readlines()
+            linecache.cache[path] = len(text), None, lines, path  # Without a time it never expires.
+
+    def hide_sources(self) -> None:
+        """Undo `show_sources`."""
+        for path in self.archive.tracebacks:
+            linecache.cache.pop(path, None)
+
     def kept_file(self, path: Path) -> Path | None:
         """The build's copy of a file in the application's directory, if it has one."""
         name = name_within(self.directory, path)
@@ -133,7 +146,8 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
 
     def get_code(self, fullname: str) -> CodeType:
         """The module's code."""
-        return compile(self.get_source(fullname), self._path(fullname), "exec", dont_inherit=True)
+        path = self.archive.extras.paths.get(fullname) or self._path(fullname)
+        return compile(self.get_source(fullname), path, "exec", dont_inherit=True)
 
     def get_source(self, fullname: str) -> str:
         """The module's source, which tracebacks and debuggers show."""

@@ -26,6 +26,8 @@ from typing import get_type_hints
 
 from attrs import define, field
 
+from ...actors import _native
+from ...actors._native import STACK_CALLS_MIN
 from ...actors.app import App
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import FIRST, NEWEST
@@ -77,6 +79,8 @@ class BuildLoader:
     """The files of the offered build, which stand in for those that the log does not keep."""
     _decimal: DecimalContext | None = field(default=None, init=False)
     """The recorded context with which the offered code runs."""
+    _tracebacks: dict[str, str] = field(factory=dict[str, str], init=False)
+    """What tracebacks show of the offered code. If the log says otherwise, its sources run instead."""
     _django: DjangoState = field(factory=DjangoState, init=False)
     _unkept_reads: list[Path] = field(factory=list[Path], init=False)
     """The files that the last import read, but that the log does not keep."""
@@ -103,6 +107,7 @@ class BuildLoader:
         try:
             archive = SourceArchive.of(app, name, directory)
             loader._offered_modules, loader._decimal = set(archive.modules), archive.extras.decimal
+            loader._tracebacks = archive.tracebacks
             loader._current_files = archive.local_files.wanted | archive.local_files.others
             archive, loader.omitted = archive.with_files(bytes_max)
             packed = archive.pack(bytes_max)
@@ -148,14 +153,16 @@ class BuildLoader:
                 f"The log follows rules {record.rules} of leftfold, and this version knows rules 1 to {NEWEST}: "
                 "start the version that the other replicas run, or a later one."
             )
-        if self._loaded is not None and self._loaded.build.can_run(build):
+        tracebacks = SourceArchive.unpack(record.sources).tracebacks if record.sources else {}
+        if self._loaded is not None and self._loaded.can_run(build, tracebacks):
             return self._loaded.app
         last = self._last
         self._unload()
-        if not record.sources or Build.read(self.offered.names).can_run(build):
+        is_offered = Build.read(self.offered.names).can_run(build)
+        if not record.sources or (is_offered and tracebacks in ({}, self._tracebacks)):
             self._use_recorded_context(record)
             return self.app
-        if last is not None and last.build.can_run(build):
+        if last is not None and last.can_run(build, tracebacks):
             self._enter(last.finder)
             _restore_modules(last.modules)
             self._loaded = last
@@ -208,13 +215,12 @@ class BuildLoader:
         module, _, attribute = archive.app.partition(":")
         try:
             with files_read(finder.kept_file) as read:
-                app = getattr(importlib.import_module(module), attribute)
+                app = _native.call_with_stack(STACK_CALLS_MIN, _import_app, module, attribute)
         except MemoryError:
             raise
         except Exception as error:
             reason = " ".join(traceback.format_exception_only(error)[-1].split())
             raise ImportError(reason) from error
-        assert isinstance(app, App), f"{archive.app} was an App"
         _resolve_annotations(app, finder.imported)
         if archive.extras.decimal is not None:
             setcontext(archive.extras.decimal.make())
@@ -253,6 +259,7 @@ class BuildLoader:
         self._django = finder.django.activate(self._modules)
         self._finder = finder
         sys.meta_path.insert(0, finder)
+        finder.show_sources()
         setcontext(finder.context)
         self._settings = use_settings(AppSettings(finder.archive.settings))
 
@@ -261,6 +268,7 @@ class BuildLoader:
         if self._finder is None:
             return
         sys.meta_path.remove(self._finder)
+        self._finder.hide_sources()
         modules = _remove_modules(self._finder.imported)
         if self._loaded is not None:
             self._loaded.modules = modules
@@ -272,6 +280,16 @@ class BuildLoader:
         use_settings(self._settings)
         _restore_modules(self._modules)
         self._modules = {}
+
+
+def _import_app(module: str, attribute: str) -> App:
+    """The App, with the recursion limit that its own modules set, and not that of another build."""
+    before = sys.getrecursionlimit()
+    app = getattr(importlib.import_module(module), attribute)
+    assert isinstance(app, App), f"{module}:{attribute} was an App"
+    after = sys.getrecursionlimit()
+    app.recursion_limit = STACK_CALLS_MIN if after == before else after
+    return app
 
 
 def _remove_modules(names: set[str]) -> dict[str, ModuleType]:
@@ -323,3 +341,7 @@ class ImportedBuild:
     finder: "ArchiveFinder"
     modules: dict[str, ModuleType] = field(factory=dict[str, ModuleType], init=False)
     """Its modules, while another build is loaded."""
+
+    def can_run(self, logged: Build, tracebacks: dict[str, str]) -> bool:
+        """Whether this is the code that a log has named, down to its tracebacks."""
+        return self.build.can_run(logged) and tracebacks == self.finder.archive.tracebacks

@@ -82,6 +82,8 @@ def load_app(
         use_settings(before)
     app = getattr(module, attribute, None)
     if isinstance(app, App):
+        if module_name not in known:  # It may have set the limit after creating the App.
+            app.recursion_limit = sys.getrecursionlimit()
         packages = frozenset(name for name in sys.modules.keys() - known if "." not in name)
         _imports.setdefault(app, Import(tuple(path.absolute() for path in files), packages))
         if used.defaults:

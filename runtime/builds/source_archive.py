@@ -22,6 +22,8 @@ import msgspec
 from attrs import evolve, field, frozen
 
 from ...actors.app import App
+from ...actors.clock.zones import installed_rules
+from ...actors.protocol.build_record import Environment
 from ..errors import OperatorError
 from .code_hash import SHIPPED, Code, code_hash
 from .data_files import DataFiles, find_data_files
@@ -35,6 +37,11 @@ NAMES_BYTES = 4 * 1024
 FILE_BYTES_MAX = 4 * 1024 * 1024
 """A larger data file is not even tried."""
 IMPORT = re.compile(r"^\s*(?:lazy\s+)?(?:import|from)\s+(\w+)", re.MULTILINE)
+SCHEDULES = re.compile(r"\.\s*schedule\b")
+SHOWS_PATHS = re.compile(
+    r"\b(?:format_(?:exc|exception|tb|stack)|extract_(?:tb|stack)|print_(?:exc|exception|tb|stack)"
+    r"\(.*file=|TracebackException|co_filename|getframeinfo|inspect\.stack)\b"
+)
 
 
 @frozen
@@ -65,14 +72,14 @@ class DecimalContext:
 
 
 @frozen
-class Extras:
+class Extras(Environment):
     """What a build had besides its sources when it first ran."""
 
     files: dict[str, bytes] = field(factory=dict[str, bytes])
     """Its data files (data_files.py)."""
-    libraries: dict[str, str] = field(factory=dict[str, str])
-    """The versions of what it imports (libraries.py)."""
     decimal: DecimalContext | None = None
+    paths: dict[str, str] = field(factory=dict[str, str])
+    """The file of each module, if the code may show that in a traceback."""
 
     @property
     def files_hash(self) -> str:
@@ -122,7 +129,15 @@ class SourceArchive:
         named = {
             top for source in code.sources for top in IMPORT.findall(modules[source.name].text)
         }
-        extras = Extras({}, versions_of(named | imported.packages), DecimalContext.current())
+        text = "\n".join(modules[source.name].text for source in code.sources)
+        paths = {source.name: str(source.file) for source in code.sources}
+        extras = Extras(
+            libraries=versions_of(named | imported.packages),
+            recursion_limit=app.recursion_limit,
+            zones=installed_rules() if SCHEDULES.search(text) else {},
+            decimal=DecimalContext.current(),
+            paths=paths if SHOWS_PATHS.search(text) else {},
+        )
         local_files = find_data_files(code.sources, directory, imported.files)
         return cls(name, modules, dict(settings_of(app).values), extras, local_files)
 
@@ -186,6 +201,12 @@ class SourceArchive:
             extras = msgspec.msgpack.decode(zlib.decompress(first.unused_data), type=Extras)
         modules = {name: Module(*module) for name, module in modules.items()}
         return cls(app, modules, settings[0] if settings else {}, extras)
+
+    @property
+    def tracebacks(self) -> dict[str, str]:
+        """The text that a traceback shows for each file; empty if the code reads no tracebacks. It
+        is not part of the build's name, yet may reach a reply."""
+        return {path: self.modules[name].text for name, path in self.extras.paths.items()}
 
     @property
     def data_packages(self) -> set[str]:

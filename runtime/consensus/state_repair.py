@@ -145,11 +145,12 @@ class StateRepair:
         has_peers = len(self.raft.membership.members) > 1
         return (
             f"{verdict.message} The replica has stopped rather than serve a different "
-            f"state{', and no peer could repair it' * has_peers}. Nothing is lost: put back the "
-            "libraries, files and version of Python that the app ran with, and start it again; a "
-            "clean stop then takes a snapshot, after which they may change. To continue with the "
-            f"new results instead, start {'one replica' if has_peers else 'it'} with "
-            f"--accept-difference {verdict.index}{', and the others as usual' * has_peers}."
+            f"state{', and no peer could repair it' * has_peers}. Its log still has every "
+            f"command. {verdict.advice} To continue with the "
+            f"new results, start {'one replica' if has_peers else 'it'} with "
+            f"--accept-difference {verdict.index}{', and the others as usual' * has_peers}. All "
+            "commands are then kept, but those from here on have the results of this replay, and "
+            "one that now fails has no effect; `leftfold upgrade --check` lists those that differ."
         )
 
     # The replica that provides its snapshot

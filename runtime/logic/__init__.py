@@ -4,6 +4,7 @@ process.py            the main loop: committed entries in, replies and events ou
 entry_io.[ch], .py    the fast path: takes an entry and passes on its outputs
 build_check.py        whether this build may replay entries of one whose sources are missing
 replay_digests.py     whether a replay produces the replies that clients got
+replay_diagnosis.py   if not, what has differed, and what to do about it
 replay_output.py      keeps a replay from repeating what handlers have logged
 query_guard.py        interrupts a query that takes too long, and refuses one that has crashed
 replay_check.py       whether this code can read the commands that an older build wrote

@@ -66,6 +66,7 @@ from .quarantine_reports import QuarantineReports
 from .query_guard import QueryGuard
 from .recent_outputs import RecentOutputs
 from .replay_check import check_readable
+from .replay_diagnosis import diagnosed
 from .replay_digests import ReplayDigests
 from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
 
@@ -316,7 +317,8 @@ class Logic:
         if verdict.finding is Finding.ACCEPTED:
             self.report({"warning": f"{verdict.message} The difference is accepted."})
         elif verdict.finding is Finding.DIFFERS and build is not None:
-            verdict = evolve(verdict, message=f"{verdict.message} {self.changes(build)}".strip())
+            with reporting("The diagnosis of a replay"):
+                verdict = diagnosed(self.replay_digests, self.machine, self.changes(build))
         self._write(self.applied, verdict.pack(self.applied.capacity // 8))
 
     def _check_replayed(self, entry: slots.EntryHeader, body: memoryview) -> None:

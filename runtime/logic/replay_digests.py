@@ -20,6 +20,7 @@ from attrs import define, field
 from ...actors import App
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
+from ...actors.schema.routes import Route
 from ..protocol import slots
 from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..replica.acknowledged import Acknowledged
@@ -39,6 +40,8 @@ class ReplayDigests:
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
     agreed: int = field(default=0, init=False)
     """Up to this entry the outputs are the acknowledged ones."""
+    suspects: list[Route] = field(factory=list[Route], init=False)
+    """The routes of the commands that the last difference was found among."""
     _skips: set[tuple[int, int]] = field(factory=set[tuple[int, int]], init=False)
     """The skipped commands whose SKIP entry is still to come."""
     _digests: "array[int]" = field(
@@ -104,12 +107,14 @@ class ReplayDigests:
         first = self.agreed + 1
         where = f"Entry {first}" if first == index else f"One of the entries {first} to {index}"
         commands = [
-            name
+            command
             for at, app, body in self._bodies
             if first <= at <= index
-            for name in _commands(app, at, body)
+            for command in _commands(app, at, body)
         ]
-        named = f" ({', '.join(commands[:NAMED_MAX])}{', …' * (len(commands) > NAMED_MAX)})"
+        self.suspects = [route for route, _ in commands]
+        names = ", ".join(name for _, name in commands[:NAMED_MAX])
+        named = f" ({names}{', …' * (len(commands) > NAMED_MAX)})"
         self.verdict = ReplayVerdict(
             Finding.ACCEPTED if index == self.accepted else Finding.DIFFERS,
             index,
@@ -117,7 +122,7 @@ class ReplayDigests:
         )
 
 
-def _commands(app: App, index: int, body: bytes) -> Iterator[str]:
+def _commands(app: App, index: int, body: bytes) -> Iterator[tuple[Route, str]]:
     """The commands in the beginning of an entry's body, for error messages."""
     at = ordinal = 0
     while at + COMMAND.size <= len(body):
@@ -129,5 +134,5 @@ def _commands(app: App, index: int, body: bytes) -> Iterator[str]:
                 key = app.decode_key(route.actor.id, encoded)
             except ValueError:  # The command was refused for that.
                 key = encoded
-            yield f"{index}.{ordinal} {route.message.__qualname__} for {key!r}"
+            yield route, f"{index}.{ordinal} {route.message.__qualname__} for {key!r}"
         at, ordinal = at + slots.padded(length), ordinal + 1

@@ -1,6 +1,6 @@
 """The messages by which a replica learns that its replay is wrong, and gets a peer's state instead.
 
-    applied  REPLAY_VERDICT  logic → consensus   the tag is a `Finding`; u64 index, then a message
+    applied  REPLAY_VERDICT  logic → consensus   the tag is a `Finding`; u64 index, message, 0, advice
     links    AskSnapshot     each → each         send a part of a snapshot that includes this entry
     links    SnapshotPart    each → each         the part, or notice that a snapshot will follow
 
@@ -37,6 +37,8 @@ class ReplayVerdict:
     index: int = 0
     """The first entry after which the state is known to be wrong."""
     message: str = ""
+    advice: str = ""
+    """What the operator can do about the cause of a difference."""
 
     @property
     def is_wrong(self) -> bool:
@@ -45,7 +47,8 @@ class ReplayVerdict:
 
     def pack(self, bytes_max: int) -> bytes:
         """The slot, with as much of the message as fits."""
-        text = self.message.encode()[: bytes_max - slots.HEADER_BYTES - _INDEX.size]
+        message = self.message.replace("\0", " ") + (self.advice and f"\0{self.advice}")
+        text = message.encode(errors="replace")[: bytes_max - slots.HEADER_BYTES - _INDEX.size]
         return slots.pack_text(slots.REPLAY_VERDICT, self.finding, _INDEX.pack(self.index) + text)
 
     @classmethod
@@ -53,7 +56,8 @@ class ReplayVerdict:
         """Read the slot."""
         (index,) = _INDEX.unpack_from(slot, slots.HEADER_BYTES)
         text = bytes(slot[slots.HEADER_BYTES + _INDEX.size :])
-        return cls(Finding(tag), index, text.decode(errors="ignore"))
+        message, _, advice = text.decode(errors="ignore").partition("\0")
+        return cls(Finding(tag), index, message, advice)
 
 
 @frozen

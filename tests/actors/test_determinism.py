@@ -35,6 +35,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("fix/values.py", "datetime"),
     ("clock/instants.py", "datetime"),
     ("clock/schedules.py", "datetime"),
+    ("clock/zones.py", "datetime"),
+    ("clock/zones.py", "io"),  # Only for bytes in memory.
     ("codec/field_types.py", "datetime"),
     ("codec/integers.py", "datetime"),
     ("codec/set_order.py", "datetime"),

@@ -33,6 +33,7 @@ SHOW_NO_VALUES = {
     "kill pause members join transfer skip": "they manage replicas",
     "config deploy certificates doctor": "they deal with settings and machines",
     "top stat metrics profile": "they show numbers, and the failures that `status` does",
+    "quarantined": "no generated app diverges",
     "streams": "it shows positions",
 }
 USED_BY_HISTORIES = ("run", "snapshot", "backup", "restore", "work", "import")

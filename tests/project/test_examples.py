@@ -42,6 +42,7 @@ ELSEWHERE = {
     r"(order-files|cli): time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
     r"order-files: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
     r"README: (make demo|kill -9 of)": "tools/commands/test_demo.py::test_of_three_replicas",
+    r"determinism: leftfold quarantined": "system/test_differing_handlers.py::test_an_operator",
     r"(determinism|field-types): ": "project/test_examples.py::test_the_sample_errors",
     r"security: # The shop": "project/test_examples.py::test_the_sample_token_file",
     r"browsers: (<!--|const )": "system/test_browsers_guide.py::test_",
@@ -424,7 +425,7 @@ def test_the_sample_errors(reader: Reader):
     for page, message in (("determinism", Ledger.stamp()), ("field-types", Ledger.split())):
         with pytest.raises(ActorFailed) as failure:
             Folded(app).ask("main", message)
-        (sample,) = STEPS[page]
+        sample = STEPS[page][0]
         printed = str(failure.value).replace(f"{reader.directory}/", "")
         assert_same("..." + re.sub(r"(?<=index )\d+|(?<=:)\d+", "...", sample.text), f"{printed}\n")
 

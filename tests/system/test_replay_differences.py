@@ -253,3 +253,38 @@ def test_an_app_that_reads_a_variable_is_told_that_the_environment_is_hidden(
     sources = write(tmp_path / "app", {"taxed.py": "import os\nos.environ['SHOP_SETTINGS']\n"})
     message = refusal(tmp_path / "replica", app=APP, app_directory=str(sources))
     assert "KeyError: 'SHOP_SETTINGS'" in message and "hides the environment" in message
+
+
+METERS = """
+import traceback
+from leftfold import Actor, App, command
+
+class Meter(Actor[str]):
+    @command
+    def report(self) -> str:
+        try:
+            return str(int("twelve"))
+        except ValueError:
+            return traceback.format_exc()
+
+app = App(actors=[Meter])
+"""
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("edit", ["# The same build.\n", "RELEASE = 2\n"])
+def test_an_old_build_keeps_its_tracebacks(tmp_path, edit) -> None:
+    texts = []
+    with imports_undone():
+        app = load_app("meters:app", write(tmp_path / "client", {"meters.py": METERS}))
+        (report,) = (route.message for route in app.commands.values())
+        for folder, source in (("a", METERS), ("a", edit + METERS), ("b", edit + METERS)):
+            sources = str(write(tmp_path / folder, {"meters.py": source}))
+            with replica(tmp_path / "replica", "meters:app", app_directory=sources) as running:
+                client = BlockingClient("127.0.0.1", running.port)
+                texts.append(client.ask("a", report()))
+                running.end()
+                client.close()
+    places = [re.search(r'(\w)/meters.py", line (\d+)', text).groups() for text in texts]
+    assert places == [("a", "9"), ("a", "10"), ("b", "10")]
+    assert all('int("twelve")' in text for text in texts)

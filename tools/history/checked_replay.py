@@ -14,6 +14,7 @@ from attrs import define
 
 from ...actors.machine.machine import Machine
 from ...runtime.builds.build_loader import BuildLoader
+from ...runtime.logic.replay_diagnosis import diagnosed
 from ...runtime.logic.replay_digests import ReplayDigests
 from ...runtime.protocol.slots import DISTANCE_MAX, EntryHeader, read_outputs_note
 from ...shm import die_with_parent
@@ -92,12 +93,12 @@ class Replay(Machine):
 
     @property
     def known_difference(self) -> str:
-        """The difference that the entries replayed so far have revealed. It costs nothing."""
+        """The difference that the entries replayed so far have revealed. It replays nothing."""
         verdict = self._digests.verdict
         if not verdict.is_wrong:
             return ""
         changes = "" if self.build is None else BuildLoader.changes(self.build)
-        return f"{verdict.message} {changes}".strip()
+        return diagnosed(self._digests, self, changes).message
 
     def _resume(self) -> None:
         """Some entries were applied unchecked, so their digests are unknown."""
@@ -159,6 +160,7 @@ class Replay(Machine):
             # A watch belongs to the caller's own replay, and may raise to stop it.
             ahead = Replay(self.app, self.limits, self.seed, state=self.state, load=self._load)
             ahead.take_check_of(self)
+            ahead.failures.recent.update(self.failures.recent)
             for position in self._skips:
                 ahead.skip(*position)
             for entry, body in self._history.entries(self.state.index + 1, last):

@@ -29,6 +29,7 @@ from ..execution import Answer, Executor
 from .effects import Effects
 from .imports import Imports, check_name
 from .parked_timers import ParkedTimers
+from .quarantined_actors import QuarantinedActors
 from .web_requests import WebRequests
 
 DECODERS: dict[int, Callable[[bytes], Any]] = {
@@ -189,7 +190,7 @@ class Keys:
 Methods = dict[
     type,
     tuple[
-        type[Effects | ParkedTimers | Imports | Keys | WebRequests] | None,
+        type[Effects | ParkedTimers | QuarantinedActors | Imports | Keys | WebRequests] | None,
         Callable[[Any, Any], object],
     ],
 ]
@@ -205,6 +206,7 @@ COMMANDS: Methods = {
     requests.GiveUpEffect: (Effects, Effects.give_up),
     requests.RetryParked: (ParkedTimers, ParkedTimers.retry),
     requests.DiscardParked: (ParkedTimers, ParkedTimers.discard),
+    requests.ReleaseActor: (QuarantinedActors, QuarantinedActors.release),
     requests.KeepHold: (None, _keep_hold),
     requests.ReleaseHold: (None, _release_hold),
     requests.ImportMessage: (Imports, Imports.take),
@@ -229,6 +231,7 @@ QUERIES: Methods = {
     requests.ReadyEffects: (Effects, Effects.ready),
     requests.ListEffects: (Effects, Effects.rows),
     requests.ListParked: (ParkedTimers, ParkedTimers.rows),
+    requests.ListQuarantined: (QuarantinedActors, QuarantinedActors.rows),
     requests.ReadEvents: (None, _read_events),
     requests.ReadSource: (Imports, Imports.read),
     requests.ReadOverview: (None, _overview),

@@ -47,7 +47,17 @@ LENIENT = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
 LISTENING = {"run": "7700", "dev": "7700", "up": "7700", "web": "8080"}
 LISTENING |= {"console": "7780", "metrics": "9464"}
 """The commands that listen, and their default ports."""
-CONNECTING = ("web", "work", "effects", "parked", "export", "import", "streams", "dead-letters")
+CONNECTING = (
+    "web",
+    "work",
+    "effects",
+    "parked",
+    "quarantined",
+    "export",
+    "import",
+    "streams",
+    "dead-letters",
+)
 """The commands that connect to port 7700 by default."""
 TOOLS = ("cat", "curl", "echo", "sed")
 """The other programs that an example may run."""

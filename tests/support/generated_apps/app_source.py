@@ -26,6 +26,18 @@ from leftfold import on_returned, on_timer, query, returned, runs, state, timer,
 FAR = "far%d"
 
 
+def room(calls):
+    try:
+        return room(calls + 1)
+    except RecursionError:
+        return calls
+
+
+def use_the_whole_stack():
+    if room(3) != 1000:
+        raise SystemError("this handler has another stack allowance")
+
+
 def finish(self, written, ending):
     self.is_sound = ending != "break the invariant"
     if ending == "reject":

@@ -51,6 +51,12 @@ ROUTES = {
         later="schedule",
         endings=SUCCESSES,
     ),
+    "wall_clock": Route(
+        'self.alarm = context.schedule({later}, "* 0-59 0-23 * * *", zone="Australia/Lord_Howe")',
+        later="schedule",
+        endings=SUCCESSES,
+    ),
+    "recursion": Route("use_the_whole_stack()\n{write}\nreturn {reply}", has_reply=True),
     "effect": Route("context.start({later})", later="effect"),
     "pending": Route("context.start({later})", later="never", endings=("succeed",)),
     "returned": Route("context.post(FAR, context.key, {later})", later="returned"),

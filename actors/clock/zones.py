@@ -1,0 +1,83 @@
+"""The rules of time zones, as a build keeps them.
+
+The log records the rules of all zones with a build that has schedules, so its runs are due at the same
+times on a replica that has another release of tzdata. Only what schedules can need is kept: each
+zone's offsets from 2020 on, as a small TZif file (RFC 8536). A machine whose log has no rules, such as
+that of a test, reads the installed tzdata, and never the system's own files.
+"""
+
+from bisect import bisect_right
+from collections.abc import Mapping
+from datetime import UTC, tzinfo
+from functools import cache, lru_cache
+from io import BytesIO
+from struct import Struct, pack, unpack_from
+
+SINCE_S = 1_577_836_800
+HEADER = Struct(">4sc15x6L")
+TYPE = Struct(">lBB")
+
+
+def zone_of(name: str, recorded: Mapping[str, bytes]) -> tzinfo | None:
+    """The zone by the recorded rules, or without any by the installed ones; None if it is unknown."""
+    if name == "UTC":
+        return UTC
+    if recorded:
+        return _read(recorded[name]) if name in recorded else None
+    return _read(_installed(name)) if name in _installed_names() else None
+
+
+@cache
+def installed_rules() -> dict[str, bytes]:
+    """What the log records of the installed tzdata."""
+    return {name: _trimmed(_installed(name)) for name in sorted(_installed_names())}
+
+
+@lru_cache(2_048)
+def _read(tzif: bytes) -> tzinfo:
+    from zoneinfo import ZoneInfo  # Few applications need it.
+
+    return ZoneInfo.from_file(BytesIO(tzif))
+
+
+@cache
+def _installed_names() -> frozenset[str]:
+    return frozenset(_tzdata_file("zones").decode().split())
+
+
+@lru_cache(64)
+def _installed(name: str) -> bytes:
+    return _tzdata_file(f"zoneinfo/{name}")
+
+
+def _tzdata_file(path: str) -> bytes:
+    from importlib.resources import files
+
+    return files("tzdata").joinpath(path).read_bytes()
+
+
+def _trimmed(tzif: bytes) -> bytes:
+    """The same offsets from SINCE_S on, without abbreviations."""
+    _, version, ut_flags, standard_flags, leaps, count, types, letters = HEADER.unpack_from(tzif)
+    if version == b"\0":
+        return tzif
+    # The file begins with the same data in 32 bits, for old readers.
+    at = HEADER.size + 5 * count + TYPE.size * types + letters + 8 * leaps
+    at += standard_flags + ut_flags
+    count = HEADER.unpack_from(tzif, at)[5]
+    at += HEADER.size
+    times = unpack_from(f">{count}q", tzif, at)
+    numbers, types_at = b"\0" + tzif[at + 8 * count : at + 9 * count], at + 9 * count
+    # The last earlier transition stays: the footer's rule takes effect after the last of all.
+    first = max(0, bisect_right(times, SINCE_S) - 1)
+    offsets = [TYPE.unpack_from(tzif, types_at + TYPE.size * n)[0] for n in numbers[first:]]
+    distinct, times = list(dict.fromkeys(offsets)), times[first:]
+    return b"".join(
+        (
+            HEADER.pack(b"TZif", version, 0, 0, 0, 0, 1, 1) + TYPE.pack(0, 0, 0) + b"\0",
+            HEADER.pack(b"TZif", version, 0, 0, 0, len(times), len(distinct), 1),
+            pack(f">{len(times)}q", *times) + bytes(map(distinct.index, offsets[1:])),
+            *(TYPE.pack(offset, 0, 0) for offset in distinct),
+            b"\0" + tzif[tzif.rindex(b"\n", 0, -1) :],
+        )
+    )

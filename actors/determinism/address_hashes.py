@@ -1,0 +1,62 @@
+"""Lets a test find results that depend on the order of a set whose members are hashed by address.
+
+In an app that declares no set, sets keep Python's own order. That is the same on all replicas, unless
+a member's hash is an address. A replay within one process would see the same addresses, so
+`Folded.check_replay` reverses such sets instead, and sees whether any result changes.
+"""
+
+from typing import Any, ClassVar, cast
+
+from .. import _native
+from ..app_warnings import running_line
+from ..codec.records import field_names, is_record
+from ..codec.set_order import in_order
+from .python_versions import RUNNING
+
+
+class ReversedSets:
+    """The machines that are made in its `with` block iterate over such sets in reverse. If an
+    assertion fails there, its message names the last line that did so."""
+
+    is_active: ClassVar[bool] = False
+    suspect: ClassVar[str] = ""
+
+    def __enter__(self) -> None:
+        _native.intercept_set_iteration(in_order)
+        _native.intercept_unsorted_sets(_other_order)
+        ReversedSets.is_active, ReversedSets.suspect = True, ""
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        ReversedSets.is_active = False
+        if isinstance(error, AssertionError) and self.suspect:
+            error.args = (f"{error}; {self.suspect}",)
+
+
+def call_mode() -> int:
+    """The bit for the call mode of a new machine."""
+    return _native.REVERSED_SETS if ReversedSets.is_active else 0
+
+
+def _other_order(members: list[Any]) -> list[Any] | None:
+    """None if their order is the same in every process."""
+    kind = next(filter(None, map(_hashed_by_address, members)), "")
+    if not kind or len(members) < 2:
+        return None
+    ReversedSets.suspect = (
+        f"{running_line()} reads a set that holds {kind}, whose hash is an address, so its order "
+        "differs in each process: sort it, or remove duplicates with dict.fromkeys"
+    )
+    return members[::-1]
+
+
+def _hashed_by_address(value: object) -> str:
+    """What within the value has such a hash; empty if nothing has."""
+    cls = cast(type[Any], type(value))
+    if value is None:
+        return "None" if RUNNING < 12 else ""
+    if cls.__hash__ is object.__hash__:
+        return f"a {cls.__name__} object"
+    parts: Any = value if isinstance(value, tuple | frozenset) else ()
+    if is_record(cls):
+        parts = [getattr(value, name, 0) for name in field_names(cls)]
+    return next(filter(None, map(_hashed_by_address, parts)), "")

@@ -1,0 +1,76 @@
+"""Recognizes functions that fill a cache outside the state.
+
+Whether such a function runs depends on what its process did before: a query may have filled the cache
+on the leader alone, and no replay repeats that. So handler_calls.py must not fail a command for
+what the function calls. The answer depends only on the code, and is the same on every Python.
+"""
+
+import dis
+import inspect
+from functools import cached_property, lru_cache
+from types import CodeType, FrameType
+from typing import Any
+
+CACHE_PACKAGES = frozenset({"cachetools"})
+TESTS = ("POP_JUMP", "JUMP_IF", "TO_BOOL")
+"""The instructions for `if x`, `x is None` and `x or y` begin with these."""
+
+
+def fills_cache(frame: FrameType) -> bool:
+    """Whether this frame's function is skipped, or takes another branch, once a cache is filled."""
+    caller = frame.f_back
+    if caller is not None and _is_caching_wrapper(caller, frame):
+        return True
+    return _is_memoized(frame) or _initializes_global(frame.f_code)
+
+
+def _is_caching_wrapper(caller: FrameType, frame: FrameType) -> bool:
+    if caller.f_code is cached_property[Any].__get__.__code__:
+        # Any other object is new in each command, or the same on all replicas.
+        instance = caller.f_locals["instance"]
+        return any(value is instance for value in frame.f_globals.values())
+    return str(caller.f_globals.get("__name__")).partition(".")[0] in CACHE_PACKAGES
+
+
+def _is_memoized(frame: FrameType) -> bool:
+    """`functools.cache` is written in C, so it has no frame. Its wrapper is found by name."""
+    first, *rest = frame.f_code.co_qualname.split(".")
+    value: Any = frame.f_globals.get(first)
+    for name in rest:
+        value = inspect.getattr_static(value, name, None)
+    seen: list[object] = []
+    while value is not None and not any(value is other for other in seen):
+        if inspect.getattr_static(value, "cache_info", None) is not None:
+            return True
+        seen.append(value)
+        value = value.fget if isinstance(value, property) else getattr(value, "__wrapped__", None)
+    return False
+
+
+@lru_cache(256)
+def _initializes_global(code: CodeType) -> bool:
+    """Whether the code tests a global and assigns it, or reads a global and stores an item in it."""
+    instructions = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+    assigned = {step.argval for step in instructions if step.opname == "STORE_GLOBAL"}
+    filled, read = set[str](), set[str]()
+    for at, step in enumerate(instructions):
+        if step.opname != "LOAD_GLOBAL":
+            continue
+        following = instructions[at + 1 :]
+        test = next(later for later in following if later.opname != "COPY")
+        if step.argval in assigned and test.opname.startswith(TESTS):
+            return True
+        (filled if _stores_item(following) else read).add(step.argval)
+    return bool(filled & read)
+
+
+def _stores_item(following: list[dis.Instruction]) -> bool:
+    """Whether these instructions compute a key, and store it in the value on top of the stack."""
+    height = 1
+    for step in following:
+        if step.opname == "STORE_SUBSCR":
+            return height == 2
+        height += dis.stack_effect(step.opcode, step.arg)
+        if height < 1 or "JUMP" in step.opname:
+            break
+    return False

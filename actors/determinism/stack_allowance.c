@@ -1,0 +1,84 @@
+/* Python's recursion limit counts from the bottom of the stack, and a live replica, a replay, a test and each tool call
+ * handlers from different depths. So the limit is moved while handlers run: once for an entry or a batch of queries,
+ * and again wherever Python code of ours comes between that and the handler.
+ *
+ * The stable ABI can set the limit, but does not tell the depth. That is read from the thread's state, where the number
+ * of remaining calls precedes the limit. The pair is found by changing the limit, and is never written directly.
+ */
+#include "stack_allowance.h"
+
+#include "type_object.h"
+
+#include <limits.h>
+
+enum { WORDS_SEARCHED = 24 };
+
+struct recursion_counter {
+    int remaining, limit;
+};
+
+static size_t counter_offset;
+
+static struct recursion_counter counter_at(size_t offset)
+{
+    struct recursion_counter counter;
+    memcpy(&counter, (const char *)PyThreadState_Get() + offset, sizeof counter);
+    return counter;
+}
+
+static int find_counter(void)
+{
+    int limit = Py_GetRecursionLimit(), step = limit < INT_MAX ? 1 : -1;
+    for (size_t offset = sizeof(int); !counter_offset && offset < WORDS_SEARCHED * sizeof(int); offset += sizeof(int)) {
+        Py_SetRecursionLimit(limit + step);
+        struct recursion_counter moved = counter_at(offset);
+        Py_SetRecursionLimit(limit);
+        struct recursion_counter usual = counter_at(offset);
+        if (usual.limit == limit && moved.limit == limit + step && moved.remaining == usual.remaining + step)
+            counter_offset = offset;
+    }
+    return counter_offset || refuse_python("its threads have an unknown layout");
+}
+
+int allow_stack(int calls)
+{
+    if (!calls)
+        return 0;
+    struct recursion_counter counter = counter_at(counter_offset);
+    int depth = counter.limit - counter.remaining, before = Py_GetRecursionLimit();
+    Py_SetRecursionLimit(calls < INT_MAX - depth ? depth + calls : INT_MAX);
+    return before;
+}
+
+void restore_stack(int limit)
+{
+    if (limit)
+        Py_SetRecursionLimit(limit);
+}
+
+PyObject *call_with_stack(int calls, PyObject *function, PyObject *const *arguments, size_t count)
+{
+    int limit = allow_stack(calls);
+    PyObject *new_result = PyObject_Vectorcall(function, arguments, count, NULL);
+    restore_stack(limit);
+    return new_result;
+}
+
+static PyObject *call_from_python(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+{
+    (void)module;
+    int calls;
+    if (count < 2)
+        return PyErr_Format(PyExc_TypeError, "it takes at least two arguments");
+    return PyArg_Parse(arguments[0], "i", &calls) ? call_with_stack(calls, arguments[1], arguments + 2, (size_t)count - 2) : NULL;
+}
+
+int add_stack_allowance(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"call_with_stack", (PyCFunction)(void (*)(void))call_from_python, METH_FASTCALL,
+         "(calls, function, *arguments): call it with room for this many nested calls, including its own."},
+        {NULL, NULL, 0, NULL},
+    };
+    return find_counter() && PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, STACK_CALLS_MIN) == 0;
+}

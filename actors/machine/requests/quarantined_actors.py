@@ -1,0 +1,81 @@
+"""An operator's requests about quarantined actors: to list them, and to put one back into service.
+
+A new build releases only those whose state is certain (quarantines.py). For the others, the operator
+decides whether the actor continues with the state that it has, or is deleted.
+"""
+# pyright: reportPrivateUsage=false
+
+from itertools import islice
+from typing import cast
+
+import msgspec
+from attrs import define
+
+from ...app import App
+from ...codec.json_values import STATE, to_plain
+from ...context import Lifetime
+from ...errors import Rejected
+from ...machine_state.state import Quarantine, State
+from ...plain import indexes
+from ...protocol import system_requests as requests
+from ...protocol.failure import shortened
+from ...schema.routes import ActorType, decode_key
+from .. import lifetimes
+from ..execution import Executor
+from ..transaction_context import TransactionContext
+from .parked_timers import ROWS_MAX
+
+
+@define(eq=False)
+class QuarantinedActors:
+    """Lists and releases them."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def rows(self, request: requests.ListQuarantined) -> requests.QuarantinedRows:
+        """A page of them."""
+        quarantined = self.state.quarantined
+        page = islice(islice(quarantined.items(), request.skip, None), ROWS_MAX)
+        rows = [self._row(*name, quarantine) for name, quarantine in page]
+        return requests.QuarantinedRows(rows, len(quarantined))
+
+    def release(self, request: requests.ReleaseActor) -> requests.Done:
+        """End the quarantine, unless another one has begun since the operator looked."""
+        state, name = self.state, (request.actor_type, request.key)
+        quarantine = state.quarantined.get(name)
+        if quarantine is None or quarantine.index != request.index:
+            return requests.Done(False)
+        actor = self.app.actor_types[request.actor_type]
+        if request.deletes:
+            state.actors_count -= state.actors[actor.id].pop(request.key, None) is not None
+            position = self.executor.context.position
+            lifetimes.apply(state, Lifetime(*name, begins=False), position)
+        del state.quarantined[name]
+        if not self._index(actor, request.key):
+            state.quarantined[name] = quarantine
+            self._index(actor, request.key)
+            raise Rejected("its state does not fit its indexes, so it can only be deleted")
+        state.timers.wake()
+        self.executor.change_log.forget()
+        return requests.Done(True)
+
+    def _index(self, actor: ActorType, key: bytes) -> bool:
+        """Fill the indexes again, which leave out quarantined actors. Returns whether this actor
+        fits: another may have taken its unique value meanwhile."""
+        context = cast(TransactionContext, self.executor.context)
+        instances = indexes.in_service(actor, self.state)
+        try:
+            filled = [index.fill(instances) for index in context._indexes[actor.id].values()]
+        except TypeError:
+            return False
+        return not any(key in pair for duplicates in filled for pair in duplicates)
+
+    def _row(self, id: int, key: bytes, quarantine: Quarantine) -> requests.QuarantinedRow:
+        actor = self.app.actor_types[id]
+        plain = to_plain(decode_key(actor.key, key), STATE)
+        text = plain if isinstance(plain, str) else msgspec.json.encode(plain).decode()
+        return requests.QuarantinedRow(
+            id, key, actor.name, text, quarantine.index, quarantine.code, shortened(str(quarantine))
+        )

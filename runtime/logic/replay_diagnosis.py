@@ -1,0 +1,86 @@
+"""Explains a replay that differs from what clients received: what fails now, what has changed, and
+what the operator can do about it.
+
+The log has only digests of the old outputs, so this names suspects. The replay's own failures are
+known exactly.
+"""
+
+from collections.abc import Iterator
+from itertools import islice
+
+from attrs import evolve
+
+from ...actors.determinism.handler_code import likely_causes
+from ...actors.machine.failures import Failure
+from ...actors.machine.machine import Machine
+from ...actors.protocol.failure import Code
+from ...actors.protocol.plain_text import one_line, shown
+from ..protocol.replay_verdict import ReplayVerdict
+from .replay_digests import NAMED_MAX, ReplayDigests
+
+CAUSES_MAX = 3
+RESTART = "and start it again; a clean stop then takes a snapshot, after which they may change."
+
+
+def diagnosed(digests: ReplayDigests, machine: Machine, changes: str) -> ReplayVerdict:
+    """The verdict of a difference, with its explanation and advice. `changes` names the libraries
+    that have changed since the build first ran."""
+    verdict = digests.verdict
+    failures = [
+        failure
+        for (index, _), failure in machine.failures.recent.items()
+        if digests.agreed < index <= verdict.index
+    ]
+    causes = [] if changes else list(islice(dict.fromkeys(_causes(digests, machine)), CAUSES_MAX))
+    sentences = [
+        verdict.message,
+        *(f"{_describe(failure, machine)}." for failure in failures[:NAMED_MAX]),
+        f"{len(failures) - NAMED_MAX} more fail too." if len(failures) > NAMED_MAX else "",
+        changes,
+        f"A possible cause: {'; '.join(causes)}." if causes else "",
+    ]
+    message = " ".join(filter(None, sentences))
+    return evolve(verdict, message=message, advice=_advice(failures, changes))
+
+
+def _describe(failure: Failure, machine: Machine) -> str:
+    handler = f"At {failure.index}.{failure.ordinal}, {failure.handler} for {shown(failure.key)}"
+    if failure.code == Code.RAISED:
+        what = f"raises {failure.error}" + (f": {failure.message}" if failure.message else "")
+    else:
+        what = f"fails with {failure.code}: {failure.message}"
+    line = machine.refused_line(failure.index, failure.ordinal)
+    if not line and failure.stack:
+        line = " ({}:{})".format(*failure.stack[-1])
+    return one_line(f"{handler} now {what}{line}")
+
+
+def _causes(digests: ReplayDigests, machine: Machine) -> Iterator[str]:
+    """The commands that differ come first. But any handler of their actors may have left a
+    difference in the state, and a timer's is not among the commands."""
+    app, suspects = machine.app, digests.suspects
+    actors = {route.actor.id for route in suspects} or app.actor_types.keys()
+    others = *app.commands.values(), *app.timers.values(), *app.results.values()
+    for route in dict.fromkeys((*suspects, *others)):
+        if route.actor.id in actors:
+            yield from likely_causes(route.method.function, app.sorts_sets(machine.active_rules))
+
+
+def _advice(failures: list[Failure], changes: str) -> str:
+    if changes:
+        return f"To keep what clients received, put back those versions, {RESTART}"
+    if any(failure.error == RecursionError.__name__ for failure in failures):
+        return (
+            "A handler has run at the very limit of its stack: in the next build, use a loop, or "
+            "call sys.setrecursionlimit when the app is imported."
+        )
+    if any(failure.code == Code.REFUSED_CALL for failure in failures):
+        return (
+            "A cache that a query had filled may have hidden that call: in the next build, remove "
+            "the call or put it under `with leftfold.unchecked():`."
+        )
+    return (
+        "Python and the recorded libraries are unchanged. If other libraries or files that the app "
+        f"uses have changed, put them back, {RESTART} Otherwise a handler is not deterministic: fix "
+        "it in the next build."
+    )

@@ -1,0 +1,100 @@
+"""`leftfold quarantined`: the actors that are out of service, and how an operator brings one back."""
+
+import json as json_module
+
+from ...actors.protocol.failure import Code
+from ...actors.protocol.plain_text import one_line
+from ...actors.protocol.system_requests import NO_KEY, ListQuarantined, QuarantinedRow, ReleaseActor
+from ...runtime.client import BlockingClient, UnknownMessage
+from ...runtime.errors import OperatorError
+from ..replicas.system_client import DEFAULT_ADDRESS, system_client
+
+
+def quarantined(
+    actor: str | None = None,
+    key: str | None = None,
+    /,
+    *,
+    connect: str = DEFAULT_ADDRESS,
+    release: bool = False,
+    delete: bool = False,
+    force: bool = False,
+    json: bool = False,
+) -> None:
+    """List the quarantined actors, oldest first; put them back into service, or delete them.
+
+    Parameters
+    ----------
+    actor
+        Only the actors of this class.
+    key
+        Only the actor with this key, as the list shows it.
+    connect
+        The addresses of the replicas, as host:port, separated by commas.
+    release
+        Put them back into service, with the state that `leftfold state` shows.
+    delete
+        Delete them with their timers and effects. Their keys can then be used again.
+    force
+        With --release: also those of which each replica has its own state (A108).
+    json
+        Print one JSON object.
+    """
+    if release and delete:
+        raise OperatorError("Give either --release or --delete.")
+    if (release or delete) and actor is None:
+        raise OperatorError("Name the actor's class, and its key unless you mean all of them.")
+    with system_client(connect) as client:
+        rows = [
+            row
+            for row in _list(client)
+            if actor in (None, row.actor) and key in (None, row.key_text)
+        ]
+        if release or delete:
+            _check(rows, may_differ=delete or force)
+            count = sum(_release(client, row, delete) for row in rows)
+            verb = "deleted" if delete else "released"
+            print(json_module.dumps({verb: count}) if json else f"{verb.capitalize()} {count}.")
+            return
+    if json:
+        fields = [
+            {"actor": row.actor, "key": row.key_text, "code": row.code, "reason": row.reason}
+            for row in rows
+        ]
+        print(json_module.dumps({"quarantined": fields}, indent=2))
+    elif not rows:
+        print("No actor is quarantined." if actor is None else "No such actor is quarantined.")
+    else:
+        for row in rows:
+            print(f"{row.actor} {one_line(row.key_text)}\n    {one_line(row.reason)}")
+
+
+def _list(client: BlockingClient) -> list[QuarantinedRow]:
+    rows: list[QuarantinedRow] = []
+    while True:
+        try:
+            page = client.query(NO_KEY, ListQuarantined(len(rows)))
+        except UnknownMessage:
+            raise OperatorError(
+                "This needs cluster version 7: restart all replicas with this release of leftfold. "
+                "Until then, `leftfold status` shows the newest quarantined actors."
+            ) from None
+        rows += page.rows
+        if len(rows) >= page.total:
+            return rows
+
+
+def _check(rows: list[QuarantinedRow], *, may_differ: bool) -> None:
+    if not rows:
+        raise OperatorError("No such actor is quarantined: see `leftfold quarantined`.")
+    differing = next((row for row in rows if row.code == Code.DIFFERENT_STATES), None)
+    if differing is not None and not may_differ:
+        raise OperatorError(
+            f"Each replica has its own state of {differing.actor} {one_line(differing.key_text)}. "
+            "To give all the same one, take a snapshot of one replica and restore its backup as a "
+            "new cluster; then add --force. Or use --delete."
+        )
+
+
+def _release(client: BlockingClient, row: QuarantinedRow, deletes: bool) -> bool:
+    return client.ask(NO_KEY, ReleaseActor(row.actor_type, row.key, row.index, deletes)).changed
