@@ -8,6 +8,7 @@
  * Both places are private to CPython (type_object.h).
  */
 #include "handler_calls.h"
+#include "nearest_float.h"
 #include "type_object.h"
 
 struct intercepted {
@@ -15,6 +16,7 @@ struct intercepted {
     int mode;
     PyObject *substitute; /* is called with the original and its arguments */
     PyObject *only_self;  /* the one object whose method is meant; NULL: any */
+    const struct float_function *float_function;
 };
 
 enum { INTERCEPTED_MAX = 100 };
@@ -102,12 +104,40 @@ static PyObject *call_with_members(const struct intercepted *function, PyObject 
     return new_result;
 }
 
+/* Takes what a `math` function has returned, and keeps it if it is the portable result. Otherwise returns NULL without
+ * an exception: the substitute repeats the call. */
+static PyObject *if_nearest(const struct intercepted *function, const double *floats, Py_ssize_t count, PyObject *new_result)
+{
+    if (new_result && is_nearest(function->float_function, floats, count, PyFloat_AsDouble(new_result)))
+        return new_result;
+    Py_XDECREF(new_result);
+    PyErr_Clear();
+    return NULL;
+}
+
+static PyObject *try_simple_math(const struct intercepted *function, PyObject *self, PyObject *argument)
+{
+    PyObject *arguments[2] = {argument};
+    Py_ssize_t count = 1;
+    if (function->original.ml_flags & METH_VARARGS) {
+        count = Py_SIZE(argument);
+        for (Py_ssize_t at = 0; at < count && at < 2; at++)
+            arguments[at] = PyTuple_GetItem(argument, at);
+    }
+    double floats[2];
+    return read_floats(arguments, count, floats) ? if_nearest(function, floats, count, function->original.ml_meth(self, argument))
+                                                 : NULL;
+}
+
 /* METH_NOARGS, METH_O and METH_VARARGS */
 __attribute__((noinline)) static PyObject *call_simple(struct intercepted *function, PyObject *self, PyObject *argument)
 {
     /* The methods with an argument that are intercepted for sets are list.extend, and `join`, which has no substitute. */
     if (!applies(function, self) || (function->mode == SORTED_SETS && argument && !PyAnySet_Check(argument)))
         return function->original.ml_meth(self, argument);
+    PyObject *new_nearest = function->float_function ? try_simple_math(function, self, argument) : NULL;
+    if (new_nearest)
+        return new_nearest;
     if (function->substitute == Py_None)
         return call_with_members(function, self, argument);
     if (!(function->original.ml_flags & METH_VARARGS))
@@ -159,6 +189,12 @@ __attribute__((noinline)) static PyObject *call_fast(struct intercepted *functio
         return call_original(function, self, arguments, count, names);
     if (function->mode == ANY_SUM)
         return call_sum(function, self, arguments, count, names);
+    double floats[2];
+    if (function->float_function && !names && read_floats(arguments, count, floats)) {
+        PyObject *new_nearest = if_nearest(function, floats, count, call_original(function, self, arguments, count, NULL));
+        if (new_nearest)
+            return new_nearest;
+    }
     if (function->mode != SORTED_SETS)
         return substitute(function, self, arguments, count, names);
     /* dict.fromkeys and sorted get a list in place of a set. Interception stays on: a sort key is the handler's own code. */
@@ -254,8 +290,9 @@ static PyObject *intercept(PyObject *module, PyObject *arguments)
         original_hash = type->hash;
         type->hash = hash_as_before;
     }
+    const struct float_function *float_function = mode == PORTABLE_FLOATS ? float_function_named(definition->ml_name) : NULL;
     functions[functions_count++] =
-        (struct intercepted){definition, *definition, mode, Py_NewRef(instead), Py_XNewRef(only_self)};
+        (struct intercepted){definition, *definition, mode, Py_NewRef(instead), Py_XNewRef(only_self), float_function};
     definition->ml_meth = entry;
     Py_RETURN_NONE;
 }
@@ -267,15 +304,16 @@ static PyObject *power(PyObject *base, PyObject *exponent, PyObject *modulus)
     PyObject *new_result = original_power(base, exponent, modulus);
     if (!(running.mode & PORTABLE_FLOATS) || !new_result || !PyFloat_CheckExact(new_result))
         return new_result;
-    Py_DECREF(new_result);
     double x = PyFloat_AsDouble(base), y = PyFloat_AsDouble(exponent);
+    int is_simple = y == 2 || (y == 0.5 && x > 0);
+    if (!is_simple && !PyErr_Occurred() && is_nearest(FLOAT_POWER, (double[]){x, y}, 2, PyFloat_AsDouble(new_result)))
+        return new_result;
+    Py_DECREF(new_result);
     if (PyErr_Occurred())
         return NULL;
     /* The most common powers are operations that all CPUs round identically. */
-    if (y == 2)
-        return PyFloat_FromDouble(x * x);
-    if (y == 0.5 && x > 0)
-        return PyFloat_FromDouble(sqrt(x));
+    if (is_simple)
+        return PyFloat_FromDouble(y == 2 ? x * x : sqrt(x));
     return call_unintercepted(power_substitute, Py_BuildValue("dd", x, y), NULL);
 }
 
@@ -356,7 +394,8 @@ static PyMethodDef methods[] = {
 
 int add_handler_calls(PyObject *module)
 {
-    return PyModule_AddFunctions(module, methods) == 0 && PyModule_AddIntMacro(module, PORTABLE_FLOATS) == 0 &&
+    return add_nearest_float(module) && PyModule_AddFunctions(module, methods) == 0 &&
+           PyModule_AddIntMacro(module, PORTABLE_FLOATS) == 0 &&
            PyModule_AddIntMacro(module, CHECKED_CALLS) == 0 && PyModule_AddIntMacro(module, TRACKED_WRITES) == 0 &&
            PyModule_AddIntMacro(module, SORTED_SETS) == 0 && PyModule_AddIntMacro(module, TABLE_ORDER) == 0 &&
            PyModule_AddIntMacro(module, SUM_3_11) == 0 && PyModule_AddIntMacro(module, SUM_3_12) == 0 &&

@@ -178,8 +178,9 @@ def _version_of_sum(wanted: int) -> int:
 
 @cache
 def _portable_call() -> Callable[[Callable[..., float], tuple[Any, ...]], float]:
-    from .portable_math import call  # Few applications need it.
+    from .portable_math import call, tables  # Few applications need it.
 
+    _native.set_float_tables(tables())
     return call
 
 

@@ -5,10 +5,13 @@ Numbers are fixed-point, in units of 2 ** -bits, with enough bits that the resul
 float unless it lies almost exactly between two. Even then it is deterministic. The results are
 replicated state: changing any step here requires a new rule (rules.py).
 
+Most calls never get here, because nearest_float.c proves that the C library's result is the same.
+
 Errors, and results for zeros, infinities and NaN, are left to `math`: the C standard defines them.
 """
 
 import math
+import struct
 from collections.abc import Callable
 from functools import cache, lru_cache
 from typing import Any
@@ -16,6 +19,7 @@ from typing import Any
 BITS = 104
 TABLE_BITS = 7
 EXACT_POWER_MAX = 64
+EXP_STEPS, QUARTER_STEPS = 256, 128
 STIRLING_MIN = 100
 STIRLING = (
     (1, 12), (-1, 360), (1, 1260), (-1, 1680), (1, 1188), (-691, 360360), (1, 156),
@@ -37,6 +41,30 @@ def call(original: Callable[..., float], arguments: tuple[Any, ...]) -> float:
     return (
         FUNCTIONS[name](*numbers) if all(numbers) and all(map(math.isfinite, numbers)) else result
     )
+
+
+def tables() -> bytes:
+    """The constants of nearest_float.c."""
+    bits = 160
+    exp_step, angle_step = _log_of_2(bits) // EXP_STEPS, _pi(bits) // (2 * QUARTER_STEPS)
+    floats: list[float] = []
+
+    def split(number: int, count: int) -> None:
+        for _ in range(count):
+            floats.append(_float(number, bits))
+            number -= _fixed(floats[-1], bits)
+
+    for step in (exp_step, angle_step):
+        rest = step % (1 << step.bit_length() - 26)
+        split(step - rest, 1)
+        split(rest, 2)
+    for number in (
+        *(_log_of_2(bits), _log_of(10, bits)),
+        *(_exp_fixed(count * exp_step, bits) for count in range(EXP_STEPS)),
+        *(_sin(count * angle_step, bits) for count in range(QUARTER_STEPS + 1)),
+    ):
+        split(number, 2)
+    return struct.pack(f"{len(floats)}d", *floats)
 
 
 # Fixed-point arithmetic

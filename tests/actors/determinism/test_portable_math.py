@@ -11,8 +11,9 @@ from random import Random
 import mpmath
 import pytest
 
+from leftfold.actors import _native
 from leftfold.actors.determinism.handler_calls import FLOAT_FUNCTIONS
-from leftfold.actors.determinism.portable_math import call
+from leftfold.actors.determinism.portable_math import call, tables
 
 EDGES = (
     5e-324,
@@ -60,6 +61,61 @@ def test_the_result_is_the_nearest_float(name: str, count: int) -> None:
         with mpmath.workprec(200):
             difference = abs(exact(*map(mpmath.mpf, arguments)) - result) if plain else abs(result)
             assert difference / math.ulp(result) < 0.500001, arguments
+
+
+PROVED = ("pow", "exp", "log", "log2", "log10", "sin", "cos", "tan", "atan", "atan2")
+
+
+def hard_cases(name: str, count: int) -> Iterator[tuple[float, ...]]:
+    """Arguments of all sizes, and those next to a zero, to 1, or to the edge of a table's step."""
+    rng, width = Random(name), 2 if name in ("pow", "atan2") else 1
+
+    def near(x):
+        return x * (1 + rng.uniform(-1, 1) * 2.0 ** -rng.randrange(8, 56))
+
+    draws = (
+        lambda: rng.uniform(-10, 10),
+        lambda: rng.uniform(0, 700),
+        lambda: rng.uniform(-1, 1) * 2.0 ** rng.randrange(-70, 20),
+        lambda: rng.uniform(0, 1) * 2.0 ** rng.randrange(-320, 320),
+        lambda: float(rng.randrange(-70, 70)),
+        lambda: near(1),
+        lambda: near(math.pi / 2 * rng.randrange(1 << rng.randrange(1, 18))),
+        lambda: near(math.pi / 512 * rng.randrange(-9, 1100)),
+        lambda: near(math.exp(math.log(2) / 512 * rng.randrange(-9, 9))),
+        lambda: near(math.log(2) / 512 * rng.randrange(-9, 9)),
+        # The series' first two terms put these almost exactly between two floats.
+        lambda: rng.randrange(1, 64) * 2.0 ** -rng.choice((26, 27, 52, 53, 54)) + rng.randrange(2),
+    )
+    for _ in range(count):
+        yield tuple(rng.choice(draws)() for _ in range(width))
+
+
+@pytest.mark.parametrize(
+    "count", [300, pytest.param(1_250_000, marks=[pytest.mark.long, pytest.mark.timeout(1800)])]
+)
+@pytest.mark.parametrize("name", PROVED)
+def test_only_the_nearest_float_is_proved_to_be_it(name: str, count: int) -> None:
+    _native.set_float_tables(tables())
+    original, exact = getattr(math, name), EXACT.get(name) or getattr(mpmath, name)
+    compared = proved = 0
+    for arguments in hard_cases(name, count):
+        try:
+            plain = original(*arguments)
+        except (ValueError, OverflowError):
+            continue
+        if not (plain and all(arguments)):
+            continue
+        candidates = math.nextafter(plain, -math.inf), plain, math.nextafter(plain, math.inf)
+        accepted = [x for x in candidates if x and _native.proves_nearest(name, x, *arguments)]
+        compared, proved = compared + 1, proved + bool(accepted)
+        if accepted:
+            with mpmath.workprec(120):
+                assert accepted == [float(exact(*map(mpmath.mpf, arguments)))], arguments
+            if proved % 16 == 0:
+                assert accepted == [call(original, arguments)], arguments
+    print(f"{name}: {compared} compared, {proved} proved")
+    assert proved > compared * 0.7
 
 
 def test_special_values_match_python() -> None:
