@@ -53,6 +53,8 @@ MAY_SKIP_ON_CI = {
     "test_all_machines_get_new_addresses": "the same",
     "test_three_containers_as_their_files_describe_them": "the same",
     "test_a_react_app_is_checked_built_and_run": "needs the npm registry, and Node.js 18",
+    "test_the_react_project_passes_its_tests_and_its_type_check": "the same",
+    "test_the_react_page_survives_every_failure": "the same",
     "test_a_monitoring_callback_may_read_the_clock": "needs Python 3.12; CI runs it on the newest",
     "test_alerts_fire_when_they_should": "needs promtool, whose package would start a server",
     "test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later": "needs permission to mount",

@@ -24,6 +24,7 @@ exposure.py            the part of a build that browsers may use; web_schema.py 
 event_feed.py          the subscriptions to the cluster; event_stream.py keeps their events
 live_queries.py        queries that are rerun when an actor that they read has changed
 presence.py            tells the cluster who is connected
+npm_package.py         packs the files below for npm
 leftfold.js            the client in the browser; leftfold.d.ts has its types, react.js its hooks
 leftfold-session.js    what outlasts its connections: the session, and the commands for leaving
 leftfold-values.js     encodes and decodes values

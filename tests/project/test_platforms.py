@@ -37,10 +37,27 @@ NEED_LINUX = {
 }
 """What does not run on Windows, of tests/actors."""
 
+BALLOTS = """
+from collections import Counter
+from leftfold import Actor, App, command, query
+
+class Poll(Actor[str]):
+    votes: dict[str, str] = {}
+
+    @command
+    def vote(self, voter: str, choice: str) -> None:
+        self.votes[voter] = choice
+
+    @query
+    def results(self) -> list[tuple[str, int]]:
+        return Counter(self.votes.values()).most_common()
+
+app = App(actors=[Poll])
+"""
 VOTER = """
 import asyncio, os, sys
 from leftfold import BlockingClient, Client
-from my_poll import Poll
+from ballots import Poll
 
 async def main():
     votes, after_failover = 0, 0
@@ -80,7 +97,7 @@ def project(windows: OtherPython, tmp_path: Path) -> Path:
 
 
 def test_a_new_project_passes_its_tests_on_windows(windows: OtherPython, project: Path) -> None:
-    assert "2 passed" in windows.run("-m", "pytest", "-q", cwd=project)
+    assert "3 passed" in windows.run("-m", "pytest", "-q", cwd=project)
 
     refusal = windows.run(*LEFTFOLD, "dev", cwd=project, code=1)
     assert "needs Linux" in refusal and "WSL" in refusal
@@ -110,7 +127,8 @@ def test_a_simulation_finds_a_bug_on_windows(windows: OtherPython, project: Path
 
 def test_both_clients_on_windows_survive_a_failover(windows: OtherPython, project: Path) -> None:
     (project / "voter.py").write_text(VOTER)
-    with cluster(project.parent, "my_poll:app", app_directory=str(project)) as running:
+    (project / "ballots.py").write_text(BALLOTS)
+    with cluster(project.parent, "ballots:app", app_directory=str(project)) as running:
         addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
         with windows.start("voter.py", addresses, cwd=project) as voter:
             try:

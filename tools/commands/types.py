@@ -17,6 +17,7 @@ from cyclopts import Parameter
 from ...runtime import web
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
+from ...runtime.web.npm_package import write_package
 from ...runtime.web.web_schema import web_schema
 
 PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Array"}
@@ -49,6 +50,7 @@ def types(
     *,
     output: Annotated[Path | None, Parameter(name=["--output", "-o"])] = None,
     bigint: bool = False,
+    package: Path | None = None,
 ) -> None:
     """Generate TypeScript types for an app's messages.
 
@@ -60,7 +62,11 @@ def types(
         The file to write, such as app.d.ts. Default: stdout.
     bigint
         For pages that use connect({ bigint: true }): integers are BigInt.
+    package
+        Also write the JavaScript client to this .tgz file, as a package for `npm install`.
     """
+    if package is not None:
+        write_package(package)
     text = Declarations(web_schema(load_app(app)), bigint).text()
     if output is None:
         sys.stdout.write(text)

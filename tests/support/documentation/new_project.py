@@ -9,6 +9,8 @@ from urllib.request import Request, urlopen
 
 from processes.replica import DEADLINE_S, wait_until
 
+LOGIN = {"Authorization": f"Bearer {'0' * 32}.ann"}
+
 
 def assert_project_works(project: Path, python: str | Path) -> None:
     """Its test passes, and `leftfold dev` serves its page and its actors."""
@@ -22,8 +24,7 @@ def assert_project_works(project: Path, python: str | Path) -> None:
         wait_until(lambda: "http://" in output.read_text() or dev.poll(), "the page is served")
         (url,) = re.findall(r"http://[\d.]+:\d+", output.read_text())
         assert b"lunch" in urlopen(url).read()
-        body = json.dumps({"voter": "ann", "choice": "soup"}).encode()
-        urlopen(Request(f"{url}/ask/Poll/lunch/vote", body, {"Content-Type": "application/json"}))
+        urlopen(Request(f"{url}/ask/Poll/lunch/vote", b'{"choice": "soup"}', LOGIN))
         assert json.load(urlopen(f"{url}/query/Poll/lunch/results")) == [["soup", 1]]
     finally:
         dev.send_signal(signal.SIGINT)

@@ -8,7 +8,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 import yaml
-from documentation.new_project import assert_project_works
+from documentation.new_project import LOGIN, assert_project_works
 from processes.replica import wait_until
 
 from leftfold.runtime.errors import OperatorError
@@ -25,7 +25,12 @@ def test_the_project_passes_its_test_and_runs_without_arguments(tmp_path):
 
 @pytest.mark.parametrize(
     ("name", "reason"),
-    [("2fast", "cannot name"), ("json", "try json-app"), ("taken", "overwrite .*README")],
+    [
+        ("2fast", "cannot name"),
+        ("json", "try json-app"),
+        ("login", "try login-app"),
+        ("taken", "overwrite .*README"),
+    ],
 )
 def test_a_bad_name_is_refused_before_anything_is_written(tmp_path, name, reason):
     (tmp_path / "taken").mkdir()
@@ -58,8 +63,8 @@ def test_the_commands_of_the_compose_file_serve_the_project(tmp_path):
     text = text.replace("0.0.0.0", "127.0.0.1").replace("7700", str(port))
 
     def has_voted():
-        url, body = f"http://127.0.0.2:{outer}/ask/Poll/a/vote", b'{"voter": "a", "choice": "b"}'
-        with suppress(OSError), urlopen(Request(url, body, {"Content-Type": "application/json"})):
+        url, body = f"http://127.0.0.2:{outer}/ask/Poll/a/vote", b'{"choice": "b"}'
+        with suppress(OSError), urlopen(Request(url, body, LOGIN)):
             return True
 
     with ExitStack() as stack:
