@@ -74,6 +74,7 @@ class Mark:
     """The message class that it takes, if no annotation can name it."""
     creates: bool = False
     allow: Allow | None = None
+    frees: bool = False
 
 
 @attrs.frozen
@@ -92,6 +93,8 @@ class Method:
     """Whether it is a `@command(creates=True)`."""
     guard: Guard | None = attrs.field(default=None, repr=False)
     """Its own `allow=`."""
+    frees: bool = attrs.field(default=False, repr=False)
+    """Whether a leader takes it even while memory is full."""
 
 
 @attrs.frozen
@@ -110,12 +113,21 @@ class Declaration:
 @overload
 def handler(method: F, /) -> F: ...
 @overload
-def handler(*, internal: bool = False, allow: Allow | None = None) -> Callable[[F], F]: ...
-def handler(method: Any = None, /, *, internal: bool = False, allow: Allow | None = None) -> Any:
+def handler(
+    *, internal: bool = False, allow: Allow | None = None, frees: bool = False
+) -> Callable[[F], F]: ...
+def handler(
+    method: Any = None,
+    /,
+    *,
+    internal: bool = False,
+    allow: Allow | None = None,
+    frees: bool = False,
+) -> Any:
     """Mark a method that handles a message class: `(self, command, context) -> reply`.
 
     With `internal=True`, only other actors may send it, and a client gets `UnknownMessage`.
-    `allow` says which callers may, as in `@command`.
+    `allow` and `frees` are those of `@command`.
 
         @message(id=1)
         class Reset(Command[None]):
@@ -131,7 +143,7 @@ def handler(method: Any = None, /, *, internal: bool = False, allow: Allow | Non
     """
 
     def decorate(function: Any) -> Any:
-        function.__leftfold__ = Mark("handler", internal, allow=allow)
+        function.__leftfold__ = Mark("handler", internal, allow=allow, frees=frees)
         return function
 
     return decorate if method is None else decorate(method)
@@ -421,7 +433,16 @@ def checked_method(
         note_key(message, key, cls.__qualname__)
     guard = guard_of(mark.allow, where, key or str, internal=mark.internal)
     takes_context = len(parameters) == counts[-1]
-    return Method(mark.kind, mark.internal, message, function, takes_context, where, guard=guard)
+    return Method(
+        mark.kind,
+        mark.internal,
+        message,
+        function,
+        takes_context,
+        where,
+        guard=guard,
+        frees=mark.frees,
+    )
 
 
 def _annotation(function: FunctionType, parameter: inspect.Parameter, where: str) -> object:

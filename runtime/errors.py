@@ -23,6 +23,7 @@ from pathlib import Path
 FSYNC_FAILED, DISK_FULL, OTHER_FAILURE = 1, 2, 3
 """Why a journal failed: the tag of the FAILED slot."""
 
+EXIT_OUT_OF_MEMORY = 71
 EXIT_JOURNAL_FAILED = 74
 """The exit code of the journal process after a disk error (EX_IOERR). It is not restarted."""
 

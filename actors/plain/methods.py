@@ -98,6 +98,7 @@ def command(function: Callable[P, R], /) -> Callable[P, Command[R]]: ...
 def command(
     *,
     creates: bool = False,
+    frees: bool = False,
     internal: bool = False,
     web: bool = False,
     allow: Allow | None = None,
@@ -109,6 +110,7 @@ def command(
     /,
     *,
     creates: bool = False,
+    frees: bool = False,
     internal: bool = False,
     web: bool = False,
     allow: Allow | None = None,
@@ -131,10 +133,21 @@ def command(
     `allow`: which callers may, in place of its class's option; see `Actor`.
     `creates`: it creates its actor, and is rejected if that exists; the class's other commands are
     then rejected if it does not.
+    `frees`: it deletes state, so it is accepted even while others fail with `MemoryFull`.
     `was`: its former name, after a rename. `id`: that of the message class which it replaces.
     A function has no key, and gets the context if its first parameter is a `Context`.
     """
-    mark = Mark("handler", internal, True, web, former_names(was), id, creates=creates, allow=allow)
+    mark = Mark(
+        "handler",
+        internal,
+        True,
+        web,
+        former_names(was),
+        id,
+        creates=creates,
+        allow=allow,
+        frees=frees,
+    )
     return _decorator(function, mark)
 
 
@@ -288,6 +301,7 @@ def make_method(
         as_handler,
         mark.creates,
         guard,
+        mark.frees,
     )
     return method
 

@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Any, Protocol, TypeVar
 
 COUNT_FIRST = 256
+COUNT_PROBED = 8
 COUNT_MAX = 4_096
 BYTES_TARGET = 256 << 10
 BYTES_MAX = 4 * BYTES_TARGET
@@ -31,14 +32,14 @@ def cut(columns: Sequence[Iterable[Any]], encode: Callable[..., P]) -> Iterator[
     A batch is larger than BYTES_MAX only if it is a single item.
     """
     iterators = [iter(column) for column in columns]
-    count = COUNT_FIRST
+    count, divide = COUNT_FIRST, doubled
     while (batch := [list(islice(column, count)) for column in iterators])[0]:
         size = 0
-        for piece in halved(batch, encode):
+        for piece in divide(batch, encode):
             yield piece
             size += len(piece.payload)
         count_for_target = BYTES_TARGET * len(batch[0]) // size
-        count = max(1, min(COUNT_MAX, 4 * count, count_for_target))
+        count, divide = max(1, min(COUNT_MAX, 4 * count, count_for_target)), halved
 
 
 def halved(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
@@ -48,5 +49,27 @@ def halved(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
     if len(piece.payload) <= BYTES_MAX or not middle:
         yield piece
         return
+    del piece
     yield from halved([column[:middle] for column in batch], encode)
     yield from halved([column[middle:] for column in batch], encode)
+
+
+def doubled(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
+    """The same pieces as `halved`, for items of unknown size. If the first few are already too
+    large, the whole is never encoded: that could take more memory than is left."""
+    count = len(batch[0])
+    if count <= COUNT_PROBED or not _is_too_large(batch, count // 2, encode):
+        yield from halved(batch, encode)
+        return
+    yield from doubled([column[: count // 2] for column in batch], encode)
+    yield from doubled([column[count // 2 :] for column in batch], encode)
+
+
+def _is_too_large(batch: list[Column], count_max: int, encode: Callable[..., P]) -> bool:
+    """Whether some of the first `count_max` items are known to exceed BYTES_MAX."""
+    count = COUNT_PROBED // 2
+    while True:
+        size = len(encode(*(column[:count] for column in batch)).payload)
+        if size > BYTES_MAX or count == count_max or size * count_max < BYTES_MAX * count:
+            return size > BYTES_MAX
+        count = min(2 * count, count_max)

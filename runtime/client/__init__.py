@@ -22,6 +22,7 @@ codec.py                messages to requests, replies to messages
 failover.py             what to do after a rejection or a disconnect; no I/O
 reconnect.py            which address to try next, and after what pause
 liveness.py             whether the replica still responds
+outage_log.py           warns a subscriber that no replica serves it
 log_ids.py              an App with the ids that a cluster has assigned
 window_queue.py         `WindowQueue`, kept only for compatibility
 credentials.py          the certificate authority and the token
@@ -48,6 +49,7 @@ from .errors import (
     DiskFull,
     EventsLost,
     Forbidden,
+    MemoryFull,
     NoSuchActor,
     NotApplied,
     OutOfOrder,
@@ -109,6 +111,7 @@ __all__ = [
     "EventFilter",
     "EventsLost",
     "Forbidden",
+    "MemoryFull",
     "NoSuchActor",
     "NotApplied",
     "OutOfOrder",

@@ -5,7 +5,8 @@ asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
 """
 
 import ssl
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Self
 
@@ -33,6 +34,7 @@ from .failover import (
 )
 from .history import Recorder
 from .liveness import PATIENCE_S, Liveness
+from .outage_log import OutageLog
 from .outcomes import attach
 from .reconnect import Address, Addresses
 from .request import Request
@@ -84,6 +86,7 @@ class ClusterClient:
     """Commands whose callers stopped waiting, by number."""
     _addresses: Addresses = field(init=False)
     _liveness: Liveness = field(init=False)
+    _outage: OutageLog = field(factory=OutageLog, init=False, repr=False)
     _tls: ssl.SSLContext | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -162,6 +165,7 @@ class ClusterClient:
             self._liveness.answered()
             if link.retries or not link.has_served:
                 self._addresses.served()
+                self._outage.end()
                 self._liveness.several = self._addresses.several
                 link.retries, link.has_served = 0, True
         return None
@@ -170,11 +174,19 @@ class ClusterClient:
         """The departure that this rejection calls for, or None to retry after a pause."""
         several = self._addresses.several
         decision = on_rejection(refusal, has_alternatives=several, retries=link.retries)
-        return None if isinstance(decision, Retry) else decision
+        if not isinstance(decision, Retry):
+            return decision
+        self._note_outage(time.monotonic(), lambda: why(refusal))
+        return None
+
+    def _note_outage(self, now_s: float, reason: Callable[[], str]) -> None:
+        if self.session.subscriptions and self.session.dead is None:
+            self._outage.note(now_s, self.deadline_s, reason)
 
     def _depart(self, departure: Departure, now_s: float) -> None:
         """The connection has ended. If no address is left to try, so has the session."""
         depart(self._addresses, departure, now_s)
+        self._note_outage(now_s, self._addresses.report)
         if self._addresses.none_left and self.session.dead is None:
             self.session.expire(WrongCluster(f"No replica to talk to: {self._addresses.report()}"))
 

@@ -12,6 +12,7 @@ ClientError
 ├── NotApplied            a request of an earlier process was not applied, and never will be
 ├── Unreadable            the class of a reply or an event differs from this client's
 ├── DiskFull              the disk is full: the command was not applied, and never will be
+├── MemoryFull            the same for memory
 ├── TimedOut              a query was not answered in time
 ├── EventsLost            a subscription asked for events that are no longer kept
 └── Disconnected          there is no connection, and none could be made in time
@@ -166,6 +167,22 @@ class DiskFull(ClientError):
         client.ask("alice", Account.deposit(100))
     except DiskFull:
         print("the bank is read-only for now")
+    ```
+    """
+
+    applied = False
+    may_retry = True
+
+
+class MemoryFull(ClientError):
+    """The leader's memory is full. The command was not applied and never will be. Queries, and
+    commands that are marked `frees=True`, still work.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except MemoryFull:
+        print("the bank is read-only until it has closed some accounts")
     ```
     """
 
@@ -461,6 +478,7 @@ NEVER_APPLIED = (
     Skipped,
     NotApplied,
     DiskFull,
+    MemoryFull,
     TimedOut,
 )
 """After these errors the command has changed nothing. After any other it may have."""

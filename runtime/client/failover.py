@@ -6,6 +6,7 @@ perform the I/O for it:
     not the leader          go to the leader that it names, or else to the next address
     draining                go to the next address
     not ready, disk full    retry after a pause; after RETRIES_MAX retries, go to the next address
+    memory full             stay, since the others are as full
     another version or      never try this address again
     another cluster
 
@@ -21,7 +22,7 @@ from attrs import frozen
 
 from ..protocol import client_frames as frames
 from .reconnect import Addresses
-from .session import DRAINING, NOT_LEADER, why
+from .session import DRAINING, MEMORY_FULL, NOT_LEADER, why
 
 RETRIES_MAX = 3
 """How often a replica that is not ready is retried before the client tries another one."""
@@ -77,6 +78,8 @@ def on_rejection(
     """
     if frame.reason == NOT_LEADER and (has_alternatives or frame.hint):
         return Redirect(why(frame), frame.hint)
+    if frame.reason == MEMORY_FULL:
+        return Retry()
     if has_alternatives and (frame.reason == DRAINING or retries >= RETRIES_MAX):
         return TryNext(why(frame))
     return Retry()

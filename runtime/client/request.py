@@ -10,7 +10,7 @@
     exposed       its number must not be reused: it may be in a log, or the caller knows it
     raw           it is the session's own, and `settle` gets the reply whatever its status
     filler        it only uses up a number, so that there is no gap
-    reason, full  why it was last rejected, and the same if the cause was a full disk
+    reason, full  why it was last rejected, and the same if the cause was a full disk or memory
 
     settled       it has an outcome
     reply         the reply, as a frame or as its bytes

@@ -18,7 +18,8 @@ cluster refused them (`refusal`), after `retry()` or on another connection.
 
 A request that was refused each time because of a full disk is in no log. It fails with DiskFull,
 and since numbers have no gaps, its number goes to the next command; or, if higher numbers are in
-use, to a command that no actor takes.
+use, to a command that no actor takes. Full memory is treated alike, but such a command then also
+stands in for a request that may be in a log: the cluster repeats that one's reply if it has any.
 
 A request waits in the backlog until the window has room. session.c numbers and frames requests, and
 takes the replies that arrive in order; this file handles everything else.
@@ -41,6 +42,7 @@ from .errors import (
     BadRequest,
     ClientClosed,
     DiskFull,
+    MemoryFull,
     OutOfOrder,
     SessionExpired,
     WrongCluster,
@@ -51,7 +53,7 @@ from .request import Request, Settle
 from .session_resume import PROBE, Resumption
 from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
 
-NOT_LEADER, NOT_READY, DISK_FULL, DRAINING = 1, 2, 3, 4
+NOT_LEADER, NOT_READY, DISK_FULL, DRAINING, MEMORY_FULL = 1, 2, 3, 4, 5
 """Reasons of REFUSED. They repeat runtime/protocol/slots.h, which is compiled only for Linux."""
 
 REFUSAL_REASONS = {
@@ -59,6 +61,7 @@ REFUSAL_REASONS = {
     NOT_READY: "the replica is not ready",
     DISK_FULL: "the replica's disk is full",
     DRAINING: "the replica is stopping",
+    MEMORY_FULL: "the replica's memory is full",
 }
 
 
@@ -103,6 +106,10 @@ class Session(SessionCore):
         """The probe of a resumed session was answered."""
         self.ids: dict[str, int] = {}
         """The ids assigned to names. A cluster never changes one."""
+        self._is_memory_full = False
+        """Whether memory, rather than the disk, was the last thing to be full."""
+        self._replaced: dict[int, Request] = {}
+        """The commands for which an empty one stands in, by number."""
         self._keys = KeyChecks()
         self._out: list[bytes] = []
         self.subscriptions = Subscriptions(self.id, self._out)
@@ -189,11 +196,11 @@ class Session(SessionCore):
     def waiting(self) -> list[Request]:
         """All requests without an outcome."""
         numbered = [*self._commands.values(), *self._queries.values()]
-        return numbered + self._backlog + self._query_backlog
+        return [*self._replaced.values(), *numbered, *self._backlog, *self._query_backlog]
 
     def waiting_for(self, number: int, settle: Settle) -> Request | None:
         """The command of this number, if it is this one and has no outcome yet."""
-        request = self._commands.get(number)
+        request = self._replaced.get(number) or self._commands.get(number)
         return request if request is not None and request.settle is settle else None
 
     def pin(self, number: int, settle: Settle) -> str:
@@ -523,13 +530,16 @@ class Session(SessionCore):
             self._returned.clear()
 
     def _fail_refused(self) -> None:
-        """Fail requests that a full disk refused each time. They are in no log, so their numbers
-        are free."""
+        """Fail requests that were refused each time for lack of room. They are in no log, so their
+        numbers are free."""
+        failure = MemoryFull if self._is_memory_full else DiskFull
         for number in sorted(self._returned):
             request = self._commands[number]
             if request.full and not (request.exposed or request.raw):
                 self._commands[number] = _filler(number)
-                request.settle(None, DiskFull(request.full))
+                request.settle(None, failure(request.full))
+            elif request.full and not request.raw and self._is_memory_full:
+                self._replace(request)
         while (last := self._commands.get(self.last_request)) is not None:
             if not last.filler or last.exposed or last.in_flight:
                 break
@@ -537,6 +547,21 @@ class Session(SessionCore):
             del self._commands[last.number]
             self._returned.discard(last.number)
         self._unsent[:] = [number for number in self._unsent if number in self._commands]
+
+    def _replace(self, request: Request) -> None:
+        """Resending the request would hold up the session's later ones, which may free memory."""
+
+        def settle(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:
+            if reply is None:
+                request.settle(None, error)
+            elif reply.status == Status.UNKNOWN_MESSAGE:
+                request.settle(None, MemoryFull(request.full))
+            else:
+                _settle(request, reply)
+            self._replaced.pop(request.number, None)
+
+        self._replaced[request.number] = request
+        self._commands[request.number] = _own(request.number, settle)
 
     def _take_refused(self, frame: frames.Refused) -> None:
         kind = frame.refused_type
@@ -546,9 +571,15 @@ class Session(SessionCore):
             request = self._commands.get(frame.request)
             if request is None or not request.in_flight:
                 return
+            # A leader that steps down also refuses what it has already put into the log.
+            request.exposed = request.exposed or frame.reason == NOT_LEADER
+            if frame.reason in (DISK_FULL, MEMORY_FULL):
+                request.full, self._is_memory_full = why(frame), frame.reason == MEMORY_FULL
+            if frame.reason == MEMORY_FULL:  # It is final, so there is nothing to pause for.
+                self.replies += 1
+                self._queue_for_resend(request, why(frame))
+                return
             self.refusal = frame
-            if frame.reason == DISK_FULL:
-                request.full = frame.hint or REFUSAL_REASONS[DISK_FULL]
             self._queue_for_resend(request, why(frame))
         elif kind == SlotType.QUERY and (request := self._keys.waiting.pop(frame.request, None)):
             request.reason = why(frame)

@@ -25,6 +25,7 @@ from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
 from .logic_lag import LagHandover
+from .memory_room import MemoryRoom
 from .peer_messages import PeerMessages
 from .skips import Skips
 from .snapshot_schedule import SnapshotSchedule
@@ -56,6 +57,7 @@ class AdminRequests:
     log_clock: LogClock
     skips: Skips | None = None
     lag_handover: LagHandover | None = None
+    memory: MemoryRoom | None = None
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
@@ -85,6 +87,7 @@ class AdminRequests:
     def _status(self, digest: int) -> dict[str, Any]:
         refusal, active = self.compaction.refusal, self.upgrades.active
         refusing = "" if refusal is None else refusal.text.decode(errors="replace")
+        refusing = refusing or ("" if self.memory is None else self.memory.refusal)
         offered = Build.read(self.upgrades.offered.names)
         return status(self.raft, self.snapshots, refusing) | {
             "id": self.identity.replica_id,

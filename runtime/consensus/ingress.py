@@ -32,7 +32,10 @@ from .ingress_split import (
 )
 from .journal_writes import JournalWrites
 from .logic_feed import LogicFeed
+from .memory_refusal import Run, sort_out
+from .memory_room import MemoryRoom
 from .queries import Queries
+from .upgrades import Upgrades
 
 if TYPE_CHECKING:
     from .._native import CData
@@ -50,6 +53,8 @@ class Ingress:
     queries: Queries
     admin_replies: AdminReplies
     send: Producer
+    memory: MemoryRoom
+    upgrades: Upgrades
     splitter: IngressSplitter = field(init=False)
     gathered_bytes: int = field(init=False)
     behind_bytes_max: int = field(init=False)
@@ -94,11 +99,14 @@ class Ingress:
         if self.group is not None:
             self.group.until_ns = 0
 
-    def take(self, *, is_stalled: bool = False) -> IngressSplit | None:
+    def take(
+        self, *, is_stalled: bool = False, count_max: int | None = None
+    ) -> IngressSplit | None:
         """Take what there is room for; returns None if there is no room at all.
 
         Commands that this replica must refuse are refused here, and are not in the result. So are
         those without room while logic `is_stalled`: an operator's request may wait behind them.
+        `count_max` limits the commands of the entry.
         """
         self._end_wait()
         queries, raft, limits = self.queries, self.raft, self.limits
@@ -110,7 +118,9 @@ class Ingress:
             full = raft.log.last - self.feed.fed >= IN_FLIGHT_ENTRIES_MAX
         else:
             entry_room, query_room, full = limits.entry_bytes_max, max(query_room, 0), False
-        full = full or entry_room < frame_bytes_max or query_room < frame_bytes_max
+        full = (
+            full or count_max == 0 or entry_room < frame_bytes_max or query_room < frame_bytes_max
+        )
         if is_stalled and (full or raft.refusal(entry_room) is not None):
             refusal, full = refusal or Refusal(slots.REFUSED_NOT_READY, b""), False
             entry_room, query_room = limits.entry_bytes_max, limits.queries_waiting_bytes_max
@@ -121,18 +131,25 @@ class Ingress:
                 2 * frame_bytes_max
             )  # Asking makes the ring wake us when there is room.
             return None
-        refused_max = None
+        is_selective = refusal is None and bool(self.memory.refusal)
+        if is_selective:
+            reason, text = slots.REFUSED_MEMORY_FULL, self.memory.refusal
+            refusal = Refusal.of(reason, text, self.send.slot_bytes_max)
         if refusal is not None:
-            refused_max = (self.send.free() // 2) // refusal.slot_bytes
-            if not refused_max:
+            count_max = (self.send.free() // 2) // refusal.slot_bytes
+            if not count_max:
                 self.send.has_room(2 * refusal.slot_bytes)
                 return None
         split = self.splitter.take(
-            self.ring, entry_room, query_room, refused_max, controls=self.admin_replies.room
+            self.ring, entry_room, query_room, count_max, controls=self.admin_replies.room
         )
         if split.count and refusal is not None:
-            queries.refuse(refusal, split.body, split.count)
-            split.body, split.count = b"", 0
+            taken, refused = Run(b"", 0), Run(split.body, split.count)
+            if is_selective:
+                taken, refused = sort_out(split.body, self.upgrades.active)
+            if refused.count:
+                queries.refuse(refusal, refused.body, refused.count)
+            split.body, split.count = taken.body, taken.count
         if split.queries and refusal is not None and is_stalled:
             count = sum(1 for _ in slots.slots_of(memoryview(split.queries)))
             queries.refuse(refusal, split.queries, count)

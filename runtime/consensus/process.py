@@ -29,6 +29,7 @@ from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_slots import unpack_active_build
 from ..protocol.digests import unpack_digests, unpack_state_digest
+from ..protocol.memory_slots import unpack_memory
 from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.transfer_slots import unpack_received
 from ..replica.clock import Clock, LogTime
@@ -49,6 +50,7 @@ from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
 from .logic_lag import LagHandover, Work
 from .member_addresses import MemberAddresses
+from .memory_room import MemoryRoom
 from .peer_messages import PeerMessages
 from .proposals import Proposals
 from .queries import Queries
@@ -123,6 +125,7 @@ class Consensus:
     log_clock: LogClock
     disk_handover: DiskHandover
     lag_handover: LagHandover
+    memory: MemoryRoom
     admin_requests: AdminRequests
     admin_replies: AdminReplies
     skips: Skips
@@ -245,6 +248,7 @@ class Consensus:
     def _housekeeping(self, now_ns: int) -> None:
         self._keep_time(now_ns)
         self._watch_logic(now_ns)
+        self._measure_memory(now_ns)
         if not self._is_alone:
             if self.serving:  # Until then, this replica must repair a difference itself.
                 self.divergence.compare(now_ns)
@@ -271,6 +275,12 @@ class Consensus:
         self.lag_handover.poll(now_ns, is_serving=self.serving)
         self.counters.counters["logic_lag_ms"].set(lag.lag_ns // NS_PER_MS)
         self.counters.counters["logic_stalled"].set(lag.is_stalled)
+
+    def _measure_memory(self, now_ns: int) -> None:
+        applied = self.counters.counters["commands"].value - self.proposals.commands
+        self.memory.poll(
+            now_ns, self.applied_index, applied if self.leader and self.serving else None
+        )
 
     def ends(self) -> Ends:
         """The ring ends that wake this process: its outputs, and the inputs that there is room
@@ -366,6 +376,8 @@ class Consensus:
                 self.state_checks.digested(*unpack_state_digest(slot))
             elif kind == slots.ORDINALS:
                 self.divergence.take_ordinals(slot)
+            elif kind == slots.MEMORY:
+                self.memory.measured(*unpack_memory(slot))
             elif kind == slots.CULPRIT:
                 self.divergence.settlement.take(slot)
             elif kind == slots.SETTLED:
@@ -416,7 +428,12 @@ class Consensus:
     def _take_ingress(self, now_ns: int) -> int:
         """Propose the commands as one entry, and pass on queries and operators' requests."""
         is_stalled = self.skips.is_stalled or self.lag_handover.lag.is_stalled
-        split = self.ingress.take(is_stalled=is_stalled)
+        count_max = None
+        if self.memory.is_paced and self.leader:
+            self._measure_memory(now_ns)
+            if self.memory.is_paced:
+                count_max = max(0, self.memory.commands_max - self.proposals.commands)
+        split = self.ingress.take(is_stalled=is_stalled, count_max=count_max)
         if split is None:
             self.no_room = True
             return 0

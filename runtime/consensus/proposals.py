@@ -52,6 +52,11 @@ class Proposals:
         histogram = self.counters.histograms["sequenced_to_applied_ns"]
         record_reached(self._unapplied, through, now_ns, histogram)
 
+    @property
+    def commands(self) -> int:
+        """How many commands logic has not applied."""
+        return sum(count for _, _, _, count in self._unapplied)
+
     def all_after(self, applied: int) -> bool:
         """Whether all of these entries come after the last one that logic has applied."""
         undurable, unapplied = self._undurable, self._unapplied

@@ -27,8 +27,9 @@ from ..replica.clock import Clock
 from ..replica.config import IN_FLIGHT_ENTRIES_MAX, SLOT_SHARE, ReplicaConfig
 from ..replica.duty_cycle import SLEEP_NS_MAX, Ends
 from ..replica.identity import Identity
+from ..replica.memory_use import MemoryGauge
 from ..replica.running_command import RunningCommand
-from ..replica.topology import JOURNAL
+from ..replica.topology import JOURNAL, RINGS
 from .admin_replies import AdminReplies
 from .admin_requests import AdminRequests
 from .disk_handover import DiskHandover
@@ -44,6 +45,7 @@ from .logic_feed import LogicFeed
 from .logic_lag import STUCK_NS, LagHandover, LogicLag
 from .member_addresses import MemberAddresses
 from .member_clocks import MemberClocks
+from .memory_room import MemoryRoom
 from .peer_messages import MESSAGE_FIXED_BYTES, PeerMessages
 from .process import HOUSEKEEPING_NS, Consensus
 from .queries import Queries
@@ -178,6 +180,9 @@ class Startup:
             max(STUCK_NS, 2 * config.election_ms * NS_PER_MS),
             report,
         )
+        ring_bytes = sum(ring.capacity_bytes(config.limits) for ring in RINGS)
+        gauge = MemoryGauge(config.memory_bytes_max, ring_bytes)
+        memory = MemoryRoom(gauge, self.running_command, apply, counters, report)
         queries = Queries(raft, feed, peers, compaction, send, counters)
         ingress = Ingress(
             self.consumers["ingress"],
@@ -188,6 +193,8 @@ class Startup:
             queries,
             admin_replies,
             send,
+            memory,
+            upgrades,
         )
         counters.counters["snapshot_index"].set(snapshot)
         counters.counters["log_first_index"].set(recovered.first)
@@ -232,6 +239,7 @@ class Startup:
                 report,
             ),
             lag_handover=lag_handover,
+            memory=memory,
             upgrades=upgrades,
             admin_requests=AdminRequests(
                 identity,
@@ -245,6 +253,7 @@ class Startup:
                 log_clock,
                 skips,
                 lag_handover,
+                memory,
             ),
             skips=skips,
             repair=peers.repair,

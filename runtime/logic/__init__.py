@@ -13,6 +13,8 @@ culprits.py           finds the actor that caused a difference between replicas
 failure_reports.py    tells operators which handlers fail
 quarantine_reports.py tells operators which actors are quarantined
 invariant_check.py    checks the app's invariants after a snapshot
+active_build.py       describes the active build to consensus
+reusable_memory.py    how much memory this process has freed, but not returned
 forked_child.py       a fork that works on the state as it was, and yields the cores to logic
 snapshot_child.py     the fork that writes a snapshot
 digest_child.py       the fork that digests the whole state

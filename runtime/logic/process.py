@@ -51,6 +51,7 @@ from ..protocol.digests import (
     unpack_ask_culprit,
     unpack_ask_ordinals,
 )
+from ..protocol.memory_slots import pack_memory
 from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.slots import pieces
 from ..replica.acknowledged import Acknowledged
@@ -58,6 +59,7 @@ from ..replica.duty_cycle import Ends
 from ..replica.reporting import reporting
 from ..replica.running_command import APPLYING, IDLE, RUNNING, RunningCommand
 from . import culprits
+from .active_build import active_build_of
 from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .entry_io import EntryIO
@@ -68,6 +70,7 @@ from .recent_outputs import RecentOutputs
 from .replay_check import check_readable
 from .replay_diagnosis import diagnosed
 from .replay_digests import ReplayDigests
+from .reusable_memory import reusable_bytes
 from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
 
 APPLY_RUN_BYTES = 512 * 1024
@@ -197,6 +200,9 @@ class Logic:
                 self._write(self.egress, slots.pack_drain())
             elif kind == slots.ASK_ORDINALS:
                 self._send_ordinals(unpack_ask_ordinals(slot))
+            elif kind == slots.MEMORY:
+                asked_ns = monotonic_ns()
+                self._write(self.applied, pack_memory(reusable_bytes(), monotonic_ns() - asked_ns))
             elif kind == slots.ASK_CULPRIT:
                 self._identify_culprit(unpack_ask_culprit(slot))
             else:
@@ -583,19 +589,3 @@ class Logic:
             while not producer.write(piece):
                 self.counters.counters["waits_for_space"].add()
                 self.doorbell.wait((producer,), 0, SLEEP_NS)
-
-
-def active_build_of(machine: Machine) -> ActiveBuild:
-    """Which build applies the entries, for consensus."""
-    build, state = machine.build, machine.state
-    if build is None:
-        return ActiveBuild()
-    previous = BuildRecord.read(state.previous_build)
-    return ActiveBuild(
-        build.names,
-        build.rules,
-        previous is not None and bool(previous.sources),
-        state.withdrawn_build,
-        machine.refused_name,
-        has_sources=bool(build.sources),
-    )

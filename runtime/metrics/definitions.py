@@ -61,6 +61,7 @@ _SCHEMAS = {
             *("commands", "refused", "entries", "commit_index", "applied_index", "term"),
             *("snapshot_index", "log_first_index", "role", "leader"),
             *("logic_lag_ms", "logic_stalled"),
+            *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
         ),
         histograms=("sequenced_to_durable_ns", "sequenced_to_applied_ns", "entry_bytes"),
     ),

@@ -10,6 +10,7 @@ condition.py              the message by which replicas compare their clocks and
 build_names.py            how the log and other replicas name a build of an app
 build_offer.py            the build and cluster version that a replica offers to the others
 build_slots.py            what logic tells consensus about builds
+memory_slots.py           how consensus learns what logic has freed
 release.py                the number of this release, and how a replica reports it
 snapshot_file.py          the format of a snapshot file
 """

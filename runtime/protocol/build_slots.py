@@ -3,8 +3,9 @@ replica was started with, and the active one.
 """
 
 import json
+from collections.abc import Iterable
 
-from attrs import asdict, evolve, frozen
+from attrs import asdict, evolve, field, frozen
 
 from .slots import BUILD, HEADER_BYTES, pack_text
 
@@ -29,6 +30,10 @@ def pack_offered_build(record: bytes, bytes_max: int) -> list[bytes]:
     return [*(pack_build(part, BUILD_PART) for part in parts[:-1]), pack_build(parts[-1])]
 
 
+def _ids(ids: Iterable[int]) -> tuple[int, ...]:
+    return tuple(ids)
+
+
 @frozen
 class ActiveBuild:
     """Which build applies the entries now, and what became of others."""
@@ -51,6 +56,12 @@ class ActiveBuild:
     """Whether the log has its sources. If not, each replica applies the entries with its own code."""
     since: int = 0
     """The entry at which it replaced other code; 0 if it did not, or it came with a snapshot."""
+    frees: tuple[int, ...] = field(default=(), converter=_ids)
+    """The ids of its commands that are marked `frees=True`."""
+    cache_id: int = 0
+    """The id of the message that carries the cache's commands; 0 if it has no cache."""
+    cache_reads: str = ""
+    """The names of the cache's commands that only read, separated by spaces."""
 
 
 def pack_active_build(build: ActiveBuild) -> bytes:

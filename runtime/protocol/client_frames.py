@@ -185,7 +185,7 @@ class Lost:
 class Refused:
     """The replica did not add the request to the log.
 
-    `reason` is 1 not leader, 2 not ready, 3 disk full, 4 draining.
+    `reason` is 1 not leader, 2 not ready, 3 disk full, 4 draining, 5 memory full.
     """
 
     reason: int

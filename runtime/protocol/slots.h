@@ -69,7 +69,8 @@ enum wire_type {
     WIRE_ASK_CULPRIT = 67,
     WIRE_CULPRIT = 68,
     WIRE_SETTLED = 69,
-    WIRE_REPLAY_VERDICT = 70
+    WIRE_REPLAY_VERDICT = 70,
+    WIRE_MEMORY = 71
 };
 
 /* Why a request is refused: the low byte of a REFUSED slot's tag. */
@@ -77,7 +78,8 @@ enum refusal_reason {
     REFUSED_NOT_LEADER = 1,
     REFUSED_NOT_READY = 2,
     REFUSED_DISK_FULL = 3,
-    REFUSED_DRAINING = 4
+    REFUSED_DRAINING = 4,
+    REFUSED_MEMORY_FULL = 5
 };
 
 /* The kinds of log entries; EntryKind in actors/protocol/slot_layout.py says what each does to the state. */

@@ -205,6 +205,8 @@ class ReplicaConfig:
     """The maximum combined size of journal and snapshots; 0 means limited only by the disk."""
     disk_reserve_bytes: int | None = None
     """The space that must stay free on their file system; None: a fixed share of its size."""
+    memory_bytes_max: int = 0
+    """The memory that the replica may use (memory_use.py); 0 means that of the machine."""
     peer_address: str = ""
     """The address for connections from other replicas, host:port. If empty, the replica is alone,
     and no other can join it."""

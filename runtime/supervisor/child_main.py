@@ -8,6 +8,7 @@ Only the gateway handles SIGTERM: it drains. All four ignore SIGINT, which only 
 handles. If the supervisor dies, the kernel kills all four.
 """
 
+import contextlib
 import faulthandler
 import gc
 import json
@@ -16,6 +17,7 @@ import random
 import shutil
 import signal
 import socket
+import traceback
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,7 +28,7 @@ from setproctitle import setproctitle
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.limits import Limits
 from ...shm import Counters, ShmError
-from ..errors import EXIT_JOURNAL_FAILED, JournalFailed, OperatorError
+from ..errors import EXIT_JOURNAL_FAILED, EXIT_OUT_OF_MEMORY, JournalFailed, OperatorError
 from ..metrics import recording
 from ..protocol.release import Release
 from ..replica import acknowledged, duty_cycle, shared_memory
@@ -115,6 +117,10 @@ def main(role: str, spec: dict[str, Any]) -> int:
     except ShmError as error:
         context.report({"fatal": f"Shared memory: {error}."})
         return EXIT_OPERATOR
+    except MemoryError:
+        with contextlib.suppress(MemoryError):
+            traceback.print_exc()
+        return EXIT_OUT_OF_MEMORY
 
 
 def _attach(context: ProcessContext, role: str) -> tuple[shared_memory.Attachment, Counters]:

@@ -7,17 +7,19 @@ handler does not help, since each entry is applied by the build that the log nam
 """
 
 import json
+import signal
 from pathlib import Path
 from typing import Any
 
-from ..errors import OperatorError
+from ..errors import EXIT_OUT_OF_MEMORY, OperatorError
 from .stalls import message_name
 
 CRASHES_MAX = 3
 
 
-def count(directory: Path, position: dict[str, Any]) -> str | None:
+def count(directory: Path, position: dict[str, Any], status: int = 0) -> str | None:
     """Count a crash in the command at `position`. Return a message if the replica must be parked."""
+    position = position | {"status": status}
     record = _read(directory)
     same = record is not None and all(
         record.get(key) == position[key] for key in ("index", "ordinal")
@@ -46,8 +48,22 @@ def note_ready(directory: Path, applied: int) -> None:
         forget(directory)
 
 
+def memory_cause(status: int) -> str:
+    """How a process with this exit status has ended, if that points to memory; else empty."""
+    if status == -signal.SIGKILL:
+        return "was killed, probably for lack of memory,"
+    return "ran out of memory" if status == EXIT_OUT_OF_MEMORY else ""
+
+
 def _parked_message(position: dict[str, Any]) -> str:
     where = f"{position['index']}.{position['ordinal']}"
+    if cause := memory_cause(position.get("status", 0)):
+        what = message_name(position) if position["message"] else "a change of build"
+        return (
+            f"Parked: at {where} ({what}), the logic process {cause} {CRASHES_MAX} times. Give the replica more "
+            f"memory, and start it with --retry. Use --skip {where} only if that command alone needs too much: "
+            "otherwise the next one parks the replica again."
+        )
     if not position["message"]:
         return (
             f"Parked: entry {position['index']}, which activates another build of the app, crashed the logic process "

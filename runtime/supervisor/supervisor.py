@@ -178,6 +178,8 @@ class Supervisor:
     stalls: Stalls = field(init=False)
     restart: bool = field(default=False, init=False)
     """Whether consensus has asked for a new generation."""
+    died_status: int = field(default=0, init=False)
+    """The exit status of the last process that died."""
     repairs: int = field(default=0, init=False)
     """How many snapshots from peers have replaced the state since the replica was last ready."""
     memory: SharedMemory | None = field(default=None, init=False)
@@ -266,6 +268,8 @@ class Supervisor:
             restarts = 0 if self.served else restarts + 1
             if restarts >= RESTARTS_IN_ROW_MAX:
                 message = f"{died} ended {restarts} times before the replica was ready; see its output above."
+                if cause := crash_counter.memory_cause(self.died_status):
+                    message = f"{died} {cause} {restarts} times before the replica was ready: give it more memory."
                 self._publish("failed", error=message)
                 raise OperatorError(message)
 
@@ -366,7 +370,7 @@ class Supervisor:
                     self._read_output(child)
                     # After a fatal report there is no restart, and the report says enough.
                     if self.failure is None:
-                        status = child.process.wait()
+                        status = self.died_status = child.process.wait()
                         if child.name == LOGIC:
                             assert self.memory is not None
                             self.stalls.logic_died(status, self.memory, self.generation)
@@ -573,7 +577,7 @@ class Supervisor:
         """Return the message that parks the replica, or None if it may restart."""
         if died != LOGIC or not self.running_command.applying():
             return None
-        return crash_counter.count(self.config.directory, self.stalls.details())
+        return crash_counter.count(self.config.directory, self.stalls.details(), self.died_status)
 
     # Publishing the status
 

@@ -10,6 +10,7 @@ meanwhile; events are not queued for it (event_stream.py), and the cluster's win
 import asyncio
 import contextlib
 from hashlib import blake2b
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from aiohttp import WSCloseCode, WSMsgType
@@ -21,6 +22,7 @@ from ...actors.protocol.system_requests import NO_KEY, SYSTEM
 from ...actors.protocol.web_requests import SetWill
 from ...actors.schema.routes import encode_body
 from .._native import lib
+from ..client.session import MEMORY_FULL
 from ..protocol import client_frames as frames
 from .actor_quota import Sent
 from .browser_protocol import (
@@ -49,6 +51,7 @@ from .browser_protocol import (
     hello_of,
     text_of,
 )
+from .cluster_calls import NO_ROOM
 from .event_stream import Cursor
 from .exposure import LOGIN_NEEDED
 from .live_queries import WRAPPER_BYTES, Request
@@ -368,6 +371,18 @@ class BrowserConnection:
             del self._failures[next(iter(self._failures))]
         self._failures[frame.number] = status, reason
         return frames.command(SYSTEM, self.address, frame.number, frame.unanswered, NO_KEY, b"")
+
+    def take_refusal(self, refused: bytes) -> None:
+        """The page retries a refused request, except that full memory fails a command."""
+        refusal = frames.decode(refused)
+        assert isinstance(refusal, frames.Refused)
+        if refusal.reason != MEMORY_FULL or self.server.welcome is None:
+            self.send_frame(refused)
+            return
+        number = refusal.request
+        unanswered = min(number, self.server.welcome.window)  # This confirms no reply.
+        frame = Frame(SlotType.COMMAND, SYSTEM, number, unanswered, 0, NO_KEY, b"")
+        self.server.link.send(self._fail_command(frame, HTTPStatus.INSUFFICIENT_STORAGE, NO_ROOM))
 
     def _fail_query(self, frame: Frame, status: int, reason: str) -> None:
         kind = LIVE if frame.kind == LIVE else SlotType.ANSWER

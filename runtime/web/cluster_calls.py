@@ -1,7 +1,7 @@
 """The web server's own requests to the cluster, and those of HTTP clients.
 
 Each is sent again on every new connection, and after a refusal, until it is answered or its task is
-cancelled. A command has a session of its own, so it is applied once. Nothing is ever sent that would
+cancelled; only an HTTP client's command fails if the cluster has no room for it. A command has a session of its own, so it is applied once. Nothing is ever sent that would
 make a replica close the shared connection.
 """
 
@@ -17,7 +17,9 @@ from attrs import define, field
 from ...actors.message import Command, message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ...actors.protocol.system_requests import NO_KEY, SYSTEM
+from ...actors.protocol.web_requests import RunOnce
 from ...actors.schema.routes import encode_body, reply_types
+from ..client.session import DISK_FULL, MEMORY_FULL, why
 from ..protocol import client_frames as frames
 
 R = TypeVar("R")
@@ -26,10 +28,19 @@ RETRY_S = 0.25
 """The delay before a temporarily refused request is resent."""
 ANSWER_S_MAX = 30.0
 """How long an HTTP request waits for the cluster."""
+NO_ROOM = "The cluster has no room, and has not accepted this command: try again later."
 
 
 class TooLarge(Exception):
     """A request does not fit into a frame."""
+
+
+class NoRoom(Exception):
+    """A command was not executed, because the leader's memory or disk is full."""
+
+    def __init__(self, refusal: frames.Refused) -> None:
+        super().__init__(why(refusal))
+        self.title = "MemoryFull" if refusal.reason == MEMORY_FULL else "DiskFull"
 
 
 @define(eq=False)
@@ -38,7 +49,14 @@ class Call:
 
     frames: bytes
     answer: "asyncio.Future[Response]"
+    may_fail: bool = False
+    """Whether it ends with NoRoom rather than waiting for room."""
+    stand_in: bytes = b""
+    """The frames of an empty command with the same number, if the session may be used up."""
     retry: asyncio.TimerHandle | None = None
+    was_resent: bool = False
+    no_room: NoRoom | None = None
+    """Set once `frames` are those of the stand-in."""
 
 
 @define(eq=False)
@@ -75,14 +93,15 @@ class ClusterCalls:
         self, id: int, version: int, key: bytes, body: bytes, caller: bytes, session: bytes = b""
     ) -> Response:
         """The reply to a command. An explicit `session` stays open, and keeps that reply.
-        Raises TooLarge."""
+        Raises TooLarge and NoRoom."""
         self._check_size(key, len(body))
         used = session or secrets.token_bytes(16)
-        sent = frames.open_session(used, caller) + frames.command(
-            id, used, 1, 1, key, body, version
-        )
+        opening = frames.open_session(used, caller)
+        sent = opening + frames.command(id, used, 1, 1, key, body, version)
+        may_fail = id != SYSTEM or version == message_version(RunOnce)
+        stand_in = b"" if session else opening + frames.command(SYSTEM, used, 1, 1, NO_KEY, b"")
         try:
-            return await self._call((used, 1), sent)
+            return await self._call((used, 1), sent, may_fail=may_fail, stand_in=stand_in)
         finally:
             if not session:
                 self.send(frames.close_session(used))
@@ -105,11 +124,14 @@ class ClusterCalls:
         if size > self.frame_bytes_max:
             raise TooLarge(f"The request takes {size} bytes; {self.frame_bytes_max} are allowed.")
 
-    async def _call(self, name: tuple[bytes, int], sent: bytes) -> Response:
+    async def _call(
+        self, name: tuple[bytes, int], sent: bytes, *, may_fail: bool = False, stand_in: bytes = b""
+    ) -> Response:
         while (earlier := self._calls.get(name)) is not None:
             await asyncio.wait([earlier.answer])  # It has the same idempotency key.
             await asyncio.sleep(0)
-        call = self._calls[name] = Call(sent, asyncio.get_running_loop().create_future())
+        answer: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
+        call = self._calls[name] = Call(sent, answer, may_fail, stand_in)
         self.send(sent)
         try:
             return await call.answer
@@ -128,6 +150,7 @@ class ClusterCalls:
             call.retry.cancel()
             call.retry = None
         if not call.answer.done():
+            call.was_resent = True
             self.send(call.frames)
 
     def take(self, kind: int, frame: bytes) -> None:
@@ -136,14 +159,27 @@ class ClusterCalls:
         call = self._calls.get((frame[8:24], number or 1))
         if call is None or call.answer.done():
             return
-        if kind == SlotType.REFUSED:
-            later = asyncio.get_running_loop().call_later
-            call.retry = call.retry or later(RETRY_S, self._send_again, call)
-            return
         response = frames.decode(frame)
+        if kind == SlotType.REFUSED:
+            assert isinstance(response, frames.Refused)
+            self._take_refused(call, response)
+            return
         assert isinstance(response, Response)
-        if number or response.status:
+        if call.no_room is not None and response.status == Status.UNKNOWN_MESSAGE:
+            call.answer.set_exception(call.no_room)
+        elif number or response.status:
             call.answer.set_result(response)
+
+    def _take_refused(self, call: Call, refusal: frames.Refused) -> None:
+        if call.may_fail and refusal.reason in (DISK_FULL, MEMORY_FULL) and refusal.request:
+            if not call.was_resent:
+                call.answer.set_exception(NoRoom(refusal))
+                return
+            # An earlier leader may have executed it. If so, the stand-in gets its reply.
+            if refusal.reason == MEMORY_FULL and call.stand_in:
+                call.frames, call.no_room = call.stand_in, NoRoom(refusal)
+        later = asyncio.get_running_loop().call_later
+        call.retry = call.retry or later(RETRY_S, self._send_again, call)
 
 
 def system_reply(request: type[Command[R]], response: Response) -> R | None:

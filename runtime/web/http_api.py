@@ -27,7 +27,7 @@ from ...actors.schema.routes import Route
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .browser_connection import RUN_BYTES_MAX
-from .cluster_calls import ANSWER_S_MAX, Response, TooLarge, system_reply
+from .cluster_calls import ANSWER_S_MAX, NO_ROOM, NoRoom, Response, TooLarge, system_reply
 from .event_stream import Cursor
 from .exposure import LOGIN_NEEDED, Unreadable
 from .extreme_numbers import extreme_number
@@ -153,6 +153,10 @@ class HttpApi:
                 return await self._respond(index, outcome)
         except TooLarge as error:
             raise _too_large(str(error)) from None
+        except NoRoom as error:
+            # The replica's own reason has paths and sizes, which are not for the public.
+            detail, headers = NO_ROOM, {"Retry-After": "10"}
+            raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, error.title, detail, headers) from None
         except TimeoutError:
             raise Problem(
                 HTTPStatus.GATEWAY_TIMEOUT,

@@ -38,7 +38,7 @@ const STATUS = ["", "Rejected", "ActorFailed", "Quarantined", "OutOfOrder", "Ses
   "BadRequest", "WindowExceeded", "TooManySessions", "NoSuchActor", "AnswerForgotten", "ReplyTooLarge", "Skipped",
   "TooManyActors", "Forbidden"];
 
-const TOO_MANY_REQUESTS = 429;          // the web server's own status
+const OWN_STATUS = { 429: "TooManyRequests", 507: "MemoryFull" };  // the web server's own
 
 const PAUSE_MS = [50, 2_000];           // between attempts to connect: the first and the longest
 const LOGIN_PAUSE_MS = [500, 30_000];   // the same after a refused token
@@ -601,7 +601,7 @@ class Client {
     const number = getUint64(view, REPLY.request);
     const at = [getUint64(view, REPLY.index), view.getUint32(REPLY.ordinal, true)];
     const code = view.getUint16(REPLY.status, true);
-    const status = code === TOO_MANY_REQUESTS ? "TooManyRequests" : STATUS[code] ?? "RequestRefused";
+    const status = OWN_STATUS[code] ?? STATUS[code] ?? "RequestRefused";
     const body = frame.subarray(REPLY.size);
     const error = status && new LeftfoldError(status, new TextDecoder().decode(body));
     if (status === "Rejected") error.rejection = this.rejection(following);

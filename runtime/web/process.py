@@ -280,7 +280,7 @@ class WebServer:
             elif (connection := self.browsers.get(session)) is None:
                 self.calls.take(kind, frame)
             elif kind == SlotType.REFUSED:
-                connection.send_frame(frame)
+                connection.take_refusal(frame)
             else:
                 self._send_reply(connection, kind, frame)
         for stream in self.feed.streams.values():

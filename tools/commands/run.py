@@ -67,6 +67,7 @@ def run(
     snapshot_log_mib: Annotated[float, between(0.001, TIB / MIB)] = SNAPSHOT_LOG_BYTES / MIB,
     snapshot_at_stop: Annotated[bool, Parameter(negative="--no-snapshot-at-stop")] = True,
     disk_max_gib: Annotated[float, between(0.25, TIB / GIB)] | None = None,
+    memory_max_gib: Annotated[float, between(0.25, 64 * TIB / GIB)] | None = None,
     peer_address: str | None = None,
     cluster: str = "",
     replica: ReplicaId | None = None,
@@ -157,6 +158,9 @@ def run(
     disk_max_gib
         The maximum combined size of the log and snapshots, at least 0.25. Default: limited only by
         the disk.
+    memory_max_gib
+        The memory that the replica may use, at least 0.25. Near it, commands are refused. Default:
+        the machine's memory. A lower limit of the cgroup or of `ulimit` applies in any case.
     peer_address
         Listen for other replicas on HOST:PORT, and advertise that address to them. HOST is an IP
         address, or a name that is resolved on every connection. Without it, the replica runs
@@ -280,6 +284,7 @@ def run(
         snapshot_log_bytes=int(snapshot_log_mib * MIB),
         snapshot_at_stop=snapshot_at_stop,
         disk_bytes_max=int((disk_max_gib or 0) * GIB),
+        memory_bytes_max=int((memory_max_gib or 0) * GIB),
         peer_address=options.peer_address or "",
         members=members,
         any_build=any_build,

@@ -32,7 +32,7 @@ from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
-from ..replicas.health import health_of, lag_line
+from ..replicas.health import health_of, lag_line, memory_line
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
@@ -150,6 +150,10 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "processes": {name: {"pid": pid, "alive": alive[name]} for name, pid in pids.items()},
         "indices": {label: _counter(after, role, name) for role, name, label in INDICES},
         "log": _log(after),
+        "memory": {
+            name: _counter(after, "consensus", f"memory_{name}")
+            for name in ("in_use_bytes", "limit_bytes")
+        },
         "rates_per_s": _rates(before, after),
         "hops": {
             role: {name: _percentiles(histogram) for name, histogram in snapshot.histograms.items()}
@@ -310,6 +314,8 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(backup_lines(report["backup"]))
     if report["log"]:
         lines.append(_retention_line(report["log"]))
+    if memory := memory_line(report["counters"].get("consensus", {})):
+        lines.append(memory)
     if report["rates_per_s"]:
         lines.append(
             "rates: "

@@ -76,6 +76,22 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free."
           runbook: docs/operations/monitoring.md#leftfolddisknearlyfull
+      - alert: LeftfoldNoMemoryToDouble
+        expr: >-
+          leftfold_consensus_memory_in_use_bytes + leftfold_consensus_memory_state_bytes > leftfold_consensus_memory_limit_bytes
+          and leftfold_up == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} may have too little memory for a snapshot or an upgrade."
+          runbook: docs/operations/monitoring.md#leftfoldnomemorytodouble
+      - alert: LeftfoldMemoryNearlyFull
+        expr: leftfold_consensus_memory_in_use_bytes / leftfold_consensus_memory_limit_bytes > 0.8 and leftfold_up == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory."
+          runbook: docs/operations/monitoring.md#leftfoldmemorynearlyfull
       - alert: LeftfoldCommandsRefused
         expr: rate(leftfold_consensus_refused_total[5m]) > 0 and leftfold_leads == 1
         for: 5m
@@ -99,6 +115,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind the others."
           runbook: docs/operations/monitoring.md#leftfoldreplicabehind
+      - alert: LeftfoldHandlersStalled
+        expr: leftfold_consensus_logic_stalled == 1 and leftfold_up == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The handlers of {{ $labels.instance }} make no progress."
+          runbook: docs/operations/monitoring.md#leftfoldhandlersstalled
       - alert: LeftfoldHandlersBusy
         expr: sum by (job, instance) (rate(leftfold_handler_seconds_total[5m])) > 0.8
         for: 10m

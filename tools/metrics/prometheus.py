@@ -65,7 +65,7 @@ HELP = {
     },
     CONSENSUS: {
         "commands": "Commands appended to the log.",
-        "refused": "Commands refused because this replica is not the leader or lacks disk space.",
+        "refused": "Commands refused because this replica is not the leader or lacks disk space or memory.",
         "entries": "Entries appended to the log.",
         "commit_index": "Index of the last entry that is durable on a quorum.",
         "applied_index": "Index of the last entry known to be applied.",
@@ -76,6 +76,10 @@ HELP = {
         "leader": "The leader's id; 0 if none is known.",
         "logic_lag_ms": "How long the oldest committed entry or query has waited for the handlers.",
         "logic_stalled": "1 if the handlers have had work for 5 s and made no progress, else 0.",
+        "memory_in_use_bytes": "Memory that counts toward the limit.",
+        "memory_state_bytes": "The logic process's part of it, which is mostly the state.",
+        "memory_limit_bytes": "The memory limit that has the least room left.",
+        "memory_full": "1 if memory is so full that a leader refuses commands, else 0.",
         "sequenced_to_durable_ns": "Time from sequencing an entry until it is on disk.",
         "sequenced_to_applied_ns": "Time from sequencing an entry until it is applied.",
         "entry_bytes": "Size of each entry.",
@@ -132,6 +136,7 @@ GAUGES = {
     *("term", "role", "leader", "segments", "disk_bytes", "snapshot_written_bytes", "quarantined"),
     "certificate_end_s",
     *("logic_lag_ms", "logic_stalled"),
+    *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
 }
 """The counters that are really gauges, as are those that end in _used_bytes."""
 ALIASES = {

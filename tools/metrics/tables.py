@@ -14,6 +14,7 @@ from ...runtime.logic.quarantine_reports import quarantine_lines
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
+from ..replicas.health import lag_line, memory_line
 from .handler_times import HandlerNames, HandlerTime, measure_handlers
 from .sample import END_TO_END, HOPS, Window
 
@@ -34,7 +35,11 @@ def headline(window: Window) -> Text:
     after = window.after
     status = after.status
     lines = [f"{status['app']} in {after.directory}: {after.state}"]
-    if not after.alive:
+    consensus = after.roles[CONSENSUS].counters if CONSENSUS in after.roles else {}
+    if after.alive:
+        lines[0] = "; ".join(filter(None, (lines[0], memory_line(consensus))))
+        lines.extend(filter(None, [lag_line(consensus)]))
+    else:
         lines[0] += "; these are its metrics since its last start"
     if status.get("error"):
         lines.append(str(status["error"]))

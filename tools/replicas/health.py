@@ -25,6 +25,7 @@ from attrs import frozen
 
 from ...raft import Role
 from ...runtime.errors import OperatorError
+from ...runtime.replica.memory_use import usage_text
 from ...runtime.replica.topology import CONSENSUS
 from ...runtime.supervisor.stalls import message_name
 from ...runtime.supervisor.supervisor import read_status
@@ -76,6 +77,15 @@ def health_of(directory: Path) -> Health:
     is_far_behind = not is_leader and consensus.counters.get("logic_lag_ms", 0) >= FAR_BEHIND_MS
     is_serving = not is_far_behind and not consensus.counters.get("logic_stalled")
     return Health(True, is_serving, is_leader and is_serving, description)
+
+
+def memory_line(consensus: Mapping[str, int]) -> str:
+    """Usage and limit, by the counters of consensus; empty if it has not measured them."""
+    limit = consensus.get("memory_limit_bytes")
+    if not limit:
+        return ""
+    full = ", full" if consensus["memory_full"] else ""
+    return f"memory: {usage_text(consensus['memory_in_use_bytes'], limit)}{full}"
 
 
 def lag_line(consensus: Mapping[str, int]) -> str:

@@ -195,6 +195,8 @@ class LeaderLoop:
             and consensus.skips_given
             and consensus.snapshots.wanted is None
             and consensus.compaction.refusal is None
+            and not consensus.memory.refusal
+            and not consensus.memory.is_paced
             and not consensus.admin_replies.waiting
             and not consensus.peers.unsent_peers
             and not consensus.peers.is_asked

@@ -74,6 +74,7 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
         [REFUSED_NOT_READY] = "LOADING",
         [REFUSED_DISK_FULL] = "MISCONF",
         [REFUSED_DRAINING] = "ERR this replica is stopping",
+        [REFUSED_MEMORY_FULL] = "OOM",
     };
     struct resp_client *client = connection->client;
     uint16_t reason = wire_u16(slot + WIRE_TAG_AT) & 0xff;
@@ -92,7 +93,7 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
     if (reason == REFUSED_NOT_READY && length == 0)
         reason_text = (const uint8_t *)"this replica is not ready", length = 25;
     resp_fail_part(gateway, connection, part,
-                   reason <= REFUSED_DRAINING && CODES[reason] ? CODES[reason] : "ERR refused", reason_text,
+                   reason <= REFUSED_MEMORY_FULL && CODES[reason] ? CODES[reason] : "ERR refused", reason_text,
                    length);
 }
 

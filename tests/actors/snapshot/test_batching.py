@@ -60,6 +60,26 @@ def test_many_large_items_after_many_small_ones_are_halved() -> None:
     assert max(len(run.payload) for run in runs) <= BYTES_MAX
 
 
+@settings(deadline=None)
+@given(st.lists(st.sampled_from([0, 10, 100, 700, 3_000]), min_size=1, max_size=COUNT_FIRST))
+def test_probing_the_first_batch_moves_no_boundary(sizes: list[int]) -> None:
+    columns = [[bytes(size) for size in sizes], list(range(len(sizes)))]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(batch, "BYTES_MAX", 1_000)
+        assert list(batch.doubled(columns, encode)) == list(batch.halved(columns, encode))
+
+
+def test_large_items_are_never_encoded_many_at_once() -> None:
+    counts = []
+    list(
+        cut(
+            ([bytes(100_000)] * 600, range(600)),
+            lambda *run: counts.append(len(run[0])) or encode(*run),
+        )
+    )
+    assert max(counts) <= 16
+
+
 def test_no_items_give_no_batches() -> None:
     assert cut_items([]) == []
     assert batch.BYTES_TARGET < BYTES_MAX

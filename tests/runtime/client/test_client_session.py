@@ -17,13 +17,14 @@ from leftfold.runtime.client.errors import (
     AnswerForgotten,
     DiskFull,
     EventsLost,
+    MemoryFull,
     NotApplied,
     OutOfOrder,
     Rejected,
     SessionExpired,
     WrongCluster,
 )
-from leftfold.runtime.client.session import DISK_FULL, NOT_LEADER, NOT_READY, Session
+from leftfold.runtime.client.session import DISK_FULL, MEMORY_FULL, NOT_LEADER, NOT_READY, Session
 from leftfold.runtime.client.session_resume import PROBE, Resumption
 from leftfold.runtime.client.subscriptions import EVENTS_QUEUED_MAX
 from leftfold.runtime.protocol import client_frames as frames
@@ -355,6 +356,53 @@ def test_a_command_that_may_be_in_a_log_does_not_fail_because_of_a_full_disk() -
     session.retry()
 
     assert sent(session) == [(1, 1)]
+
+
+def test_full_memory_fails_a_command_at_once_and_the_next_needs_no_pause() -> None:
+    session = opened()
+    outcomes = ask(session)
+    sent(session)
+    session.receive(refused(1, MEMORY_FULL, hint="it is full"))
+
+    assert [(type(error), str(error)) for error in outcomes] == [(MemoryFull, "it is full")]
+    ask(session)
+    assert sent(session) == [(1, 1)]
+
+
+@pytest.mark.parametrize("was_applied", [False, True])
+@pytest.mark.parametrize("stepped_down", [False, True])
+def test_on_full_memory_an_empty_command_finds_out_whether_one_from_before_was_applied(
+    was_applied: bool, stepped_down: bool
+) -> None:
+    session = opened()
+    outcomes = ask(session)
+    (request,) = session.waiting()
+    sent(session)
+    if stepped_down:
+        session.receive(refused(1, NOT_LEADER))
+    session.disconnected()
+    session.connected(WELCOME)
+    sent(session)
+    session.receive(refused(1, MEMORY_FULL))
+
+    assert outcomes == [] and request in session.waiting()
+    assert session.outgoing() == frames.command(0, session.id, 1, 1, b"", b"")
+    session.receive(reply(1, Status.OK if was_applied else Status.UNKNOWN_MESSAGE))
+    assert [type(outcome) for outcome in outcomes] == [frames.Reply if was_applied else MemoryFull]
+    assert session.waiting() == [] and session.last_request == 1
+
+
+def test_a_command_that_a_deposed_leader_refused_may_be_in_its_log() -> None:
+    session = opened()
+    outcomes = ask(session)
+    sent(session)
+    session.receive(refused(1, NOT_LEADER))
+    session.disconnected()
+    session.connected(WELCOME)
+    sent(session)
+    session.receive(refused(1, DISK_FULL))
+
+    assert outcomes == [] and session.last_request == 1
 
 
 def test_a_pinned_command_keeps_its_number_on_a_full_disk() -> None:

@@ -24,6 +24,14 @@ tests:
       - {series: 'leftfold_backup_interval_seconds{job="bank", instance="1"}', values: "3600x40"}
       - {series: 'leftfold_disk_free_bytes{job="bank", instance="1"}', values: "10x40"}
       - {series: 'leftfold_disk_size_bytes{job="bank", instance="1"}', values: "100x40"}
+      - {series: 'leftfold_consensus_memory_in_use_bytes{job="bank", instance="1"}', values: "85x40"}
+      - {series: 'leftfold_consensus_memory_state_bytes{job="bank", instance="1"}', values: "75x40"}
+      - {series: 'leftfold_consensus_memory_limit_bytes{job="bank", instance="1"}', values: "100x40"}
+      - {series: 'leftfold_consensus_memory_in_use_bytes{job="bank", instance="3"}', values: "60x40"}
+      - {series: 'leftfold_consensus_memory_state_bytes{job="bank", instance="3"}', values: "50x40"}
+      - {series: 'leftfold_consensus_memory_limit_bytes{job="bank", instance="3"}', values: "100x40"}
+      - {series: 'leftfold_consensus_logic_stalled{job="bank", instance="2"}', values: "0x10 1x30"}
+      - {series: 'leftfold_consensus_logic_stalled{job="bank", instance="3"}', values: "1x40"}
       - {series: 'leftfold_consensus_refused_total{job="bank", instance="1"}', values: "0+5x40"}
       - {series: 'leftfold_consensus_refused_total{job="bank", instance="2"}', values: "0+5x40"}
       - {series: 'leftfold_journal_fsync_seconds_bucket{job="bank", instance="1", le="0.134217727"}', values: "0+1x40"}
@@ -48,6 +56,10 @@ tests:
           - {labels: '{alertname="LeftfoldBackupFailing", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupOverdue", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldDiskNearlyFull", job="bank", instance="1"}', value: 1}
+          - {labels: '{alertname="LeftfoldNoMemoryToDouble", job="bank", instance="1"}', value: 1}
+          - {labels: '{alertname="LeftfoldNoMemoryToDouble", job="bank", instance="3"}', value: 1}
+          - {labels: '{alertname="LeftfoldMemoryNearlyFull", job="bank", instance="1"}', value: 1}
+          - {labels: '{alertname="LeftfoldHandlersStalled", job="bank", instance="3"}', value: 1}
           - {labels: '{alertname="LeftfoldCommandsRefused", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldDiskSlow", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldReplicaBehind", job="bank", instance="3"}', value: 1}

@@ -1,0 +1,40 @@
+"""Tells a subscriber that its client is refused, or reaches no replica.
+
+A call ends at its deadline, with the reason. A subscription outlives any outage and then resumes, so
+its reader would see only silence. The reason goes to the logger `leftfold.client`, whose warnings
+Python prints to stderr by default.
+"""
+
+import logging
+from collections.abc import Callable
+
+from attrs import define, field
+
+REPEAT_S = 60.0
+_logger = logging.getLogger("leftfold.client")
+
+
+@define(eq=False)
+class OutageLog:
+    """The outages of one client."""
+
+    _since_s: float | None = field(default=None, init=False)
+    _warned_s: float | None = field(default=None, init=False)
+
+    def note(self, now_s: float, patience_s: float, reason: Callable[[], str]) -> None:
+        """An attempt has failed. Warns after `patience_s` of failures, and then every REPEAT_S."""
+        if self._since_s is None:
+            self._since_s = now_s
+        is_due = self._warned_s is None or now_s - self._warned_s >= REPEAT_S
+        if is_due and now_s - self._since_s >= patience_s:
+            self._warned_s = now_s
+            message = (
+                "No replica has served this client's subscriptions for %.0f s, still trying: %s"
+            )
+            _logger.warning(message, now_s - self._since_s, reason())
+
+    def end(self) -> None:
+        """A replica has answered."""
+        if self._warned_s is not None:
+            _logger.warning("This client's subscriptions are served again.")
+        self._since_s = self._warned_s = None

@@ -1,0 +1,77 @@
+"""Which commands a leader still takes while memory is full (memory_room.py), so that there is a way
+out.
+
+It takes the app's commands that are marked `frees=True`, the cache's deleting commands, and
+leftfold's own requests: sessions, effects' results, exporters' positions, and the empty commands with
+which clients use up the number of a refused one. It refuses the rest, imports included.
+
+This looks at each command in Python, but only while memory is full.
+"""
+
+from functools import cache
+
+import msgspec
+from attrs import frozen
+
+from ...actors.machine.requests.system import inner_command
+from ...actors.protocol import system_requests, web_requests
+from ...actors.protocol.slot_layout import COMMAND, SlotType
+from ..protocol import slots
+from ..protocol.build_slots import ActiveBuild
+
+CARRIERS = (system_requests.ImportMessage, system_requests.RetryDeadLetter, web_requests.RunOnce)
+"""The system requests that run a command of the app."""
+DELETING = frozenset(
+    b"DEL UNLINK GETDEL HDEL FLUSHDB FLUSHALL EXPIRE PEXPIRE EXPIREAT PEXPIREAT".split()
+)
+FRAMING = frozenset((b"EXEC", b"WATCH", b"UNWATCH"))
+
+
+class _Execute(msgspec.Struct):
+    commands: list[list[bytes]]
+
+
+_decode_execute = msgspec.msgpack.Decoder(_Execute).decode
+
+
+@frozen
+class Run:
+    """Padded slots, and their number."""
+
+    body: bytes
+    count: int
+
+
+def sort_out(body: bytes, build: ActiveBuild) -> tuple[Run, Run]:
+    """Split the body of an entry into what is taken and what is refused, each in its order."""
+    taken: list[bytes] = []
+    refused: list[bytes] = []
+    for kind, _, slot in slots.slots_of(memoryview(body)):
+        is_taken = kind != SlotType.COMMAND or _is_taken(slot, build)
+        (taken if is_taken else refused).append(bytes(slot) + bytes(-len(slot) % 8))
+    return Run(b"".join(taken), len(taken)), Run(b"".join(refused), len(refused))
+
+
+@cache
+def _harmless(reads: str) -> frozenset[bytes]:
+    """The cache's commands of which a pipeline or a transaction may consist."""
+    return DELETING | FRAMING | frozenset(reads.encode().split())
+
+
+def _is_taken(slot: memoryview, build: ActiveBuild) -> bool:
+    _, _, id, _, _, _, key_bytes, version = COMMAND.unpack_from(slot)
+    body = slot[COMMAND.size + key_bytes :]
+    if id == system_requests.SYSTEM:
+        request = system_requests.REQUESTS.get(version)
+        if request is not web_requests.RunOnce:
+            return request not in CARRIERS
+        inner = inner_command(id, version, bytes(body))
+        return inner is not None and inner.message_id in build.frees
+    if id == build.cache_id:
+        try:
+            commands = _decode_execute(body).commands
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            return False
+        harmless = _harmless(build.cache_reads)
+        return all(words and words[0] in harmless for words in commands)
+    return id in build.frees

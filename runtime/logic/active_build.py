@@ -1,0 +1,31 @@
+"""Describes the active build of the app to consensus, which never imports it."""
+
+import sys
+from typing import Any
+
+from ...actors.machine.machine import Machine
+from ...actors.protocol.build_record import BuildRecord
+from ..protocol.build_slots import ActiveBuild
+
+
+def active_build_of(machine: Machine) -> ActiveBuild:
+    """Which build applies the entries, for consensus."""
+    build, state = machine.build, machine.state
+    if build is None:
+        return ActiveBuild()
+    routes = machine.app.commands.items()
+    cache = sys.modules.get("leftfold.actors.cache")  # Other apps need not pay for its import.
+    cache_id = next((id for id, route in routes if cache and route.message is cache.Execute), 0)
+    commands: dict[bytes, Any] = cache.COMMANDS if cache and cache_id else {}
+    previous = BuildRecord.read(state.previous_build)
+    return ActiveBuild(
+        build.names,
+        build.rules,
+        previous is not None and bool(previous.sources),
+        state.withdrawn_build,
+        machine.refused_name,
+        has_sources=bool(build.sources),
+        frees=[id for id, route in routes if route.method.frees],
+        cache_id=cache_id,
+        cache_reads=" ".join(name.decode() for name, entry in commands.items() if entry.reads),
+    )

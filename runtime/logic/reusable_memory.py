@@ -1,0 +1,55 @@
+"""How much of its memory this process has freed, but not returned to the kernel.
+
+Deleted actors leave holes between the others, so the kernel's figures may not fall at all. Python's
+allocator and malloc know the holes, and fill them first. Asking them takes time in proportion to the
+heap, so consensus asks only when memory is short. An allocator that does not tell counts as 0.
+"""
+
+import os
+import re
+import sys
+from functools import cache
+from typing import Any
+
+UNUSED = re.compile(
+    rb"^(?:# bytes in available blocks|\d+ unused pools \* \d+ bytes) *= *([\d,]+)$", re.MULTILINE
+)
+FREE_FIELD, FIELDS = 8, 10
+"""The place of `fordblks` in glibc's `struct mallinfo2`, and the number of its fields."""
+
+
+def reusable_bytes() -> int:
+    """The free bytes of both allocators."""
+    return _free_in_python() + _free_in_malloc()
+
+
+def _free_in_python() -> int:
+    """Python only prints these statistics, to the C library's stderr."""
+    with open(os.memfd_create("allocator statistics"), "rb", buffering=0) as statistics:
+        stderr = os.dup(2)
+        try:
+            os.dup2(statistics.fileno(), 2)
+            sys._debugmallocstats()  # pyright: ignore[reportPrivateUsage]
+        finally:
+            os.dup2(stderr, 2)
+            os.close(stderr)
+        statistics.seek(0)
+        return sum(int(size.replace(b",", b"")) for size in UNUSED.findall(statistics.read()))
+
+
+def _free_in_malloc() -> int:
+    mallinfo = _mallinfo()
+    return mallinfo().words[FREE_FIELD] if mallinfo else 0
+
+
+@cache
+def _mallinfo() -> Any:
+    import ctypes
+
+    library = ctypes.CDLL(None)
+    for name, word in (("mallinfo2", ctypes.c_size_t), ("mallinfo", ctypes.c_uint)):
+        if (function := getattr(library, name, None)) is not None:
+            fields = {"_fields_": [("words", word * FIELDS)]}
+            function.restype = type(name, (ctypes.Structure,), fields)
+            return function
+    return None

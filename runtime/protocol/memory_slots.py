@@ -1,0 +1,22 @@
+"""The MEMORY slots, by which consensus learns how much of logic's memory is free for reuse.
+
+apply      a header alone: the question
+applied    u64 reusable bytes | u64 how long the measurement took, in ns
+"""
+
+from struct import Struct
+
+from .slots import HEADER, HEADER_BYTES, MEMORY
+
+ASK_MEMORY = HEADER.pack(HEADER_BYTES, MEMORY, 0)
+_ANSWER = Struct("<IHHQQ")
+
+
+def pack_memory(reusable_bytes: int, took_ns: int) -> bytes:
+    """Logic's answer."""
+    return _ANSWER.pack(_ANSWER.size, MEMORY, 0, reusable_bytes, took_ns)
+
+
+def unpack_memory(slot: memoryview) -> tuple[int, int]:
+    """(reusable bytes, how long the measurement took)"""
+    return _ANSWER.unpack_from(slot)[3:]

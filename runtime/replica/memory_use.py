@@ -1,0 +1,121 @@
+"""How much memory a replica uses, and how much it may. It only reads the kernel's figures.
+
+Three limits can apply, each to a figure of its own, and the one with the least room counts:
+
+    --memory-max-gib or else the machine, and the cgroup    the resident memory of the four processes
+    ulimit -d                                               logic's data
+    ulimit -v                                               logic's address space
+
+Forks and other programs are left out: a snapshot or a backup must not get commands refused.
+"""
+
+import contextlib
+import mmap
+import os
+import resource
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from attrs import define, field
+
+from .config import MIB
+from .placement import CGROUPS
+
+GIB = 1024 * MIB
+
+
+class Usage(NamedTuple):
+    """The memory in use under one limit."""
+
+    used_bytes: int
+    logic_bytes: int
+    """Logic's part of it, which is mostly the state."""
+    limit_bytes: int
+    source: str
+    """What sets the limit."""
+
+
+class Sizes(NamedTuple):
+    """The sizes of one process, in bytes."""
+
+    resident: int
+    """Without mapped files and shared memory."""
+    data: int
+    address_space: int
+
+
+def sizes_of(pid: int | str) -> Sizes:
+    """Raises OSError if the process is gone."""
+    with open(f"/proc/{pid}/statm", "rb", buffering=0) as file:
+        size, resident, shared, _, _, data, _ = (
+            int(n) * mmap.PAGESIZE for n in file.read().split()
+        )
+    return Sizes(resident - shared, data, size)
+
+
+def cgroup_limits(membership: str, cgroups: Path) -> Iterator[int]:
+    """The memory limits of the cgroups that /proc/self/cgroup lists, and of their parents."""
+    for line in membership.splitlines():
+        _, controllers, path = line.split(":", 2)
+        if not controllers:
+            root, name = cgroups, "memory.max"
+        elif "memory" in controllers.split(","):
+            root, name = cgroups / "memory", "memory.limit_in_bytes"
+        else:
+            continue
+        group = Path(path.lstrip("/"))
+        for level in (group, *group.parents):  # In a container, only the top one may exist.
+            with contextlib.suppress(OSError, ValueError):  # It holds "max" if unlimited.
+                yield int((root / level / name).read_text())
+
+
+@define(eq=False)
+class MemoryGauge:
+    """Measures the replica from one of its four processes."""
+
+    configured_bytes: int
+    """--memory-max-gib, or 0."""
+    ring_bytes: int
+    _others_bytes: int = field(default=0, init=False)
+    _resident_limit: tuple[int, str] = field(default=(0, ""), init=False)
+    _rlimits: tuple[int, int] = field(default=(-1, -1), init=False)
+
+    def refresh(self, logic: int) -> None:
+        """Read what changes slowly: the limits, which an operator may raise at any time, and the
+        other processes. Raises OSError if logic is gone."""
+        machine = os.sysconf("SC_PHYS_PAGES") * mmap.PAGESIZE, "the machine's memory"
+        limits = [(self.configured_bytes, "--memory-max-gib") if self.configured_bytes else machine]
+        with contextlib.suppress(OSError):
+            found = cgroup_limits(Path("/proc/self/cgroup").read_text(), CGROUPS)
+            limits += ((limit, "the cgroup's limit") for limit in found)
+        self._resident_limit = min(limits)
+        self._rlimits = (
+            resource.prlimit(logic, resource.RLIMIT_DATA)[0],
+            resource.prlimit(logic, resource.RLIMIT_AS)[0],
+        )
+        supervisor, others = os.getppid(), {str(os.getpid())}
+        with contextlib.suppress(OSError):
+            others |= {*Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split()}
+        self._others_bytes = self.ring_bytes
+        for pid in others - {str(logic)}:
+            with contextlib.suppress(OSError):
+                self._others_bytes += sizes_of(pid).resident
+
+    def read(self, logic: int) -> Usage:
+        """The usage now; `refresh` comes first. Raises OSError if logic is gone."""
+        resident, data, address_space = sizes_of(logic)
+        usages = (
+            Usage(resident + self._others_bytes, resident, *self._resident_limit),
+            Usage(data, resident, self._rlimits[0], "ulimit -d"),
+            Usage(address_space, resident, self._rlimits[1], "ulimit -v"),
+        )
+        limited = (usage for usage in usages if usage.limit_bytes > 0)
+        return min(limited, key=lambda usage: usage.limit_bytes - usage.used_bytes)
+
+
+def usage_text(used_bytes: int, limit_bytes: int) -> str:
+    """For example `270 of 300 MiB (90%)`."""
+    unit, name, digits = (GIB, "GiB", 1) if used_bytes >= GIB else (MIB, "MiB", 0)
+    amounts = f"{used_bytes / unit:,.{digits}f} of {limit_bytes / unit:,.{digits}f} {name}"
+    return f"{amounts} ({used_bytes / limit_bytes:.0%})"

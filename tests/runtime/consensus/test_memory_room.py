@@ -1,0 +1,166 @@
+"""When memory counts as full, and which commands a leader takes then."""
+
+import os
+from collections import defaultdict
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from leftfold.actors.message import message_version
+from leftfold.actors.post import EncodedCommand
+from leftfold.actors.protocol.system_requests import SYSTEM, FinishEffect, ImportMessage
+from leftfold.actors.protocol.web_requests import RunOnce
+from leftfold.actors.schema.routes import encode_body
+from leftfold.runtime.consensus.memory_refusal import sort_out
+from leftfold.runtime.consensus.memory_room import MemoryRoom
+from leftfold.runtime.logic.reusable_memory import reusable_bytes
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.protocol.build_slots import ActiveBuild
+from leftfold.runtime.replica.config import MIB
+from leftfold.runtime.replica.memory_use import MemoryGauge, Usage, cgroup_limits
+
+
+class Replica:
+    """The test says, in MiB, what the kernel and logic report."""
+
+    def __init__(self, limit=1_000):
+        self.limit, self.now_ns, self.commands, self.reports, self.asked = limit, 0, 0, [], []
+        counters = defaultdict(lambda: SimpleNamespace(set=lambda _: None))
+        self.room = MemoryRoom(
+            SimpleNamespace(refresh=lambda _: None, read=lambda _: self.usage),
+            SimpleNamespace(words=defaultdict(lambda: 1)),
+            SimpleNamespace(write=lambda slot: not self.asked.append(slot)),
+            SimpleNamespace(counters=counters),
+            lambda report: self.reports.append(report["warning"]),
+        )
+
+    def refuses(self, used, reusable=None, commands=1):
+        self.usage = Usage(used * MIB, used * MIB, self.limit * MIB, "a test")
+        self.now_ns, self.commands = self.now_ns + 1_000_000_000, self.commands + commands
+        if reusable is not None:
+            self.room.poll(self.now_ns, self.commands, self.commands)
+            self.room.measured(reusable * MIB, 0)
+        self.room.poll(self.now_ns, self.commands, self.commands)
+        return bool(self.room.refusal)
+
+
+def test_it_warns_early_refuses_late_and_does_not_flutter():
+    replica = Replica()
+    used = [400, 510, 490, 510, 810, 790, 899, 900, 880, 874, 899]
+    assert [mib for mib in used if replica.refuses(mib)] == [900, 880]
+    expected = [
+        "An upgrade or a snapshot",
+        "Near the limit",
+        "is full: 900 of 1,000 MiB",
+        "is room",
+    ]
+    assert all(part in text for part, text in zip(expected, replica.reports, strict=True))
+
+
+def test_a_large_limit_holds_back_two_gibibytes():
+    replica = Replica(100 * 1024)
+    assert not replica.refuses(98 * 1024 - 1) and replica.refuses(98 * 1024)
+
+
+def test_deleting_lifts_the_refusal_although_the_kernel_gets_nothing_back():
+    replica = Replica()
+    assert replica.refuses(960) and replica.refuses(960, reusable=50)
+    assert not replica.refuses(960, reusable=400)
+    assert not replica.refuses(961, reusable=100) and replica.refuses(961, reusable=50)
+
+
+def test_holes_that_new_objects_do_not_fit_never_let_memory_run_out():
+    replica = Replica()
+    assert replica.refuses(905) and not replica.refuses(905, reusable=400)
+    assert replica.refuses(950, reusable=400) and "restart" in replica.room.refusal
+    assert replica.refuses(950, reusable=400), "nothing more was deleted"
+    used = 950
+    for reusable in range(450, 900, 50):
+        while not replica.refuses(used, reusable):
+            used += 1
+    assert used == 980
+
+
+def test_raising_the_limit_lifts_the_refusal():
+    replica = Replica()
+    assert replica.refuses(990)
+    replica.limit = 2_000
+    assert not replica.refuses(990)
+
+
+def test_only_commands_that_could_fill_memory_in_one_burst_are_paced():
+    small, large, roomy = Replica(), Replica(), Replica(100_000)
+    for step in range(1, 40):
+        small.refuses(100 + step, commands=10_000)
+        large.refuses(100 + 10 * step, commands=10)
+        roomy.refuses(100 + 10 * step, commands=10)
+    assert not small.room.is_paced and not roomy.room.is_paced
+    assert large.room.is_paced and 200 < large.room.commands_max < 460
+    assert not small.asked and not roomy.asked, "logic is left alone while there is room"
+
+    large.refuses(490, commands=2_000)
+    assert large.room.commands_max < 600, "a few that take no new memory prove nothing"
+
+
+def test_freed_objects_of_every_size_count_as_reusable():
+    for size in (200, 20_000):
+        objects = [bytes(size) for _ in range(20 * MIB // size)]
+        before = reusable_bytes()
+        del objects[::2]
+        assert reusable_bytes() - before > 5 * MIB
+
+
+@pytest.mark.parametrize(
+    ("membership", "files"),
+    [
+        ("0::/a/b", {"a/b/memory.max": "max", "a/memory.max": "7\n", "c/memory.max": "1"}),
+        ("4:memory:/docker/x\n3:cpu:/", {"memory/memory.limit_in_bytes": "7\n"}),
+    ],
+)
+def test_the_limit_of_any_enclosing_cgroup_is_found(tmp_path, membership, files):
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert list(cgroup_limits(membership, tmp_path)) == [7]
+
+
+def test_the_option_is_the_limit_if_it_has_the_least_room():
+    gauge = MemoryGauge(MIB, ring_bytes=3)
+    gauge.refresh(os.getpid())
+    usage = gauge.read(os.getpid())
+    assert usage[2:] == (MIB, "--memory-max-gib") and usage.used_bytes > usage.logic_bytes > MIB
+
+
+def test_only_what_frees_memory_or_keeps_leftfold_running_is_taken():
+    session, build = bytes(15) + b"s", ActiveBuild(frees=[7], cache_id=300, cache_reads="GET TTL")
+
+    def command(id, body=b"", version=0):
+        return frames.command(id, session, 1, 1, b"key", body, version)
+
+    def once(id):
+        request = RunOnce(bytes(16), bytes(16), 1, EncodedCommand("str", b"key", id, 0, b""))
+        return command(SYSTEM, encode_body(request), message_version(RunOnce))
+
+    def cache(*names):
+        return command(300, msgspec.msgpack.encode({"commands": [[name, b"k"] for name in names]}))
+
+    taken = [
+        frames.open_session(session),
+        command(7),
+        command(SYSTEM),
+        once(7),
+        cache(b"DEL", b"GET"),
+    ]
+    taken += [command(SYSTEM, version=message_version(FinishEffect)), frames.close_session(session)]
+    refused = [command(8), once(8), command(SYSTEM, b"?", message_version(RunOnce)), command(300)]
+    refused += [
+        cache(b"DEL", b"SET"),
+        cache(b"EVAL"),
+        command(SYSTEM, b"", message_version(ImportMessage)),
+    ]
+    taken, refused = ([slot + bytes(-len(slot) % 8) for slot in run] for run in (taken, refused))
+
+    runs = sort_out(b"".join(a + b for a, b in zip(taken, refused, strict=True)), build)
+
+    assert [(run.body, run.count) for run in runs] == [(b"".join(taken), 7), (b"".join(refused), 7)]

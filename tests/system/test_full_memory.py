@@ -1,0 +1,227 @@
+"""Replicas whose memory is full refuse commands, answer queries, restart, and continue once actors
+are deleted."""
+
+import json
+import resource
+from contextlib import contextmanager
+from functools import partial
+
+import pytest
+import redis
+from apps.albums import Photo
+from processes.cluster import STEADY, Cluster
+from processes.command import leftfold
+from processes.replica import DEADLINE_S, RunningReplica, read_metric, refusal, replica, wait_until
+from processes.web_server import plain_browser, web_server
+from test_http_api import request
+
+from leftfold import BlockingClient, MemoryFull, NoSuchActor, Unknown
+from leftfold.actors.protocol.slot_layout import Status
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.replica.config import MIB
+
+pytestmark = pytest.mark.campaign
+APP = "albums:app"
+LIMIT_BYTES = 256 * MIB
+LARGE, SMALL = Photo.store(100_000), Photo.store(0, tags=400)
+
+
+def under_ulimit(running: RunningReplica) -> RunningReplica:
+    """Set `ulimit -d` on a supervisor that was just forked, and restart its processes under it."""
+    generation = running.wait_for("ready")["generation"]
+    resource.prlimit(running.process.pid, resource.RLIMIT_DATA, (LIMIT_BYTES, LIMIT_BYTES))
+    running.kill("logic")
+    running.wait_for("ready", generation + 1)
+    return running
+
+
+def fill(client, command, first=0):
+    """Store photos, with many in flight, until one is refused. Returns the keys of those stored."""
+    stored = []
+    for start in range(first, first + 20_000, 1_000):
+        keys = range(start, start + 1_000)
+        outcomes = client.ask_many((key, command) for key in keys)
+        stored += [key for key, outcome in zip(keys, outcomes, strict=True) if outcome is None]
+        if errors := [outcome for outcome in outcomes if outcome is not None]:
+            assert {type(error) for error in errors} == {MemoryFull}, errors[0]
+            assert errors[0].applied is False and errors[0].may_retry
+            return stored
+    pytest.fail("nothing was refused")
+
+
+def is_stored(client, key):
+    try:
+        return client.query(key, Photo.size()) > 0
+    except NoSuchActor:
+        return False
+
+
+def is_accepted(client, key, command):
+    try:
+        return client.ask(key, command) is None
+    except MemoryFull:
+        return False
+
+
+def free_and_continue(client, stored, command):
+    """Delete every other photo, which leaves holes that the kernel does not get back."""
+    assert client.ask_many((key, Photo.remove()) for key in stored[::2]) == [None] * len(
+        stored[::2]
+    )
+    wait_until(lambda: is_accepted(client, 50_000, command), "commands are accepted again")
+    assert len(fill(client, command, 60_000)) > len(stored) // 4
+
+
+@pytest.mark.parametrize(
+    "command",
+    [pytest.param(LARGE, marks=pytest.mark.long), SMALL],
+    ids=["large objects", "small objects"],
+)
+def test_a_replica_under_ulimit_fills_up_and_has_a_way_out(tmp_path, command):
+    directory = tmp_path / "data"
+    with replica(directory, APP) as running:
+        under_ulimit(running)
+        with BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client:
+            stored = fill(client, command)
+            assert len(stored) > 1_000, "only the last tenth is held back"
+            last_index = read_metric(directory, "consensus", "commit_index")
+            assert not is_accepted(client, 40_000, command) and not is_stored(client, 40_000)
+            assert read_metric(directory, "consensus", "commit_index") == last_index
+            assert is_stored(client, stored[-1])
+
+            status = leftfold("status", directory).stdout
+            assert "commands are refused: Memory is full" in status and "of 256 MiB" in status
+            warnings = [warning["sentence"] for warning in running.events("warning")]
+            assert [text[:15] for text in warnings[:3]] == [
+                *["Memory is short"] * 2,
+                "Memory is full:",
+            ]
+
+            client.ask(expiring := stored.pop(), Photo.remove_soon())
+            wait_until(lambda: not is_stored(client, expiring), "timers keep running")
+            mixed = client.ask_many([(1, command), (stored.pop(), Photo.remove()), (2, command)])
+            assert [type(outcome) for outcome in mixed] == [MemoryFull, type(None), MemoryFull]
+            free_and_continue(client, stored, command)
+        assert len(running.events("died")) == 1, running.output()
+
+
+@contextmanager
+def limited_cluster(directory, kind):
+    options = {"memory_bytes_max": LIMIT_BYTES} if kind == "option" else {}
+    running = Cluster(directory, APP, **STEADY, **options)
+    try:
+        running.start_all()
+        for member in running.replicas.values() if kind == "ulimit" else ():
+            under_ulimit(member)
+        yield running
+    finally:
+        running.end()
+
+
+@pytest.mark.parametrize(
+    ("kind", "endings"),
+    [
+        ("option", ["stop"]),
+        *(
+            pytest.param(kind, ["kill", "stop"], marks=pytest.mark.long)
+            for kind in ("ulimit", "option")
+        ),
+    ],
+)
+def test_three_replicas_fill_up_refuse_restart_and_continue(tmp_path, kind, endings):
+    with (
+        limited_cluster(tmp_path, kind) as running,
+        BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client,
+    ):
+        client.ask(0, LARGE)
+        term = running.counters(running.leader())["term"]
+        stored = fill(client, LARGE)
+        assert is_stored(client, stored[-1])
+        assert running.counters(running.leader())["term"] == term, "the others are just as full"
+
+        for (
+            ending
+        ) in endings:  # After a kill they replay the log, and after a stop load a snapshot.
+            running.agree()
+            for id in running.replicas:
+                getattr(running, ending)(id)
+            running.start_all()
+            for member in running.replicas.values() if kind == "ulimit" else ():
+                under_ulimit(member)
+            assert all(is_stored(client, key) for key in stored[::100])
+            more = fill(client, LARGE, stored[-1] + 1)
+            assert len(more) < len(stored) // 4, ending
+            stored += more
+        assert all(running.counters(id)["snapshot_index"] for id in running.replicas)
+
+        free_and_continue(client, stored, LARGE)
+        running.agree()
+        died = [event for member in running.replicas.values() for event in member.events("died")]
+        assert len(died) == (9 if kind == "ulimit" else 0), running.output()
+
+
+def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(tmp_path):
+    with replica(tmp_path / "data", APP) as running:
+        under_ulimit(running)
+        with BlockingClient(port=running.port) as client, pytest.raises(Unknown):
+            client.ask(0, Photo.store(LIMIT_BYTES), deadline_s=1)
+        assert running.process.wait(DEADLINE_S) == 3
+    advice = refusal(tmp_path / "data", app=APP)
+    assert "ran out of memory 3 times. Give the replica more memory" in advice
+    with (
+        replica(tmp_path / "data", APP, retry_parked=True) as running,
+        BlockingClient(port=running.port) as client,
+    ):
+        assert client.query(0, Photo.size()) == LIMIT_BYTES
+
+
+def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
+    with (
+        replica(tmp_path / "data", APP, memory_bytes_max=LIMIT_BYTES) as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", "--http", "0", app=APP) as web,
+        BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client,
+        plain_browser(web) as page,
+    ):
+        stored, body = fill(client, LARGE), json.dumps({"size": 1}).encode()
+        for headers in ({}, {"Idempotency_Key": "once"}):
+            status, problem = request(web, "POST", "/ask/Photo/40000/store", body, **headers)
+            assert (status, problem["title"]) == (503, "MemoryFull")
+        assert request(web, "GET", "/query/Photo/0/size") == (200, 100_000)
+        assert request(web, "POST", "/ask/Photo/0/remove", Idempotency_Key="other")[0] == 200
+
+        page.hello()
+        client.ask(stored.pop(), Photo.remove())
+        page.connection.send(frames.open_session(page.session))
+        assert frames.decode(page.bytes()).status == Status.OK
+        for number, (name, status) in enumerate([("store", 507), ("remove", Status.OK)], 1):
+            id, key = client.session.ids[f"Photo.{name}"], (1).to_bytes(8, "little")
+            page.connection.send(frames.command(id, page.session, number, 1, key, b"\x80"))
+            assert frames.decode(page.bytes()).status == status
+
+        client.ask_many((key, Photo.remove()) for key in stored[2:])
+        retry = partial(
+            request, web, "POST", "/ask/Photo/40000/store", body, Idempotency_Key="once"
+        )
+        wait_until(lambda: retry()[0] == 200, "a refusal does not use up the key")
+
+
+def test_the_cache_answers_oom_and_still_reads_and_deletes(tmp_path):
+    options = {"resp_port": 0, "memory_bytes_max": LIMIT_BYTES}
+    with (
+        replica(tmp_path / "data", "leftfold.actors.cache:app", **options) as running,
+        redis.Redis(port=running.status()["resp_port"]) as cache,
+    ):
+
+        def is_set(key):
+            try:
+                return cache.setrange(key, 1_000_000, "x") > 0
+            except redis.exceptions.OutOfMemoryError:
+                return False
+
+        count = next(key for key in range(1_000) if not is_set(key))
+        assert count > 10 and cache.strlen(0) == 1_000_001 and not cache.exists(count)
+        with pytest.raises(redis.exceptions.OutOfMemoryError, match="Memory is full"):
+            cache.pipeline().delete(0).set("a", "b").execute()
+        assert cache.pipeline().delete(0).strlen(0).unlink(1).execute() == [1, 0, 1]
+        assert cache.flushall()
+        wait_until(lambda: is_set(0), "writes are accepted again", running.output)
