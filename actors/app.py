@@ -34,6 +34,7 @@ from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.rules import Definitions, Rules
 from .rejections import name_of
 from .schema.field_rules import check_types
+from .schema.hooks import state_decoder
 from .schema.required_fields import check_fields_get_values
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
@@ -326,9 +327,9 @@ class App:
             cls,
             declared.key,
             emits,
-            decoder(cls),
+            state_decoder(cls),
             declared.versions,
-            decoder(list[cls]),  # type: ignore[valid-type]
+            state_decoder(list[cls]),  # type: ignore[valid-type]
             indexed_fields(cls),
             cls is self._contents.keyless,
             any(method.creates for method in declared.methods),

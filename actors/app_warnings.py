@@ -6,15 +6,19 @@ them. It is never state, and never changes a reply: `warn` only takes a note for
 as in the tools that replay a log, they are dropped.
 """
 
+import dis
 import inspect
 import sys
+from collections.abc import Container
 from types import CodeType, FrameType
 from typing import Any, ClassVar, NamedTuple, Self
 
+from . import _native
 from .protocol.plain_text import one_line
 
 WARNINGS_MAX = 256
 """A listener ignores whatever follows this many different warnings."""
+MACHINE = __name__.replace("app_warnings", "machine.machine")
 NOT_THE_APP = frozenset({"leftfold", "attr", "attrs", "msgspec", *sys.stdlib_module_names})
 
 
@@ -96,21 +100,45 @@ def warn(code: str, problem: str, remedy: str, *, at: object = None, about: obje
     listener = Listener.current
     if listener is None or len(listener.known) >= WARNINGS_MAX:
         return
-    at = running_line() if at is None else at
+    try:
+        at = running_line() if at is None else at
+    except RecursionError:  # Only a machine with a listener would fail.
+        return
     if (code, at, about) not in listener.known:
         listener.known.add((code, at, about))
         listener.notes.append((code, f"{problem}. {remedy}.", at))
 
 
-def running_line() -> Place:
-    """The innermost line of the app on the stack."""
+def running_line() -> object:
+    """The innermost line of the app on the stack; during a commit, the command's handler."""
     frame: FrameType | None = inspect.currentframe()
-    while frame is not None:
-        package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if package not in NOT_THE_APP and not frame.f_code.co_filename.startswith("<attrs"):
+    while frame is not None and (module := str(frame.f_globals.get("__name__"))) != MACHINE:
+        is_generated = frame.f_code.co_filename.startswith("<attrs")
+        if module.partition(".")[0] not in NOT_THE_APP and not is_generated:
             return Place(frame.f_code.co_filename, frame.f_lineno)
         frame = frame.f_back
-    return UNKNOWN
+    return running_handler() or UNKNOWN
+
+
+def running_handler() -> object:
+    """The function that the open transaction has begun with; None if there is no transaction."""
+    try:
+        context: Any = _native.active_context()
+    except RuntimeError:
+        return None
+    return context._handler()
+
+
+def line_naming(function: Any, attributes: Container[str]) -> object:
+    """The last line of a function that names one of these attributes; else the function."""
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    lines = [
+        each.positions.lineno
+        for each in (dis.get_instructions(code) if code else ())
+        if each.opname in ("LOAD_ATTR", "STORE_ATTR") and each.argval in attributes
+        if each.positions and each.positions.lineno
+    ]
+    return Place(code.co_filename, max(lines)) if code and lines else function
 
 
 def place_of(at: Any) -> Place:

@@ -27,6 +27,7 @@ from attrs import define, frozen
 from .app import App
 from .app_warnings import AppWarning, Listener
 from .clock.instants import datetime_of, instant_ns
+from .codec.subclasses import encode_request, may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
 from .effect import Effect, GaveUp
 from .errors import ActorsError, Rejected  # noqa: F401 (it was released here)
@@ -57,6 +58,7 @@ from .protocol.slot_layout import (
 from .rejections import decode_rejection
 from .schema.routes import Key, encode_body, encode_key, key_and_message, reply_types
 from .snapshot.reader import LoadBuild
+from .transaction.conversion import warn_of_subclasses
 
 A = TypeVar("A")
 K = TypeVar("K")
@@ -156,6 +158,7 @@ class Folded:
         """The App, with the ids that this log has assigned."""
         with _issuing_warnings():
             self.machine = Machine(app, limits, seed, strict=strict)
+        self._is_strict = strict
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
         self.posts: list[Post] = []
@@ -285,6 +288,10 @@ class Folded:
     def slot(self, key: Key, command: object, caller: str = "") -> bytes:
         """The padded slot in which a client would send this as its next request."""
         id, body = self.app.encode(command)
+        if may_hold_subclasses(type(command)):
+            encode_request(command)  # It raises as a client does.
+            with _issuing_warnings():
+                warn_of_subclasses(command)
         encoded = encode_key(self.app.route_for(type(command)).actor.key, key)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1
         if self.app.is_query(type(command)):
@@ -323,6 +330,8 @@ class Folded:
 
     def _apply(self, kind: EntryKind, body: bytes) -> bytes:
         egress = self.machine.apply_entry(self.machine.state.index + 1, self.time_ns, kind, body)
+        if self._is_strict:
+            self.machine.collect_garbage(0)
         self.app = self.machine.app
         self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
         for slot in slots_of(egress):

@@ -6,6 +6,7 @@ message_base.c     the base of all message classes, with fast construction
 msgpack_writer.h   writes msgpack from C
 integers.py        integers of any size
 records.py         attrs classes and dataclasses alike
+subclasses.py      instances of subclasses in messages
 set_order.py       sets in sorted order
 unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON

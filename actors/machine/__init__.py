@@ -6,6 +6,7 @@ transaction_executor.py  runs each as a transaction; transaction.c has its steps
 transaction_context.py  the context of their handlers; context_calls.c has its common cases
 lifetimes.py      what follows from creating and deleting an actor
 failures.py       the messages and stacks of recent failures, which are not state
+second_references.py  warns of one object in two places
 witness.py        tells tools about timers, results and commands inside system requests
 adoption.py       converts actors from older cluster versions for transactions
 command_loop.c    the loop over an entry's commands    outputs.c       the outputs of an entry

@@ -9,11 +9,16 @@ from typing import Any, cast
 
 from .. import _native
 from ..app import App
+from ..errors import SnapshotRefused
 from ..machine_state.state import Quarantine, State
-from ..protocol.failure import Code
+from ..protocol.build_record import BuildRecord
+from ..protocol.failure import Code, WrongValue
+from ..protocol.rules import Rules
 from ..schema.required_fields import blank_actor
 from ..schema.routes import ActorType
+from ..snapshot.writer import named
 from ..transaction.shapes import field_names
+from .transaction_context import check_actor
 
 VALUES_DROPPED_MAX = 1_000
 """Each costs a walk over the actor. Beyond this many, the whole field gets its default."""
@@ -26,6 +31,23 @@ def adopt_all(app: App, state: State) -> None:
         if id in state.actors:
             for key in app.shapes.classes[actor.cls].adopt_all(state.actors[id]):
                 adopt(app, state, actor, key)
+
+
+def adopt_upgraded(app: App, state: State) -> None:
+    """Adopt what a new build's hooks and defaults have put into the actors that it has decoded.
+    Raises SnapshotRefused if no snapshot could hold that."""
+    build = BuildRecord.read(state.build)
+    if build is None or not Rules(build.rules).hooks_keep_writes:
+        return
+    for id, actor in app.actor_types.items():
+        if not state.actors.get(id) or not app.shapes.may_decode_inexactly(actor.cls):
+            continue
+        shape, instances = app.shapes.classes[actor.cls], state.actors[id]
+        for key in shape.adopt_all(instances):
+            try:
+                check_actor(shape, named(actor, key), instances[key])
+            except WrongValue as error:
+                raise SnapshotRefused(f"the new code leaves a wrong value in {error}") from None
 
 
 def release_all(app: App, state: State) -> None:

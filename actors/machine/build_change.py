@@ -25,6 +25,7 @@ from ..schema.routes import ActorType
 from ..snapshot import reader, writer
 from ..snapshot.actor_codec import ActorCodec
 from ..table import Table, dict_hint
+from . import adoption
 
 PLAIN = (int, float, str, bytes, bool, NoneType)
 CONTAINERS = (list, dict, tuple, Union, UnionType)
@@ -68,7 +69,8 @@ def convert(
     )
     chunk_bytes = limits.snapshot_chunk_bytes
     chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False)
-    _, converted = reader.read(new, limits, seed, chunks)
+    _, converted = reader.read(new, limits, seed, chunks, is_upgrade=True)
+    adoption.adopt_upgraded(new, converted)
     converted.sessions, converted.events = state.sessions, state.events
     converted.receipts, converted.writer_python = state.receipts, state.writer_python
     converted.actors |= moved

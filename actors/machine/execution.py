@@ -10,6 +10,7 @@ compares the two. The machine decides on order, sessions and digests.
 # This file runs handlers, so it sets the private fields of the context they see:
 # pyright: reportPrivateUsage=false
 
+import gc
 import sys
 from abc import ABC, abstractmethod
 from collections import deque
@@ -54,7 +55,7 @@ from . import lifetimes, strict_mode
 from .change_log import ChangeLog
 from .failures import Failure, Failures, stack_of
 from .self_test import check_interpreter
-from .targets import Target, Targets
+from .targets import Target, Targets, from_clients
 from .witness import Witness
 
 T = TypeVar("T")
@@ -174,6 +175,10 @@ class Executor(ABC):
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:  # noqa: B027
         """See `Machine.observe`."""
 
+    def collect_garbage(self, generation: int) -> None:
+        """See `Machine.collect_garbage`."""
+        gc.collect(generation)
+
     def begin_entry(self, index: int, time_ns: int) -> None:
         """The executions that follow belong to this entry."""
         DefaultValue.rules = handler_calls.Checks.rules = self._rules
@@ -272,7 +277,7 @@ class Executor(ABC):
             refusal = route.versions.refusal(version)
             if refusal is not None:
                 return self._text(Status.BAD_REQUEST, refusal)
-            decode = route.decoder(version)
+            decode = from_clients(route, route.decoder(version))
         try:
             message = self._with_stack(decode, body)
         except MemoryError:

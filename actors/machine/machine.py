@@ -406,6 +406,10 @@ class Machine:
         changes is rolled back."""
         return self._executor.read(function)
 
+    def collect_garbage(self, generation: int = 2) -> None:
+        """Run the garbage collector, without letting a handler's finalizers change the state."""
+        self._executor.collect_garbage(generation)
+
     def observe(self, *, reads: set[Any] | None = None, changed: set[Any] | None = None) -> None:
         """Have (actor type id, key as bytes) added to `reads` for each actor that a query reaches, and
         to `changed` for each that a command, timer or result may have changed. The caller empties the

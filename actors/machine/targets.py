@@ -4,6 +4,7 @@ execution.py and execution.c run them.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -14,7 +15,8 @@ from ..codec.message_codec import codec_for, state_codec, table_paths
 from ..machine_state.state import State
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import HANDLER_WORDS
-from ..schema.routes import ActorType, Route, known_fields_only
+from ..schema.hooks import Source, decoding_from
+from ..schema.routes import ActorType, Decode, Route, known_fields_only
 from ..table import Table
 from .legacy import nested_values
 
@@ -80,7 +82,9 @@ class Targets:
             if not self._rules.any_integer:
                 decode = msgspec.msgpack.Decoder(route.message).decode
             targets[id] = Target(
-                known_fields_only(route.message, decode) if known_fields else decode,
+                from_clients(route, known_fields_only(route.message, decode))
+                if known_fields
+                else decode,
                 self._actors.setdefault(route.actor.id, Table()),
                 nested_values.checked(route.call, route.actor.cls, shapes),
                 route.replies,
@@ -90,6 +94,12 @@ class Targets:
                 self._states[route.actor.id],
             )
         return targets
+
+
+def from_clients(route: Route, decode: Decode) -> Decode:
+    """Wrap `decode` so that hooks compute their fields, whatever the sender has put there."""
+    has_computed = vars(route.message).get("__has_computed__")
+    return partial(decoding_from, Source.CLIENT, decode) if has_computed else decode
 
 
 def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:

@@ -4,7 +4,8 @@
 #include "tracked.h"
 #include "type_object.h"
 
-enum { ADMIT, CREATE, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, HANDLER_MODE, QUERY_MODE, NAMES };
+enum { ADMIT, CREATE, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
+       REPORT_COPIES, SETTLE, HANDLER_MODE, QUERY_MODE, NAMES };
 static PyObject *names[NAMES];
 
 struct transaction *active_transaction(void)
@@ -220,6 +221,12 @@ static int deliver_sends(struct transaction *self)
 static int check_state(struct transaction *self)
 {
     size_t height = 0;
+    if (self->log.has_touched) {
+        PyObject *new_none = PyObject_CallMethodObjArgs(self->log.hook_runs, names[SETTLE], NULL);
+        if (!new_none)
+            return 0;
+        Py_DECREF(new_none);
+    }
     if (self->log.has_shifts && !follow_shifts(&self->log))
         return 0;
     int is_valid = check_changes(&self->log, &height);
@@ -259,11 +266,22 @@ static int is_whole(const struct transaction *self)
     return !self->is_broken;
 }
 
+/* See second_references.py. */
+static int report_copies(struct transaction *self)
+{
+    PyObject *new_pairs = take_noted_copies(), *new_touched = new_pairs ? list_touched(&self->touched) : NULL;
+    int done = !new_pairs || (new_touched && call_context(self, REPORT_COPIES, new_pairs, new_touched, NULL));
+    Py_XDECREF(new_pairs);
+    Py_XDECREF(new_touched);
+    return done || ignore_wrong_value();
+}
+
 int commit_transaction(struct transaction *self)
 {
     active_log = NULL;
     int done = is_whole(self) && (!self->log.count || ((!self->log.has_shifts || follow_shifts(&self->log)) &&
                                                        report_touched(self, self->changes_at) && commit_changes(&self->log)));
+    done = done && (!noted_copies || report_copies(self));
     end_transaction(self);
     return done;
 }
@@ -278,6 +296,17 @@ static void keep_fields(struct transaction *self)
     if (!new_touched || !call_context(self, KEEP_FIELDS, new_error, new_touched, NULL))
         PyErr_Clear();
     Py_XDECREF(new_touched);
+    PyErr_Restore(Py_NewRef((PyObject *)Py_TYPE(new_error)), new_error, PyException_GetTraceback(new_error));
+}
+
+/* See finalizers.py. The exception stays set. */
+static void release_locals(struct transaction *self)
+{
+    if (!self->log.covers_all_writes || !PyErr_Occurred())
+        return;
+    PyObject *new_error = take_raised();
+    if (!call_context(self, RELEASE_LOCALS, new_error, NULL, NULL))
+        PyErr_Clear();
     PyErr_Restore(Py_NewRef((PyObject *)Py_TYPE(new_error)), new_error, PyException_GetTraceback(new_error));
 }
 
@@ -306,6 +335,7 @@ static int roll_back(struct transaction *self, size_t changes, Py_ssize_t output
 
 int roll_back_transaction(struct transaction *self)
 {
+    release_locals(self);
     active_log = NULL;
     fifo_truncate(&self->events, 0, 0);
     int done = roll_back(self, 0, 0) && is_whole(self);
@@ -351,7 +381,7 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
 static PyObject *keep_answer(struct transaction *self, const struct savepoint *savepoint, PyObject *new_answer)
 {
     size_t at = savepoint->changes;
-    while (at < self->log.count && self->log.changes[at].kind != &field_written)
+    while (at < self->log.count && self->log.changes[at].kind != &field_written && self->log.changes[at].kind != &dict_exposed)
         at++;
     if (at == self->log.count || kind_of(new_answer))
         return new_answer;
@@ -368,6 +398,7 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
     if (new_reply && is_query)
         new_reply = keep_answer(self, savepoint, new_reply);
     if (!new_reply || is_query) {
+        release_locals(self);
         drop_visits(&self->sends, savepoint->sends);
         fifo_truncate(&self->events, savepoint->events, savepoint->event_bytes);
         self->has_rolled_back = 1;
@@ -460,6 +491,12 @@ static PyObject *roll_back_all(PyObject *object, PyObject *unused)
     return none_if(active_log != &self->log || roll_back_transaction(self));
 }
 
+static PyObject *changes_count(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    return PyLong_FromSize_t(((struct transaction *)object)->log.count);
+}
+
 static PyObject *delivering(PyObject *object, PyObject *unused)
 {
     (void)unused;
@@ -520,9 +557,11 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
 {
     static char *parameters[] = {"context", "outputs", "quarantined", "get_decimal_context", "command_times", "query_times",
                                  "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
-                                 "message_bytes_max", "key_bytes_max", "send_depth_max", "is_strict", NULL};
+                                 "message_bytes_max", "key_bytes_max", "send_depth_max", "is_strict",
+                                 "covers_all_writes", "hook_runs", NULL};
     static const char *strings[NAMES] = {"_admit",       "_create",      "_check_actors", "_wrong_reply", "_too_deep",
-                                       "_watch_actor", "_copy_answer", "_keep_fields", "handler",       "query"};
+                                       "_watch_actor", "_copy_answer", "_keep_fields",
+                                       "_release_locals", "_report_copies", "settle", "handler", "query"};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return NULL;
@@ -533,11 +572,12 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     self->owned = Py_BuildValue("ON", arguments, named ? PyDict_Copy(named) : Py_NewRef(Py_None));
     if (!self->owned ||
         !PyArg_ParseTupleAndKeywords(
-            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnip", parameters, &self->context, &PyList_Type, &self->outputs,
+            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippO", parameters, &self->context, &PyList_Type, &self->outputs,
             &PyDict_Type, &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
             handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
             &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
-            &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_strict) ||
+            &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_strict,
+            &self->log.covers_all_writes, &self->log.hook_runs) ||
         !read_tables(self, all_actors, routes) || !find_slots(self, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||
         !note_decimal_context(self))
         Py_CLEAR(self);
@@ -568,6 +608,7 @@ static PyMethodDef methods[] = {
     {"prepare", prepare, METH_NOARGS, "Deliver the sends, and check what was written."},
     {"commit", commit, METH_NOARGS, "Keep the changes. The outputs are left to the caller."},
     {"roll_back", roll_back_all, METH_NOARGS, "Undo the changes and drop the outputs, if the transaction is still open."},
+    {"changes_count", changes_count, METH_NOARGS, "The length of the undo log."},
     {"delivering", delivering, METH_NOARGS, "The number of the route whose delivery has failed, or None."},
     {NULL, NULL, 0, NULL},
 };

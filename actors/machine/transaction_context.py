@@ -15,7 +15,9 @@ from typing import Any
 from attrs import Factory, define, field, setters
 
 from .. import _native
+from ..app_warnings import UNKNOWN
 from ..codec.records import field_names
+from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
 from ..context import Context, Lifetime, SetTimer
 from ..effect import Effect
@@ -28,9 +30,20 @@ from ..plain.missing_actor import MissingActor
 from ..protocol.failure import Undecodable, WrongReply, WrongValue
 from ..protocol.plain_text import shown
 from ..schema.required_fields import NOT_SET, UNSET
-from ..schema.routes import ActorType, Key, Route, decode_key, encode_key, key_and_message
+from ..schema.routes import (
+    ActorType,
+    Key,
+    Route,
+    decode_key,
+    encode_body,
+    encode_key,
+    key_and_message,
+)
+from ..transaction.conversion import Creation, warn_of_subclasses
+from ..transaction.finalizers import release_locals
 from . import strict_mode
 from .creation_log import CreationLog
+from .second_references import SecondReferences
 
 Touched = list[tuple[ActorType, bytes, Any]]
 
@@ -60,10 +73,16 @@ class TransactionContext(Context):
     )
     """In strict mode: the bytes of the actors that the transaction has reached, at its start."""
 
+    _strict: bool = field(default=False, kw_only=True, alias="strict")
+    _second_references: SecondReferences = field(init=False)
+
     _emit = Context.emit
 
     def __attrs_post_init__(self) -> None:
         self._has_reserve, self._asking = False, None
+        self._second_references = SecondReferences(is_thorough=self._strict)
+        if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
+            self._encode_body = _encode_and_warn
         actors, results = self._app.actor_types, self._app.results
         self._indexes = {id: indexes.build(actor, self._state) for id, actor in actors.items()}
         self._posting = {
@@ -233,7 +252,11 @@ class TransactionContext(Context):
             raise Rejected("there are too many actors")
         instance = _native.create_in_mode(self._call_mode, actor.create)
         shape = self._app.shapes.classes[actor.cls]
-        shape.adopt(instance)
+        Creation.actor = actor.cls
+        try:
+            shape.adopt(instance)
+        finally:
+            Creation.actor = None
         instances[key] = instance
         state.actors_count += 1
         if is_from_handler and (caller := self.caller):
@@ -293,6 +316,31 @@ class TransactionContext(Context):
                 with suppress(TypeError, CopyError):  # Then it is not part of the state.
                     vars(error)[name] = self._copy_answer(value, touched)
 
+    def _release_locals(self, error: BaseException) -> None:
+        if self._rules.all_writes_undone:
+            # Finalizers are the app's code. A refused call must not replace the first error.
+            mode = _native.swap_call_mode(self._call_mode & ~_native.CHECKED_CALLS)
+            try:
+                release_locals(error, is_debugged=self._strict)
+            finally:
+                _native.swap_call_mode(mode)
+
+    def _report_copies(self, copies: list[Any], touched: Touched) -> None:
+        actors = (
+            (_named(actor, key), instance)
+            for actor, key, instance in touched
+            if self._state.actors[actor.id].get(key) is instance
+        )
+        self._second_references.report(self._handler(), copies, actors)
+
+    def _handler(self) -> object:
+        """For warnings: the function of the running command, timer or query; else its class."""
+        app, id, actor = self._app, self._position[2], self._actor
+        route = app.commands.get(id) or app.timers.get(id)
+        if route is not None and self._asking is None:
+            return route.method.function
+        return UNKNOWN if actor is None else actor.cls
+
     def _wrong_reply(self, reply: object) -> None:
         raise WrongReply(f"returned {type(reply).__name__}, which it does not promise")
 
@@ -306,7 +354,9 @@ class TransactionContext(Context):
             instance = self._state.actors[actor.id].get(key)
             if instance is not None:  # A test may have set its fields.
                 self._app.shapes.classes[actor.cls].adopt(instance)
-            self._before[actor, key] = strict_mode.encoded(actor, key, instance)
+            self._before[actor, key] = _native.unlogged(
+                partial(strict_mode.encoded, actor, key), instance
+            )
 
 
 _native.add_context_methods(TransactionContext)
@@ -322,6 +372,14 @@ class ContextOf:
     def __getattr__(self, name: str) -> Any:
         value = _native.call_as(self._instance, getattr, self._context, name)
         return partial(_native.call_as, self._instance, value) if callable(value) else value
+
+
+def _encode_and_warn(message: object) -> bytes:
+    body = encode_body(message)
+    if may_hold_subclasses(type(message)):
+        with suppress(RecursionError):  # A warning changes no result.
+            warn_of_subclasses(message)
+    return body
 
 
 def _unboxed(reply: Any) -> Any:

@@ -15,12 +15,15 @@ a test compares the two.
 # pyright: reportPrivateUsage=false
 
 import decimal
+import gc
 import sys
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
 from .. import _native
 from ..access import Guard
+from ..app_warnings import warn
 from ..codec.message_codec import codec_for
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..machine_state.state import State
@@ -29,9 +32,10 @@ from ..message import is_boxed
 from ..protocol.failure import Code, RefusedCall
 from ..protocol.slot_layout import Status
 from ..rejections import fields_of
-from ..schema.routes import ActorType, encode_body
+from ..schema.routes import ActorType
 from ..table import Table
 from ..transaction import shapes
+from ..transaction.hook_runs import HookRuns
 from . import strict_mode
 from .execution import CODES, FATAL, OK, Answer, Executor
 from .failures import Failure
@@ -55,6 +59,7 @@ class TransactionExecutor(Executor):
             self._position,
             rules=self._rules,
             call_mode=self._call_mode,
+            strict=self._strict,
         )
 
     def _prepare(self) -> None:
@@ -94,6 +99,8 @@ class TransactionExecutor(Executor):
             key_bytes_max=limits.key_bytes_max,
             send_depth_max=limits.send_depth_max,
             is_strict=self._strict,
+            covers_all_writes=self._rules.all_writes_undone,
+            hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,
         )
 
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
@@ -186,11 +193,12 @@ class TransactionExecutor(Executor):
             reply = transaction.run(self._numbers[target.route], key, message)
             reply_id = target.replies[type(reply)]
             # Before the sends, which may change what the reply refers to.
-            body = self._with_stack(encode_body, reply) if reply_id else b""
+            body = self._with_stack(self.encode, reply) if reply_id else b""
             del reply  # The commit copies whatever has a second reference.
             transaction.prepare()
         except BaseException as error:
             self.context._keep_fields(error, [])
+            self.context._release_locals(error)
             transaction.roll_back()
             if self._strict:
                 self._check_unchanged("was changed in a way that cannot be rolled back")
@@ -239,7 +247,7 @@ class TransactionExecutor(Executor):
         def run() -> tuple[int, bytes]:
             reply = self._transaction.run(self._numbers[target.route], key, message)
             reply_id = target.replies[type(reply)]
-            return reply_id, self._with_stack(encode_body, reply) if reply_id else b""
+            return reply_id, self._with_stack(self.encode, reply) if reply_id else b""
 
         try:
             reply_id, body = self._read(run, target.route.method.name)
@@ -265,9 +273,30 @@ class TransactionExecutor(Executor):
                     f"was changed by {name}, which is a query", only_existing=True
                 )
             return result
+        except BaseException as error:
+            self.context._release_locals(error)
+            raise
         finally:
             self._transaction.roll_back()
             self.context._before.clear()
+
+    def collect_garbage(self, generation: int) -> None:
+        """It runs at moments that differ between replicas, so the writes of finalizers are undone."""
+        self._transaction.begin(True)
+        try:
+            self._transaction.read(partial(gc.collect, generation))
+            has_written = self._transaction.changes_count() > 0
+        finally:
+            self._transaction.roll_back()
+            self.context._before.clear()
+        if has_written:
+            warn(
+                "W106",
+                "A generator's `finally` or a `__del__` used the state after its command had ended, "
+                "and its writes were undone",
+                "Close the generator in the handler, as with `contextlib.closing`",
+                at=self.context._handler(),
+            )
 
     def _check_unchanged(self, problem: str, only_existing: bool = False) -> None:
         before, self.context._before = self.context._before, {}

@@ -125,6 +125,15 @@ class Rules:
     dataclass_defaults_read = Rule(7)
     """`dataclasses.field(...)` gives the default of a field in an actor, a message or a @state class.
     Before, the object that it returns was the default."""
+    lossy_values_refused = Rule(7)
+    """An instance of a subclass is a wrong value in the state. Before, it became one of the declared
+    class."""
+    hooks_keep_writes = Rule(7)
+    """`__post_init__` runs on inner objects first, keeps what a handler wrote to a field that it only
+    initializes, and does not run on a restore (schema/hooks.py). Before, it always had its way."""
+    all_writes_undone = Rule(7)
+    """A rollback covers finalizers, `vars(obj)`, and what a new container gets from a call of its
+    method that spans a savepoint. Before, these writes stayed."""
     typed_rejections = Rule(7)
     """A rejection's reply names the subclass of `Rejected` and holds its fields, with the values that
     they had before the rollback (rejection.py). Before, it held only the reason."""

@@ -6,6 +6,7 @@ class_scope.py           reads annotations alike on every version of Python
 aliases.py               what the alias of a `type` statement stands for
 default_values.py        gives each object its own copy of a default value
 required_fields.py       actors' fields without a default
+hooks.py                 what `__post_init__` may change when an object is decoded
 routes.py                which method handles a message, and how keys are encoded
 resp_commands.py         the commands that an app offers to Redis clients
 schema.py                builds the schema

@@ -30,6 +30,7 @@ from ..errors import DefinitionError
 from ..table import Table, dict_hint
 from .aliases import ALIAS, alias_in, value_of
 from .class_scope import evaluated, hiding_members, own_annotations, type_parameters
+from .hooks import divert_hooks
 
 AWARE = msgspec.Meta(tz=True)
 DATETIME = (datetime,)
@@ -59,6 +60,10 @@ def prepare_annotations(root: type) -> None:
             encode_private_fields(cls)
             waiting += (inner for field in fields[cls].values() for inner in field.classes)
     all_fields = [field for by_name in fields.values() for field in by_name.values()]
+    if records := frozenset(cls for cls in fields if cls is not root and is_record(cls)):
+        cast(Any, root).__record_types__ = records
+    if divert_hooks((root, *records)):
+        cast(Any, root).__has_computed__ = True
     if any(field.has_set for field in all_fields):
         cast(Any, root).__holds_sets__ = True
         cast(Any, root).__shows_sets__ = _shows_set(root, set())

@@ -10,6 +10,7 @@ depend on that. A machine therefore sets the active rules before it creates or d
 """
 
 import dataclasses
+from collections import Counter, OrderedDict
 from copy import deepcopy
 from typing import Any, cast
 
@@ -76,3 +77,13 @@ def can_change(value: object) -> bool:
     if isinstance(value, tuple):
         return any(map(can_change, cast(tuple[object, ...], value)))
     return isinstance(value, list | dict | set | Table) or is_record(type(value))
+
+
+def defaults_of(cls: Any) -> dict[str, object]:
+    """By field of a record class, the defaults that are known without running the app's code."""
+    if attrs.has(cls):
+        written = {f.name: getattr(f.default, "factory", f.default) for f in attrs.fields(cls)}
+    else:
+        written = {f.name: f.default_factory for f in dataclasses.fields(cls)}
+    known = {n: made.original for n, made in written.items() if isinstance(made, DefaultValue)}
+    return known | {n: made() for n, made in written.items() if made in (Counter, OrderedDict)}

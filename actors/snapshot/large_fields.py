@@ -17,8 +17,8 @@ from typing import Any, cast, get_args, get_origin, get_type_hints
 import attrs
 from attrs import define, frozen
 
-from ..codec import integers
 from ..codec.integers import decode_untyped, encode
+from ..schema.hooks import state_decoder
 from ..table import Table
 from .round_trip import class_of
 
@@ -87,7 +87,7 @@ def _splittable_fields(cls: type, prefix: str, ancestors: tuple[type, ...]) -> I
 
 def decoder(item: Any = None) -> Callable[[bytes | memoryview], list[Any]]:
     """A decoder for a list of such items."""
-    return integers.decoder(GenericAlias(list, (item,)))  # type: ignore[arg-type]
+    return state_decoder(GenericAlias(list, (item,)))  # type: ignore[arg-type]
 
 
 def _is_plain(cls: type) -> bool:

@@ -10,6 +10,7 @@ again and again.
 
 import gc
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from typing import Any
 
 import msgspec
@@ -25,6 +26,7 @@ from ..protocol.build_record import BuildRecord
 from ..protocol.rules import FIRST, Rules
 from ..schema.compatibility import of_stored
 from ..schema.default_values import DefaultValue
+from ..schema.hooks import decoding_other_build
 from ..schema.routes import encode_body
 from ..table import Table
 from . import format as records
@@ -46,6 +48,7 @@ def read(
     chunks: Iterable[bytes],
     warn: Warn | None = None,
     load: LoadBuild | None = None,
+    is_upgrade: bool = False,
 ) -> tuple[App, State]:
     """The state, and the App that reads it: that of the active build if the snapshot names one
     and `load` is given, else `app`.
@@ -57,8 +60,8 @@ def read(
     gc.disable()
     try:
         DefaultValue.rules = Rules(FIRST)
-        reader = Reader(app, seed, empty(limits), warn, load)
-        with more_depth():
+        reader = Reader(app, seed, empty(limits), warn, load, is_upgrade)
+        with more_depth(), reader.stack:
             reader.read(chunks)
         return reader.app, reader.state
     finally:
@@ -85,6 +88,8 @@ class Reader:
     state: State
     warn: Warn | None = None
     load: LoadBuild | None = None
+    is_upgrade: bool = False
+    stack: ExitStack = Factory(ExitStack)
     # The versions of the messages in timers, by message id.
     _timer_versions: dict[int, int] = Factory(dict[int, int])
     # The expected number of actors, by type.
@@ -173,6 +178,9 @@ class Reader:
         for warning in check_fits(self.app, header):
             if self.warn is not None:
                 self.warn(warning)
+        if self.is_upgrade or header.schema != self.app.schema_json():
+            schema = msgspec.json.decode(header.schema or b"{}")
+            self.stack.enter_context(decoding_other_build(schema))
         if header.seed != self.seed:
             raise SnapshotRefused("the snapshot was made with another seed")
         state = self.state

@@ -15,12 +15,13 @@ from typing import Any, cast, get_args, get_origin, get_type_hints
 
 from attrs import Factory, define
 
-from ..codec.integers import decoder, encode
+from ..codec.integers import encode
 from ..codec.message_codec import KINDS
 from ..codec.records import field_names, is_frozen, is_record
 from ..codec.set_order import in_order
 from ..codec.unions import is_tagged_union
 from ..protocol.plain_text import shown
+from ..schema.hooks import state_decoder
 from ..table import Table
 
 SCALARS = frozenset((int, str, bytes, bool, float, type(None)))
@@ -170,7 +171,7 @@ def _mismatch(declared: Any, value: Any) -> str | None:
     if declared is Any:
         return None
     try:
-        decoded = decoder(declared)(body)
+        decoded = state_decoder(declared)(body)
     except Exception as error:  # noqa: BLE001 (a validator may raise anything)
         return f"of type {type(value).__name__}, which cannot be decoded again: {error}"
     if class_of(value) is not type(decoded):

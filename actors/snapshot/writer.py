@@ -26,6 +26,7 @@ from ..machine_state.state import State
 from ..machine_state.streams import Streams
 from ..protocol.build_record import BuildRecord
 from ..protocol.rules import FIRST, Rules
+from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, decode_key, encode_body
 from ..table import Table
 from . import format as records
@@ -123,7 +124,8 @@ class Writer:
         """Everything but the end."""
         state = self.state
         build = BuildRecord.read(state.build)
-        SetOrder.is_encoded_sorted = self.app.sorts_sets(Rules(build.rules if build else FIRST))
+        DefaultValue.rules = rules = Rules(build.rules if build else FIRST)
+        SetOrder.is_encoded_sorted = self.app.sorts_sets(rules)
         if state.build:
             builds: list[object] = [state.build, state.previous_build, state.withdrawn_build]
             if state.unchecked_build or state.ids:

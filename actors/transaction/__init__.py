@@ -4,11 +4,15 @@ undo_log.c         the changes of the running transaction; start at undo_log.h
 tracked_fields.c   fields of actors and of nested state objects
 tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in the state
 tracked.py         their less common methods, heapq, and `decimal`
+instance_dicts.c   the __dict__ of such an object, and attributes that are not fields
+finalizers.py      runs the finalizers of a failed handler before its rollback
 savepoint.c        covers containers that are new in this transaction
 dict_iterators.c   lets loops over a dict continue after a rollback to a savepoint
 trial_rollback.c   a rollback without a machine, for the self-test
 shapes.py          an app's declared types, for C; shape.c is their class
 check_value.c      whether a snapshot can hold a written value
+conversion.py      gives a value its declared type, unless that loses something
+hook_runs.py       runs validators and `__post_init__` on what has changed
 adopt_value.c      makes that value a part of the state
 
 machine/transaction.c runs handlers on top of these.

@@ -16,6 +16,48 @@ int ignore_wrong_value(void)
     return 1;
 }
 
+enum { NOTED_MAX = 20000 };
+
+int notes_copies;
+PyObject *noted_copies;
+
+static int note_copy(PyObject *original, PyObject *copy)
+{
+    if (!noted_copies && !(noted_copies = PyList_New(0)))
+        return 0;
+    return Py_SIZE(noted_copies) >= NOTED_MAX || (PyList_Append(noted_copies, original) == 0 && PyList_Append(noted_copies, copy) == 0);
+}
+
+PyObject *take_noted_copies(void)
+{
+    PyObject *new_pairs = noted_copies;
+    noted_copies = NULL;
+    /* Most originals were shared only with the log. Dropping one releases what it holds, even of an earlier pair. */
+    for (int pass = 0; pass < 2; pass++) {
+        Py_ssize_t kept = 0;
+        for (Py_ssize_t at = 0; at + 1 < Py_SIZE(new_pairs); at += 2) {
+            PyObject *new_pair[2];
+            for (int side = 0; side < 2; side++) {
+                new_pair[side] = Py_NewRef(PyList_GetItem(new_pairs, at + side));
+                PyList_SetItem(new_pairs, at + side, Py_NewRef(Py_None));
+            }
+            int is_kept = Py_REFCNT(new_pair[0]) > 1 && Py_REFCNT(new_pair[1]) > 1;
+            for (int side = 0; side < 2; side++) {
+                if (is_kept)
+                    PyList_SetItem(new_pairs, kept++, new_pair[side]);
+                else
+                    Py_DECREF(new_pair[side]);
+            }
+        }
+        if (!kept || PyList_SetSlice(new_pairs, kept, PY_SSIZE_T_MAX, NULL) < 0) {
+            PyErr_Clear();
+            Py_DECREF(new_pairs);
+            return NULL;
+        }
+    }
+    return new_pairs;
+}
+
 int adopt_field(PyObject *object, const struct part *field, size_t depth)
 {
     PyObject *value = get_field(object, field), *new_value;
@@ -209,9 +251,10 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     int may_be_shared = Py_REFCNT(value) > 1 && !(shape->flags & (IS_MUTABLE | IS_RECURSIVE));
     if (may_be_shared && (may_be_shared = is_adopted(shape, value, depth + 1)))
         return may_be_shared > 0;
-    if (Py_REFCNT(value) > 1 && !(value = *new_value = copy_of(shape, value)))
+    if (Py_REFCNT(value) > 1 && !(*new_value = copy_of(shape, value)))
         return 0;
-    if (adopt_inside(shape, value, depth + 1))
+    int is_noted = *new_value && notes_copies && shape->flags & IS_MUTABLE;
+    if ((!is_noted || note_copy(value, *new_value)) && adopt_inside(shape, *new_value ? *new_value : value, depth + 1))
         return 1;
     Py_CLEAR(*new_value);
     return 0;

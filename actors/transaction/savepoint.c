@@ -3,8 +3,13 @@
  * A commit makes new containers tracked. Until then a rollback needs nothing of them, since it undoes the write that
  * put them there. But a rollback to a later savepoint keeps that write. So a savepoint tracks them provisionally, in
  * place and without a declared type, until the transaction ends. Each is visited once.
+ *
+ * But in `rows.append([other.call()])`, Python looks the method up before the call tracks `rows`, so the inner list
+ * arrives past the log. Such a method holds a reference. A container with one is therefore visited again.
  */
 #include "tracked.h"
+
+enum { SMALL_MAX = 1024 };
 
 static struct shape *provisional[TABLE + 1]; /* by kind; shapes.py sets them */
 
@@ -37,6 +42,13 @@ static int track_all(struct undo_log *log, PyObject *items, size_t depth)
     return done;
 }
 
+static void hold(struct undo_log *log, PyObject *container, size_t tracked_at, Py_ssize_t references)
+{
+    if (log->held_count == HELD_MAX)
+        memmove(log->held, log->held + 1, --log->held_count * sizeof *log->held);
+    log->held[log->held_count++] = (struct held){container, tracked_at, references, PyObject_Size(container), 0};
+}
+
 static int track(struct undo_log *log, PyObject *value, size_t depth)
 {
     static const struct change_kind tracked = {.undo = stop_tracking, .finish = stop_tracking};
@@ -61,7 +73,14 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
             set_table_shape(value, shape);
         else
             set_class(value, shape->tracked);
-        return track_all(log, value, depth);
+        /* Its place and this change refer to it, and so does the change that wrote it, unless it is nested. */
+        Py_ssize_t references = depth == 1 ? 3 : 2;
+        size_t tracked_at = log->count - 1;
+        if (!track_all(log, value, depth))
+            return 0;
+        if (log->covers_all_writes && !is_table && !PyAnySet_Check(value) && Py_REFCNT(value) > references)
+            hold(log, value, tracked_at, references);
+        return 1;
     }
     shape = class_shape(log, Py_TYPE(value));
     for (Py_ssize_t at = 0; shape && at < shape->count; at++)
@@ -70,8 +89,32 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
     return 1;
 }
 
+/* A large one is visited only if its length has changed without a logged write, so that a loop stays linear. */
+static int revisit_held(struct undo_log *log)
+{
+    struct held before[HELD_MAX];
+    size_t count = log->held_count;
+    memcpy(before, log->held, count * sizeof *before);
+    log->held_count = 0;
+    for (struct held *held = before; held < before + count; held++) {
+        for (size_t at = log->covered; at < log->count; at++)
+            if (log->changes[at].owner == held->container)
+                held->references++, held->was_written = 1;
+        if (Py_REFCNT(held->container) > held->references)
+            hold(log, held->container, held->tracked_at, held->references);
+    }
+    for (const struct held *held = before; held < before + count; held++) {
+        Py_ssize_t length = PyObject_Size(held->container);
+        if ((length <= SMALL_MAX || (length != held->length && !held->was_written)) && !track_all(log, held->container, 1))
+            return 0;
+    }
+    return 1;
+}
+
 int track_new_containers(struct undo_log *log)
 {
+    if (log->held_count && !revisit_held(log))
+        return 0;
     for (; log->covered < log->count; log->covered++) {
         const struct change *change = &log->changes[log->covered];
         if (change->value && !track(log, change->value, 0))

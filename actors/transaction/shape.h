@@ -104,6 +104,11 @@ PyObject *convert_value(const struct shape *declared, PyObject *value);
 
 /* adopt_value.c */
 
+/* While `notes_copies` is set, `noted_copies` gets each mutable value that is copied, and then its copy. */
+extern int notes_copies;
+extern PyObject *noted_copies; /* a list, or NULL if it would be empty */
+/* Empty it. Returns those pairs that may be in two places; NULL, without an exception: there are none. */
+PyObject *take_noted_copies(void);
 /* Clear the exception, unless it concerns the process and not the value. */
 int ignore_wrong_value(void);
 /* `value` is borrowed from its place. Sets `*new_value` if that is to replace it. A wrong value stays as it is. */

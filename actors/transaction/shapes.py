@@ -4,11 +4,11 @@ msgspec defines what a snapshot can hold. A shape lists the values that are know
 unchanged. Any other value is encoded and decoded, which converts it or says what is wrong with it.
 """
 
-from collections.abc import Callable, Iterable
-from datetime import UTC, datetime
+from collections.abc import Iterable
 from decimal import Decimal
 from enum import IntEnum
 from functools import cache
+from inspect import getattr_static
 from sys import intern, maxsize
 from types import MemberDescriptorType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin
@@ -19,16 +19,18 @@ from msgspec import inspect
 
 from .. import _native
 from .._native import Shape
-from ..codec.field_types import BY_NAME, scalar_class
-from ..codec.integers import decoder, encode
+from ..app_warnings import warn
+from ..codec.field_types import scalar_class
 from ..codec.message_codec import KINDS
-from ..codec.records import HOOKS, field_names, is_frozen
+from ..codec.records import field_names, is_frozen
 from ..codec.unions import DATES, expanded, is_tagged_union
 from ..errors import DefinitionError
-from ..protocol.plain_text import shown
-from ..schema.default_values import DefaultValue
+from ..schema.default_values import DefaultValue, defaults_of
+from ..schema.hooks import hook_of
 from ..table import Table, table_hint
 from . import tracked
+from .conversion import converter, has_own_behavior
+from .hook_runs import is_validated, validator
 
 Kind = IntEnum(
     "Kind", "ANYTHING PLACE LEAF LIST DICT SET FROZENSET TABLE TUPLE SEQUENCE OBJECT", start=0
@@ -51,7 +53,9 @@ class Shapes:
         self._inside: dict[Shape, list[Shape]] = {}
         self._flags: dict[Shape, int] = {}
         self._fields: dict[type, list[Part]] = {}
-        for info in inspect.multi_type_info(list(classes)):
+        classes = list(classes)
+        self._is_state = not any("__boxed__" in vars(cls) for cls in classes)
+        for info in inspect.multi_type_info(classes):
             self._value(info)
         self._spread_flags()
 
@@ -61,6 +65,15 @@ class Shapes:
     def is_recursive(self, cls: type) -> bool:
         """Whether its instances can be nested to any depth."""
         return bool(self._flags[self.classes[cls]] & IS_RECURSIVE)
+
+    def may_decode_inexactly(self, actor: type) -> bool:
+        """Whether a hook or a default may leave a value of another type in a decoded actor."""
+        inside = {self.classes[actor], *self._below(self.classes[actor])}
+        return any(
+            hook_of(cls) or any(map(has_own_behavior, defaults_of(cls).values()))
+            for cls, shape in self.classes.items()
+            if shape in inside
+        )
 
     def check_defaults(self, actor: type) -> None:
         """Refuse an actor class whose actors would start with an invalid value."""
@@ -97,8 +110,12 @@ class Shapes:
         """Log writes to the fields of all these classes from now on, in the whole process."""
         for cls, fields in self._fields.items():
             for declared, name, owner in fields:
-                is_watched = bool(self._flags[declared] & IS_MUTABLE) and _is_validated(cls, name)
+                is_watched = bool(self._flags[declared] & IS_MUTABLE) and is_validated(cls, name)
                 track_field(cls, name, owner, is_watched)
+            if cls.__dictoffset__:
+                setter = _native.track_instance_dicts(cls, _is_undeclared)
+                if cls.__setattr__ is object.__setattr__:
+                    cls.__setattr__ = setter
 
     def _declared(self, info: inspect.Type) -> Shape:
         hint = hint_of(info)
@@ -120,7 +137,9 @@ class Shapes:
             else:
                 values.append(self._value(member))
         parts: list[Part] = [(value, "", None) for value in values]
-        return self._define(declared, Kind.PLACE, None, parts, holds, converter(hint))
+        return self._define(
+            declared, Kind.PLACE, None, parts, holds, converter(hint, self._is_state)
+        )
 
     def _value(self, info: inspect.Type) -> Shape:
         hint = hint_of(info)
@@ -134,7 +153,7 @@ class Shapes:
                 (self._declared(field.type), intern(field.name), slot_owner(cls, field.name))
                 for field in info.fields
             ]
-            return self._define(shape, Kind.OBJECT, cls, fields, function=_validator(cls))
+            return self._define(shape, Kind.OBJECT, cls, fields, function=validator(cls))
         if cls := info.cls if isinstance(info, inspect.EnumType) else scalar_class(info):
             # `holds` says here whether equal values are indistinguishable.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
@@ -258,64 +277,15 @@ def hint_of(info: inspect.Type) -> Any:
     return Annotated[hint, msgspec.Meta(**limits)] if limits else hint
 
 
-def converter(hint: Any) -> Callable[[Any], Any]:
-    """Returns a value as a snapshot would restore it: the value itself, if the two are the same."""
-    decode = cache(lambda: decoder(hint))  # Most types never need one.
-    moment = cast(
-        type[datetime], BY_NAME["datetime"].cls
-    )  # freezegun replaces the name `datetime`.
-    takes_moments = hint is moment or (get_origin(hint) is Union and moment in get_args(hint))
-
-    def convert(value: Any) -> Any:
-        if takes_moments and type(value) is moment and value.tzinfo is UTC:
-            return value
-        try:
-            decoded = decode()(encode(value))
-        except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
-            kind = type(value).__name__
-            raise TypeError(f"{shown(value)}, of type {kind}, does not fit: {error}") from None
-        if type(decoded) is moment:
-            if decoded.tzinfo is None:
-                raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
-            return (
-                value if type(value) is moment and value.tzinfo is UTC else decoded.astimezone(UTC)
-            )
-        return value if type(decoded) is type(value) and type(value) in KINDS else decoded
-
-    return convert
-
-
-def _is_validated(cls: type, name: str) -> bool:
-    """Whether code of the class may read this field when an instance is decoded. A validator is
-    assumed to read only its own field."""
-    has_validator = attrs.has(cls) and attrs.fields_dict(cls)[name].validator is not None
-    return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
-
-
-def _validator(cls: type) -> Callable[[Any], None] | None:
-    """Runs the code that decoding an instance would run."""
-    names = field_names(cls)
-    if not any(_is_validated(cls, name) for name in names):
-        return None
-    has_dict = cls.__dictoffset__ != 0 and not attrs.has(cls)
-    hook = next((getattr(cls, name) for name in HOOKS if hasattr(cls, name)), None)
-
-    def validate(instance: Any) -> None:
-        if attrs.has(cls):
-            attrs.validate(instance)
-        if hook is None:
-            return
-        # It may compute fields from others. Then a second run must change nothing.
-        for _ in range(2):
-            before = [getattr(instance, name) for name in names]
-            hook(instance)
-            if has_dict and (extra := set[str](instance.__dict__).difference(names)):
-                raise TypeError(f"{cls.__qualname__}.{min(extra)} is not a field: declare it")
-            if before == [getattr(instance, name) for name in names]:
-                return
-        raise TypeError(f"{hook.__qualname__} changes the object each time that it is decoded")
-
-    return validate
+def _is_undeclared(instance: object, name: str) -> bool:
+    """Whether a handler is assigning to an attribute that no snapshot keeps; if so, it is told."""
+    cls, runs = type(instance), _native.hook_runs()
+    if hasattr(type(getattr_static(cls, name, None)), "__set__") or name in field_names(cls):
+        return False
+    if runs is None or id(instance) not in runs.running:  # A hook computes it again.
+        problem = f"{cls.__qualname__}.{name} is not a field, so a restart loses it"
+        warn("W105", problem, "Declare it", about=(cls, name))
+    return True
 
 
 def slot_owner(cls: type, name: str) -> type | None:

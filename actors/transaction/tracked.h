@@ -34,7 +34,14 @@ PyObject *new_set_class(struct shape *shape);
 /* tracked_fields.c */
 
 extern const struct change_kind field_written;
+/* Before a handler may change an object whose class has a hook or a validator. */
+int touch_object(struct undo_log *log, PyObject *object);
 int add_tracked_fields(PyObject *module);
+
+/* instance_dicts.c */
+
+extern const struct change_kind dict_exposed;
+int add_instance_dicts(PyObject *module);
 
 /* savepoint.c */
 

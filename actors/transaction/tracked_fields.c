@@ -9,6 +9,7 @@
  * nothing inside it knows its owner, but whoever changes it has read the field first, and that is logged.
  */
 #include "tracked.h"
+#include "transaction.h"
 #include "type_object.h"
 
 /* Changes */
@@ -70,8 +71,48 @@ static int check_read(struct check *check, struct change *change)
 const struct change_kind field_written = {.undo = undo_write, .check = check_field, .adopt = adopt_written};
 static const struct change_kind field_read = {.undo = undo_read, .check = check_read, .adopt = adopt_written};
 
+/* NULL in a query, which never runs hooks again, and under older rules. */
+static PyObject *hook_runs_of(const struct undo_log *log)
+{
+    return log && log->hook_runs && log->hook_runs != Py_None && !active_transaction()->is_query ? log->hook_runs : NULL;
+}
+
+int touch_object(struct undo_log *log, PyObject *object)
+{
+    static PyObject *name;
+    PyObject *runs = hook_runs_of(log);
+    if (!runs)
+        return 1;
+    log->has_touched = 1;
+    PyObject *new_none = name || (name = PyUnicode_InternFromString("touch")) ? PyObject_CallMethodObjArgs(runs, name, object, NULL) : NULL;
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+static PyObject *hook_runs(PyObject *module, PyObject *unused)
+{
+    (void)module, (void)unused;
+    PyObject *runs = hook_runs_of(active_log);
+    return Py_NewRef(runs ? runs : Py_None);
+}
+
+static PyObject *unlogged(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    PyObject *function, *argument;
+    if (!PyArg_ParseTuple(arguments, "OO", &function, &argument))
+        return NULL;
+    struct undo_log *log = active_log;
+    active_log = NULL;
+    PyObject *new_result = PyObject_Vectorcall(function, &argument, 1, NULL);
+    active_log = log;
+    return new_result;
+}
+
 static int log_read(struct undo_log *log, PyObject *object)
 {
+    if (!touch_object(log, object))
+        return 0;
     const struct change *last = log->count ? &log->changes[log->count - 1] : NULL;
     struct change *change = NULL;
     if (last && last->owner == object && last->kind == &field_read)
@@ -109,8 +150,12 @@ static inline int write_field(PyObject *object, const struct part *field, PyObje
             change->at = (Py_ssize_t)field->offset;
             change->old = Py_NewRef(old);
         }
-        if (!is_scalar || !needs_no_check(log, object, field, value))
+        if (!is_scalar || !needs_no_check(log, object, field, value)) {
             set_pending(change, is_scalar ? NULL : value);
+            const struct shape *shape = class_shape(log, Py_TYPE(object));
+            if (shape && shape->function && !touch_object(log, object))
+                return -1;
+        }
     }
     return set_field(object, field, Py_XNewRef(value)) ? 0 : -1;
 }
@@ -242,6 +287,8 @@ int add_tracked_fields(PyObject *module)
     static PyType_Spec spec = {"leftfold.actors._native.TrackedAttribute", sizeof(struct attribute), 0, Py_TPFLAGS_DEFAULT, parts};
     static PyMethodDef functions[] = {
         {"track_slot", track_slot, METH_O, "(descriptor): from now on, writes to this slot are logged."},
+        {"hook_runs", hook_runs, METH_NOARGS, "Those of the running command, or None."},
+        {"unlogged", unlogged, METH_VARARGS, "(function, argument): call a function that only reads, without logging its reads."},
         {NULL, NULL, 0, NULL},
     };
     PyObject *new_type = PyType_FromSpec(&spec);

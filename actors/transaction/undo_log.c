@@ -1,5 +1,5 @@
 /* See undo_log.h. */
-#include "undo_log.h"
+#include "shape.h"
 
 enum { CAPACITY_FIRST = 64, CAPACITY_KEPT = 1 << 16 };
 
@@ -34,8 +34,8 @@ static inline void release(struct change *change)
 
 static void reset(struct undo_log *log)
 {
-    log->count = log->floor = log->covered = log->uncounted = log->indexed = 0;
-    log->has_shifts = log->has_unindexed = 0;
+    log->count = log->floor = log->covered = log->uncounted = log->indexed = log->held_count = 0;
+    log->has_shifts = log->has_unindexed = log->has_touched = 0;
     if (log->capacity > CAPACITY_KEPT) {
         free(log->changes);
         log->changes = NULL;
@@ -75,6 +75,8 @@ int roll_back_to(struct undo_log *log, size_t mark)
     }
     if (log->covered > mark)
         log->covered = mark;
+    while (log->held_count && log->held[log->held_count - 1].tracked_at >= mark)
+        log->held_count--;
     if (!mark)
         reset(log);
     active_log = active;
@@ -116,6 +118,7 @@ int commit_changes(struct undo_log *log)
             release(change);
         }
     }
+    notes_copies = 1;
     for (size_t at = 0; pending; at++) {
         struct change *change = &log->changes[at];
         if (change->is_pending) {
@@ -125,6 +128,7 @@ int commit_changes(struct undo_log *log)
             release(change);
         }
     }
+    notes_copies = 0;
     reset(log);
     return done;
 }

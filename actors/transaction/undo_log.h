@@ -10,7 +10,7 @@
 #include "objects.h"
 
 /* A transaction that writes more often than this fails. It is replicated state: a change is a new rule. */
-enum { CHANGES_MAX = 20000000, CLASS_CACHE_SIZE = 31 };
+enum { CHANGES_MAX = 20000000, CLASS_CACHE_SIZE = 31, HELD_MAX = 16 };
 
 struct undo_log;
 struct change;
@@ -52,6 +52,17 @@ struct undo_log {
     size_t indexed;   /* the indexes know of the changes before this one (plain/index.c) */
     int has_shifts, has_unindexed; /* has_unindexed: an index could not take a value */
     int (*after_rollback)(void); /* set by a change that leaves work until all are undone */
+    int covers_all_writes;       /* the rule `all_writes_undone` */
+    int has_touched;             /* `hook_runs` has work for the commit */
+    PyObject *hook_runs;         /* see hook_runs.py; None under older rules */
+    /* New containers that a handler may still write to past the log (savepoint.c), oldest first. */
+    size_t held_count;
+    struct held {
+        PyObject *container; /* borrowed from the change at `tracked_at` */
+        size_t tracked_at;
+        Py_ssize_t references, length; /* those from the state and the log; its length at the last savepoint */
+        int was_written;
+    } held[HELD_MAX];
     PyObject *classes;           /* the shape of each class in the state */
     struct {
         PyTypeObject *type;

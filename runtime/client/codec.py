@@ -19,6 +19,7 @@ from attrs import define, evolve, field, frozen
 from ...actors import _native
 from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for, row_codec
+from ...actors.codec.subclasses import encode_request
 from ...actors.errors import UnreadableVersion, UpcastFailed
 from ...actors.message import (
     Command,
@@ -203,8 +204,9 @@ class Codec:
         if len(self.routes) >= ROUTES_MAX:
             self.routes.clear()
         readers, blank = _reply_readers(cls), evolve(encoded, key=b"", body=b"")
+        encode = encode_request if "__record_types__" in vars(cls) else encode_body
         self.routes[cls] = Route(
-            type(key), id, version, key_type, _native_codec(cls), encode_body, readers, blank
+            type(key), id, version, key_type, _native_codec(cls), encode, readers, blank
         )
         return request
 
@@ -226,7 +228,7 @@ def call(key: Key, message: Command[Any]) -> Call:
             key_type = next(name for name, base in KEY_TYPES.items() if isinstance(key, base))
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
-    return Call(id, encode_key(kind, key), encode_body(message), cls, version, key_type)
+    return Call(id, encode_key(kind, key), encode_request(message), cls, version, key_type)
 
 
 @lru_cache(maxsize=4096)

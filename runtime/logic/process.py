@@ -554,7 +554,7 @@ class Logic:
                 "stays active until `leftfold upgrade --now`."
             )
             self.report({"notice": message})
-        gc.collect()
+        self.machine.collect_garbage()
         gc.freeze()
 
     def _check_rollback(self) -> None:
@@ -577,7 +577,7 @@ class Logic:
         self.uncollected_bytes += applied_bytes
         if self.uncollected_bytes >= COLLECT_EVERY_BYTES:
             self.uncollected_bytes = 0
-            gc.collect(1)
+            self.machine.collect_garbage(1)
 
     def _write(self, producer: Producer, run: bytes | bytearray) -> None:
         """Write a run in pieces that fit, waiting for space: the only place where logic waits for

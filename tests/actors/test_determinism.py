@@ -27,7 +27,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("legacy/nested_values.py", "datetime"),  # Only as field types.
     ("actors/testing.py", "datetime"),
     ("plain/indexes.py", "datetime"),  # Likewise.
-    ("transaction/shapes.py", "datetime"),  # Likewise.
+    ("transaction/conversion.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("cards/__init__.py", "datetime"),

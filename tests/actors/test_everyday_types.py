@@ -46,7 +46,6 @@ from leftfold.actors.codec import integers
 from leftfold.actors.codec.json_input import decode_json
 from leftfold.actors.codec.json_values import encode_json, to_plain
 from leftfold.actors.codec.set_order import SetOrder
-from leftfold.actors.errors import StrictViolation
 from leftfold.actors.schema.field_compatibility import FieldComparison
 from leftfold.runtime.web import web_schema
 from leftfold.runtime.web.config import WebConfig
@@ -163,6 +162,7 @@ def test_other_apps_and_other_code_keep_pythons_set_order() -> None:
     assert fold.actor(Plain, "a").seen == list({8, 7}) == [8, 7]
 
 
+@pytest.mark.filterwarnings("ignore:W101")
 def test_large_fields_keep_their_tags() -> None:
     def fill(order: Order, _: Context) -> None:
         order.history = [Cash(1), Voucher()] * 2_100
@@ -184,9 +184,10 @@ def test_a_class_outside_of_the_union_is_refused() -> None:
         run_action(lambda order, _: order.history.append(Split()))
 
 
+@pytest.mark.filterwarnings("ignore:W105")
 def test_an_attribute_that_is_not_a_field_is_reported() -> None:
     fold = run_action(lambda order, _: order.history.append(Cash(1)))
-    with pytest.raises(StrictViolation, match="note"):
+    with pytest.raises(ActorFailed, match="note is not a field"):
         run_action(lambda order, _: setattr(order.history[0], "note", 1), fold)
 
 

@@ -286,6 +286,7 @@ class Notify(Effect["Line"]):
 
 
 @pytest.mark.parametrize("first", since({"strings": (11, FUTURE), "deferred": (14, "")}))
+@pytest.mark.filterwarnings("ignore:W101")
 def test_an_annotation_may_name_a_class_that_is_defined_later(load, first):
     expected = load(RECORDS + EARLIER + LATER, FUTURE).app.schema()
     shop = load(RECORDS + EARLIER + LATER, first)

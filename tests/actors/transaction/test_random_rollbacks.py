@@ -16,6 +16,8 @@ from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, Status
 from leftfold.actors.schema.routes import NO_KEY, encode_body
 from leftfold.actors.testing import slots_of
 
+pytestmark = pytest.mark.filterwarnings("ignore:W101")  # The handlers share objects on purpose.
+
 
 def actors_of(machine):
     state = machine.state

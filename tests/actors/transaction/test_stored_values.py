@@ -29,6 +29,7 @@ from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.schema.routes import encode_body
+from leftfold.testing import AppWarning
 
 
 @message(id=1)
@@ -152,7 +153,8 @@ def test_a_value_is_stored_as_it_would_be_decoded():
 )
 def test_a_second_reference_becomes_a_copy(code):
     fold = filled()
-    fold.ask("a", Run(code))
+    with pytest.warns(AppWarning, match=r"W101 .*rows\[0\] and .*rows\[1\]"):
+        fold.ask("a", Run(code))
     fold.ask("a", Run("self.rows[1].append(1)"))
 
     assert store(fold).rows[:2] == [[0], [0, 1]]

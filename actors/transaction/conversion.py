@@ -1,0 +1,149 @@
+"""Gives a value its declared type, if it has another, and says what that would lose.
+
+An `int` in a `float` field or a tuple in a list field loses nothing. An instance of a subclass would
+lose its class, and with it fields, methods or order: from cluster version 7 on, that is a wrong value.
+Smaller differences get a warning.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from enum import Enum
+from functools import cache
+from typing import Any, ClassVar, Union, cast, get_args, get_origin
+
+import msgspec
+
+from ..app_warnings import running_handler, warn
+from ..codec.field_types import BY_NAME
+from ..codec.integers import decoder, encode
+from ..codec.message_codec import KINDS
+from ..codec.records import field_names, is_record
+from ..codec.subclasses import subclasses_in
+from ..protocol.plain_text import shown
+from ..schema.default_values import DefaultValue
+from ..table import Table
+
+SEQUENCES, SETS, MAPPINGS = (list, tuple, deque), (set, frozenset), (dict, Table)
+PLAIN_CONTAINERS = (list, tuple, *SETS, *MAPPINGS)
+
+
+class Creation:
+    """An actor's defaults are adopted outside of the undo log, and yet within its command."""
+
+    actor: ClassVar[type | None] = None
+
+
+def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
+    """Returns a value as a snapshot would restore it: the value itself, if the two are the same."""
+    decode = cache(lambda: decoder(hint))  # Most types never need one.
+    moment = cast(
+        type[datetime], BY_NAME["datetime"].cls
+    )  # freezegun replaces the name `datetime`.
+    takes_moments = hint is moment or (get_origin(hint) is Union and moment in get_args(hint))
+
+    def convert(value: Any) -> Any:
+        if takes_moments and type(value) is moment and value.tzinfo is UTC:
+            return value
+        try:
+            decoded = decode()(encode(value))
+        except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
+            kind = type(value).__name__
+            raise TypeError(f"{shown(value)}, of type {kind}, does not fit: {error}") from None
+        if type(decoded) is moment:
+            if decoded.tzinfo is None:
+                raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
+            return (
+                value if type(value) is moment and value.tzinfo is UTC else decoded.astimezone(UTC)
+            )
+        if type(value) in KINDS:
+            return value if type(decoded) is type(value) else decoded
+        if is_state and (Creation.actor or running_handler()):  # Else no command is to blame.
+            _judge(value, decoded)
+        return decoded
+
+    return convert
+
+
+def _judge(value: Any, decoded: Any) -> None:
+    for before, after in changes(value, decoded):
+        old, new = before.__class__, after.__class__
+        if (loss := loss_of(before, after)) and DefaultValue.rules.lossy_values_refused:
+            raise TypeError(f"{shown(before)} {loss}")
+        elif loss or _behaves_differently(before, after):
+            warn(
+                "W102",
+                f"{shown(before)}, of type {old.__name__}, is stored as the {new.__name__} "
+                f"{shown(after)}",
+                "Convert it yourself, or declare its type",
+                at=Creation.actor,
+                about=(old, new),
+            )
+
+
+def warn_of_subclasses(message: object, at: object = None) -> None:
+    """Tell the author if a message's receiver will get other classes than it holds."""
+    for sent, base in subclasses_in(message):
+        warn(
+            "W103",
+            f"A {sent.__name__} in {type(message).__qualname__} arrives as a {base.__name__}",
+            f"Declare `{base.__name__} | {sent.__name__}`, or send a {base.__name__}",
+            at=at,
+            about=(sent, base),
+        )
+
+
+def changes(value: Any, decoded: Any) -> Iterator[tuple[Any, Any]]:
+    """The parts of a value that decoding has given another class, each with what it has become."""
+    waiting = [(value, decoded)]
+    while waiting:
+        before, after = waiting.pop()
+        old, new = before.__class__, after.__class__
+        if old is not new:
+            yield before, after
+        if old in KINDS:
+            continue
+        if isinstance(before, SEQUENCES) and isinstance(after, SEQUENCES):
+            waiting += zip(cast(Any, before), cast(Any, after), strict=False)
+        elif isinstance(before, SETS) and isinstance(after, SETS):
+            members: Any = (before, after)
+            waiting += zip(*(sorted(side, key=encode) for side in members), strict=False)
+        elif (parts := _named_parts(before)) and (others := _named_parts(after)):
+            if is_record(old) or is_record(new):
+                waiting += ((parts[name], others[name]) for name in parts if name in others)
+            else:
+                waiting += zip(parts.items(), others.items(), strict=False)
+
+
+def _named_parts(value: Any) -> Any:
+    if is_record(value.__class__):
+        return {name: getattr(value, name, None) for name in field_names(value.__class__)}
+    return cast(Any, value) if isinstance(value, MAPPINGS) else None
+
+
+def loss_of(before: Any, after: Any) -> str | None:
+    """What a value has lost in becoming one of another class, and the remedy; None if nothing."""
+    old, new = before.__class__, after.__class__
+    stored = f"is a {old.__name__}, and would be stored as a {new.__name__}"
+    if is_record(new) and (parts := _named_parts(before)):
+        dropped = [str(name) for name in parts if name not in field_names(new)]
+        if dropped or issubclass(old, new):
+            without = f" without {', '.join(dropped)}" if dropped else ""
+            return f"{stored}{without}: declare `{new.__name__} | {old.__name__}`"
+    elif has_own_behavior(before):
+        return f"{stored}: declare its own type, or convert it with {new.__name__}()"
+    return None
+
+
+def has_own_behavior(value: object) -> bool:
+    """Whether it is a container of another class than the plain ones, such as a Counter."""
+    is_plain = value.__class__ in PLAIN_CONTAINERS
+    return not is_plain and isinstance(value, (*SEQUENCES, *SETS, *MAPPINGS))
+
+
+def _behaves_differently(before: Any, after: Any) -> bool:
+    if isinstance(before, Enum) or is_record(before.__class__):
+        return True
+    if isinstance(before, (*SEQUENCES, *SETS)):
+        return isinstance(before, SETS) != isinstance(after, SETS)
+    return isinstance(after, str)  # Such as a Decimal, a date or a UUID.

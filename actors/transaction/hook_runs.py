@@ -1,0 +1,223 @@
+"""Runs validators and `__post_init__` again on the objects that a command has changed.
+
+From cluster version 7 on, inner objects go first, as on decoding, and what the handler wrote is told
+apart from what a hook computed. For that, each object with a hook gets a baseline when the command
+first touches it. An `init=False` field follows the hook until a handler gives it another value. That
+can be seen from the object alone, so a restored replica decides the same.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import attrs
+
+from .. import _native
+from ..codec.integers import encode
+from ..codec.message_codec import KINDS
+from ..codec.records import HOOKS, field_names
+from ..schema.default_values import DefaultValue
+from ..schema.hooks import Hook, hook_of
+
+PASSES_MAX = 8
+"""Hooks that depend on each other in another order than that of nesting need more than one."""
+
+
+class Baseline:
+    """An object as it was before the handler changed it."""
+
+    def __init__(self, hook: Hook, instance: object) -> None:
+        self.hook, self.instance = hook, instance
+        self.prints: dict[str, object] = {}
+        self.body = _fingerprint(instance) if hook.computed else None
+        self.is_settled = False
+        self.rebase(hook.names)
+
+    def rebase(self, names: list[str]) -> None:
+        """Note these fields as they are. Containers that the hook leaves alone may be large."""
+        for name in names:
+            value = getattr(self.instance, name, None)
+            if type(value) in KINDS or name in self.hook.computed or name in self.hook.assigned:
+                self.prints[name] = _fingerprint(value)
+
+    def was_written(self, name: str, value: object) -> bool:
+        """Whether the handler has given the field this value."""
+        return name in self.prints and self.prints[name] != _native.unlogged(_fingerprint, value)
+
+    def differed(self, name: str) -> bool:
+        """Whether an earlier handler has given the field a value that the hook would not."""
+        hook = self.hook
+        try:
+            former = hook.decode(self.body)
+            stored = encode(getattr(former, name))
+            hook.function(former)
+            return encode(getattr(former, name)) != stored
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 (it was new, and had a wrong value)
+            return False
+
+
+def _fingerprint(value: object) -> object:
+    try:
+        return encode(value)
+    except MemoryError:
+        raise
+    except Exception:  # noqa: BLE001 (a wrong value, which the commit will report)
+        return None
+
+
+class HookRuns:
+    """The hooks of the running command."""
+
+    def __init__(self) -> None:
+        self._baselines: dict[int, Baseline] = {}
+        self.running: set[int] = set()
+        """The objects whose hooks are running."""
+
+    def touch(self, instance: object) -> None:
+        """The object, or something inside it, may be about to change."""
+        if id(instance) not in self._baselines and id(instance) not in self.running:
+            self._note(instance)
+
+    def _note(self, instance: object) -> None:
+        if (hook := hook_of(type(instance))) is not None:
+            if id(instance) not in self._baselines:
+                _native.on_rollback(self._forget, id(instance), True)
+            self._baselines[id(instance)] = _native.unlogged(partial(Baseline, hook), instance)
+
+    def _forget(self, identity: int) -> None:
+        self._baselines.pop(identity, None)
+
+    def construct(self, instance: object, hook: Callable[[], object]) -> object:
+        """Run the hook for `__init__`. What it leaves is the object's baseline."""
+        if id(instance) in self.running:
+            return hook()
+        result = self._guarded(instance, hook)
+        self._note(instance)
+        return result
+
+    def _guarded(self, instance: object, run: Callable[[], Any]) -> Any:
+        self.running.add(id(instance))
+        try:
+            return run()
+        finally:
+            self.running.discard(id(instance))
+
+    def settle(self) -> None:
+        """Run the hooks of all touched objects, before the commit checks them. An object is reached
+        through its holder, so the inner ones were touched last."""
+        baselines = [*reversed(self._baselines.values())]
+        for _ in range(PASSES_MAX):
+            has_changed = False
+            for baseline in baselines:
+                baseline.is_settled = False
+                try:
+                    has_changed |= self.rerun(baseline.hook, baseline.instance)
+                    baseline.is_settled = True
+                except MemoryError:
+                    raise
+                except Exception:  # noqa: BLE001, S110 (the check reports it, if it is in the state)
+                    pass
+            if not has_changed or len(baselines) == 1:
+                return
+
+    def rerun(self, hook: Hook, instance: object) -> bool:
+        """Run a hook until it changes nothing. Returns whether it has changed something."""
+        baseline = self._baselines.get(id(instance))
+        if baseline is not None and baseline.is_settled:
+            return False
+        return self._guarded(instance, partial(_rerun, hook, instance, baseline))
+
+
+def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
+    for run in range(2):
+        before = hook.values(instance)
+        sizes = _sizes(before)
+
+        def is_kept(name: str, before: dict[str, Any] = before) -> bool:
+            if baseline is None or baseline.was_written(name, before[name]):
+                return True
+            return _native.unlogged(baseline.differed, name)
+
+        changed = hook.run(instance, is_kept)
+        _check_attributes(hook, instance)
+        if baseline is not None and changed:
+            for name, old in changed.items():
+                if baseline.was_written(name, old) and not _is_reordered(old, instance, name):
+                    hook.warn_of_overwriting(instance, name, old, "the handler wrote")
+            _native.unlogged(baseline.rebase, [*changed])
+        if not changed and sizes == _sizes(before):
+            return run > 0
+    raise _never_settles(hook)
+
+
+def _sizes(values: dict[str, Any]) -> list[int]:
+    """Shows whether a hook has added to a container in place."""
+    return [len(value) for value in values.values() if hasattr(value.__class__, "__len__")]
+
+
+def _is_reordered(old: Any, instance: object, name: str) -> bool:
+    """Whether a hook has only sorted the items."""
+
+    def items(value: Any) -> list[bytes]:
+        return sorted(map(encode, value.items() if hasattr(value, "items") else value))
+
+    try:
+        new = getattr(instance, name)
+        return not isinstance(old, str | bytes) and _native.unlogged(items, old) == (
+            _native.unlogged(items, new)
+        )
+    except Exception:  # noqa: BLE001 (it is no container, or holds a wrong value)
+        return False
+
+
+def _check_attributes(hook: Hook, instance: object) -> None:
+    if hook.cls.__dictoffset__ == 0 or attrs.has(hook.cls):
+        return
+    if extra := set[str](_native.unlogged(vars, instance)).difference(hook.names):
+        raise TypeError(f"{hook.cls.__qualname__}.{min(extra)} is not a field: declare it")
+
+
+def _never_settles(hook: Hook) -> TypeError:
+    name = hook.function.__qualname__
+    return TypeError(f"{name} changes the object each time that it is decoded")
+
+
+def _rerun_up_to_version_6(hook: Hook, instance: object) -> None:
+    for _ in range(2):
+        before = [getattr(instance, name) for name in hook.names]
+        hook.function(instance)
+        _check_attributes(hook, instance)
+        if before == [getattr(instance, name) for name in hook.names]:
+            return
+    raise _never_settles(hook)
+
+
+def is_validated(cls: type, name: str) -> bool:
+    """Whether code of the class may read this field when an instance is decoded. A validator is
+    assumed to read only its own field."""
+    has_validator = attrs.has(cls) and attrs.fields_dict(cls)[name].validator is not None
+    return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
+
+
+def validator(cls: type) -> Callable[[Any], None] | None:
+    """Runs the code that decoding an instance would run. A hook may compute fields from others, and
+    then a second run must change nothing."""
+    if not any(is_validated(cls, name) for name in field_names(cls)):
+        return None
+    hook = hook_of(cls)
+
+    def validate(instance: Any) -> None:
+        if attrs.has(cls):
+            attrs.validate(instance)
+        if hook is None:
+            return
+        if not DefaultValue.rules.hooks_keep_writes:
+            _rerun_up_to_version_6(hook, instance)
+        elif (runs := _native.hook_runs()) is not None:
+            runs.rerun(hook, instance)
+        else:
+            _rerun(hook, instance, None)
+
+    return validate
