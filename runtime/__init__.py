@@ -8,6 +8,7 @@ logic/       process 4: the application's actors
 client/      the asyncio client and the blocking one
 public/      the package `leftfold` itself: what applications and clients import
 web/         the web server, a process of its own and a client of the replicas
+fix/         the FIX acceptor; a client too
 worker/      runs effects; a client too
 streams/     the exporter and the importer; clients too
 builds/      loads the application, and its earlier versions from the log

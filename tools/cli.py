@@ -84,6 +84,7 @@ TASKS = {
     },
     "Integrate": {
         "web": "Serve an app to browsers, as a client of its cluster.",
+        "fix": "Accept FIX 4.4 connections for an app, as a client of its cluster.",
         "work": "Run the effects that an app's handlers start.",
         "effects": "List pending effects; retry or abandon one.",
         "export": "Export every event exactly once to NATS, Redis, PostgreSQL or a file.",
@@ -112,15 +113,15 @@ def _module_of(command: str) -> str:
 
 
 def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
-    """Fill in the options of `leftfold run` and `web` from the environment and leftfold.toml."""
+    """Fill in the options of `run`, `web` and `fix` from the environment and leftfold.toml."""
     if commands == ("run",):
         from .replicas.run_settings import fill_in
 
         fill_in(arguments)
-    elif commands == ("web",):
-        from .replicas.run_settings import fill_in_web
+    elif commands in (("web",), ("fix",)):
+        from .replicas.run_settings import fill_in_server
 
-        fill_in_web(arguments)
+        fill_in_server(commands[0], arguments)
 
 
 cli = App(

@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum, EnumType, IntEnum
 from operator import methodcaller
-from typing import Any, Literal, NamedTuple, get_args, get_origin
+from typing import Any, Literal, NamedTuple, cast, get_args, get_origin
 
 SOH = "\x01"
 ENCODING = "latin-1"
@@ -173,8 +173,7 @@ def format_of(hint: Any) -> Format | None:
     if get_origin(hint) is Literal:
         return _choice({value: value for value in get_args(hint)})
     if isinstance(hint, EnumType):
-        members: list[Enum] = list(hint)
-        return _choice({member: member.value for member in members})
+        return _choice({member: member.value for member in cast(type[Enum], hint)})
     return FORMATS.get(hint)
 
 

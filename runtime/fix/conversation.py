@@ -58,6 +58,7 @@ class Conversation:
     """Whether nothing more will be written."""
     is_closing: bool = field(default=False, init=False)
     """Whether further input is ignored."""
+    has_spoken: bool = field(default=False, init=False)
     waiting: deque[Request] = field(factory=deque[Request], init=False)
     _parser: Parser = field(init=False)
     _urgent: deque[Command[Any]] = field(factory=deque[Command[Any]], init=False)
@@ -86,13 +87,23 @@ class Conversation:
 
     @property
     def is_logged_on(self) -> bool:
-        return self._expected > 0 and not self.is_over
+        return self.has_logged_on and not self.is_over
+
+    @property
+    def has_logged_on(self) -> bool:
+        return self._expected > 0
+
+    @property
+    def has_own_work(self) -> bool:
+        """Whether there is a command that no message of the member has caused."""
+        return bool(self._urgent) or self.is_closing
 
     # From the member
 
     def feed(self, data: bytes, now_s: float, time_s: float) -> int:
         """Returns how many messages are complete. `now_s` is monotonic, and `time_s` since 1970."""
         count = 0
+        self.has_spoken |= bool(data)
         for received in self._parser.feed(data):
             if self.is_closing:
                 break

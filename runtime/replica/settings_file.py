@@ -3,6 +3,7 @@
     [run]    options of `leftfold run`; tools/replicas/run_settings.py checks them
     [app]    the application's own settings (actors/settings.py)
     [web]    options of `leftfold web`
+    [fix]    options of `leftfold fix`
 
 Every mistake is an OperatorError with the file and the line.
 """
@@ -22,7 +23,7 @@ from ..errors import OperatorError
 
 FILE_NAME = "leftfold.toml"
 FILE_VARIABLE = "LEFTFOLD_CONFIG"
-TABLES = ("run", "app", "web")
+TABLES = ("run", "app", "web", "fix")
 KEY = re.compile(r"""\s*(\[*)([\w\s."'-]+)[=\]]""")
 
 

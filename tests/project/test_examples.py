@@ -19,6 +19,7 @@ from urllib.request import urlopen
 import pytest
 from browsers.chromium import browser
 from documentation.manual import PAGE, Reader, Step, assert_same, steps_of
+from fix_engines.peers import SocketPeer
 from paths import ROOT
 from processes.replica import shm_leftovers, wait_until
 from services.external_services import Nats, Postgresql, Redis
@@ -44,6 +45,7 @@ ELSEWHERE = {
     r"README: (make demo|kill -9 of)": "tools/commands/test_demo.py::test_of_three_replicas",
     r"determinism: leftfold quarantined": "system/test_differing_handlers.py::test_an_operator",
     r"(determinism|field-types): ": "project/test_examples.py::test_the_sample_errors",
+    r"fix: \[DEFAULT": "system/test_fix_engines.py::test_quickfix_trades_with_the_settings_of",
     r"security: # The shop": "project/test_examples.py::test_the_sample_token_file",
     r"browsers: (<!--|const )": "system/test_browsers_guide.py::test_",
     r"browsers: import ": "runtime/web/test_npm_package.py::test_the_component_of_the_guide",
@@ -287,6 +289,20 @@ def test_browsers(reader: Reader):
     Path("dist/index.html").write_text("the only page")
     reader.run("leftfold web lamps:app --port 8080")
     assert reader.run("curl 127.0.0.1:8080/lots/lamp -H 'Accept: text/html'") == "the only page"
+
+
+@pytest.mark.campaign
+@follows("fix")
+def test_fix(reader: Reader):
+    reader.follow(until="leftfold run")
+    Path("leftfold.toml").write_text(Path("leftfold.toml").read_text().replace("9878", "0"))
+    reader.follow()
+
+    port = reader.servers[0].wait_for(r"For FIX on 127\.0\.0\.1:(\d+)")[1]
+    with SocketPeer(int(port)) as bank:
+        assert bank.log_on("554=change me|")[35] == "A"
+        bank.send("D", "11=1|55=EUR/USD|54=1|38=1000|")
+        assert bank.next(35, 151) == ("8", "1000")
 
 
 @pytest.mark.campaign

@@ -5,6 +5,7 @@ config.py  deploy.py                         settings, and files for machines an
 join.py  members.py  transfer.py  skip.py    change a cluster
 upgrade.py  certificates.py                  new code, new certificates
 web.py  types.py                             serve browsers
+fix.py                                       accept FIX connections
 work.py  effects.py                          run effects, and list those that are pending
 parked.py                                    list, retry and discard failed timers and results
 quarantined.py                               list, release and delete quarantined actors

@@ -1,6 +1,6 @@
 """`leftfold config`: the settings that `leftfold run` would use here, and the source of each.
 
-It checks the names, types and ranges in every table of the file as `run` and `web` do, but starts
+It checks the names, types and ranges in every table of the file as `run` and its servers do, but starts
 nothing and never prints a token. It does not check whether addresses and certificates are usable.
 """
 
@@ -23,12 +23,14 @@ from ..replicas.run_settings import (
     Setting,
     misspelled_variables,
     options_of,
+    server_settings_of,
     settings_of,
-    web_settings_of,
 )
+from .fix import fix
 from .run import run
 from .web import web
 
+SERVERS = {"web": web, "fix": fix}
 DEFAULT = "default"
 LAST_START = {"resp_port": "resp", "insecure": "insecure-i-know"}
 """The options that have a different name in start.json."""
@@ -53,7 +55,7 @@ def config(
     """
     file = SettingsFile.find(config)
     options = _options(file, directory)
-    web_table = {"web": _web_options(file)} if "web" in file.tables else {}
+    servers = {name: _server_options(name, file) for name in SERVERS if name in file.tables}
     warnings = list(misspelled_variables(list(options)))
     app_settings = {
         name: Setting(value, file.place("app", name)) for name, value in file.table("app").items()
@@ -71,7 +73,7 @@ def config(
         )
     for warning in warnings:
         print(f"leftfold: {warning}", file=sys.stderr)
-    tables = {"run": options, "app": app_settings, **web_table}
+    tables = {"run": options, "app": app_settings, **servers}
     if json:
         fields = {
             title: {name: attrs.asdict(setting) for name, setting in table.items()}
@@ -108,9 +110,9 @@ def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
     return _without_tokens(defaults | explicit)
 
 
-def _web_options(file: SettingsFile) -> dict[str, Setting]:
-    options = options_of(App(default_command=web).assemble_argument_collection())
-    return _without_tokens(_defaults(options) | web_settings_of(options, file))
+def _server_options(name: str, file: SettingsFile) -> dict[str, Setting]:
+    options = options_of(App(default_command=SERVERS[name]).assemble_argument_collection())
+    return _without_tokens(_defaults(options) | server_settings_of(name, options, file))
 
 
 def _defaults(options: dict[str, Argument]) -> dict[str, Setting]:
@@ -121,5 +123,6 @@ def _defaults(options: dict[str, Argument]) -> dict[str, Setting]:
 
 
 def _without_tokens(settings: dict[str, Setting]) -> dict[str, Setting]:
-    tokens = settings["token"]
+    if (tokens := settings.get("token")) is None:
+        return settings
     return settings | {"token": Setting([HIDDEN for _ in tokens.value], tokens.source)}

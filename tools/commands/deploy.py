@@ -20,11 +20,12 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import ROLES
 from ..deployment.files import IMAGE_USER, Deployment
-from ..deployment.services import services_of
+from ..deployment.services import FIX_MEMBERS, services_of
 from ..replicas.temporary_directory import sibling_directory
 from .certificates import REPLICAS, certificates
 
-SECRETS = "*.key\n*.token\ntoken\ntokens\nenvironment\n"
+SECRETS = f"*.key\n*.token\ntoken\ntokens\nenvironment\n{FIX_MEMBERS}\n"
+NO_MEMBERS = '# The acceptors reload this file when it changes.\n# [BANK]\n# password = "..."'
 NEXT_STEPS = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
     "application goes to /opt/{name}, with {requirement} in /opt/{name}/venv; then install and start "
@@ -47,6 +48,7 @@ def deploy(
     image: str = "",
     namespace: str = "default",
     web: Annotated[bool | None, Parameter(negative="--no-web")] = None,
+    fix: Annotated[bool | None, Parameter(negative="--no-fix")] = None,
     json: bool = False,
 ) -> None:
     """Print or write the files for a new cluster: systemd, Compose or Kubernetes.
@@ -75,6 +77,9 @@ def deploy(
     web
         Run a web server beside each replica, on port 8000. Default: if leftfold.toml has a [web]
         section, whose settings are carried over.
+    fix
+        Run a FIX acceptor beside each replica, on port 9878. Default: if leftfold.toml has a [fix]
+        section.
     json
         Print one JSON object, with the contents of every file except the secrets.
     """
@@ -88,7 +93,7 @@ def deploy(
     hosts = host or tuple(f"{name}-{number}" for number in (1, 2, 3))
     if platform == "kubernetes":
         hosts = tuple(f"{name}-{number}.{name}.{namespace}.svc" for number in range(3))
-    services = tuple(services_of(SettingsFile.find().tables, {"web": web}))
+    services = tuple(services_of(SettingsFile.find().tables, {"web": web, "fix": fix}))
     deployment = Deployment(app, name, hosts, backup, services)
     match platform:
         case "systemd":
@@ -98,7 +103,7 @@ def deploy(
         case "kubernetes":
             files = deployment.kubernetes(namespace, image or f"{name}:1")
     if to is not None:
-        _write(to, files, hosts, platform)
+        _write(to, files, deployment, platform)
     if json:
         print(json_module.dumps({"cluster": deployment.cluster, "hosts": hosts, "files": files}))
     elif to is None:
@@ -110,7 +115,7 @@ def deploy(
         print(NEXT_STEPS[platform].format(name=name, to=to, requirement=deployment.requirement))
 
 
-def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform: str) -> None:
+def _write(folder: Path, files: dict[str, str], deployment: Deployment, platform: str) -> None:
     if os.path.lexists(folder):
         raise OperatorError(f"{folder} exists, and may hold a cluster's files: name a new folder.")
     try:
@@ -119,7 +124,7 @@ def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform
             for path, text in (files | {".gitignore": SECRETS}).items():
                 (staging / path).parent.mkdir(exist_ok=True)
                 (staging / path).write_text(text, encoding="utf-8")
-            _write_secrets(staging, hosts, platform)
+            _write_secrets(staging, deployment, platform)
             staging.rename(folder)
     except OSError as error:
         raise OperatorError(
@@ -127,8 +132,8 @@ def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform
         ) from None
 
 
-def _write_secrets(folder: Path, hosts: tuple[str, ...], platform: str) -> None:
-    secrets_dir = folder / "certificates"
+def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
+    secrets_dir, hosts = folder / "certificates", deployment.hosts
     with contextlib.redirect_stdout(io.StringIO()):
         certificates(secrets_dir, name=hosts)
     secrets_dir.chmod(0o700)
@@ -142,12 +147,16 @@ def _write_secrets(folder: Path, hosts: tuple[str, ...], platform: str) -> None:
     _write_secret(
         token_file, "\n".join(["# The replicas reload this file when it changes.", *lines])
     )
+    access_files = [token_file]
+    if deployment.has_fix:
+        access_files.append(token_file.with_name(FIX_MEMBERS))
+        _write_secret(access_files[-1], NO_MEMBERS)
     for host in hosts:
         host_files = [secrets_dir / name for name in ("ca.pem", f"{host}.pem", f"{host}.key")]
         if platform == "systemd":
             for path in (
                 *host_files,
-                token_file,
+                *access_files,
                 secrets_dir / "token",
                 secrets_dir / "operator.token",
             ):
@@ -161,7 +170,7 @@ def _write_secrets(folder: Path, hosts: tuple[str, ...], platform: str) -> None:
                 for path in (
                     *copies,
                     mounted,
-                    token_file,
+                    *access_files,
                     token_file.parent,
                     folder / "leftfold.toml",
                 ):

@@ -28,6 +28,7 @@ from ...shm import die_with_parent
 from ..history.log_position import parse_command
 from ..replicas.backup_record import RECORD_NAME
 from ..replicas.configured_app import configured_app
+from ..replicas.fix_record import FIX_RECORD_NAME
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import misspelled_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
@@ -307,6 +308,10 @@ def run(
     else:
         with contextlib.suppress(OSError):  # Otherwise they would be reported as overdue.
             (directory / RECORD_NAME).unlink()
+    has_fix = end_with is None and not alone and "fix" in config_file.tables
+    if not has_fix:
+        with contextlib.suppress(OSError):  # Otherwise an earlier acceptor would count as down.
+            (directory / FIX_RECORD_NAME).unlink()
     if join and not is_member(directory):
         join_cluster(start, join, replace)
     if caller and web is None and "web" not in config_file.tables:
@@ -330,6 +335,10 @@ def run(
             from ..replicas.web_sidecar import replica_web_sidecar
 
             yield replica_web_sidecar(start, address, web, output.put, config, caller)
+        if has_fix:
+            from ..replicas.fix_sidecar import replica_fix_sidecar
+
+            yield replica_fix_sidecar(start, address, output.put, config)
         if backups:
             from ..backups.sidecar import backup_sidecar
 

@@ -32,6 +32,7 @@ from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
+from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import health_of, lag_line, memory_line
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
@@ -146,6 +147,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         **ask_replica(directory),
         **_ask_cluster(directory),
         "backup": backup_status(directory, time.time()),
+        "fix": fix_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
         "processes": {name: {"pid": pid, "alive": alive[name]} for name, pid in pids.items()},
         "indices": {label: _counter(after, role, name) for role, name, label in INDICES},
@@ -312,6 +314,7 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append("indices: " + ", ".join(indices))
     lines.extend(overview_lines(report))
     lines.extend(backup_lines(report["backup"]))
+    lines.extend(fix_lines(report["fix"]))
     if report["log"]:
         lines.append(_retention_line(report["log"]))
     if memory := memory_line(report["counters"].get("consensus", {})):

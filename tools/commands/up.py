@@ -6,6 +6,7 @@ accepted commands and stops all replicas. The data is kept, and the next `up` in
 resumes from it.
 """
 
+import contextlib
 import json as json_module
 import sys
 import textwrap
@@ -25,7 +26,9 @@ from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import IDENTITY_NAME
+from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.supervisor.supervisor import read_status
+from ..replicas.fix_sidecar import fix_sidecar
 from ..replicas.local_cluster import (
     CLUSTER_NAME,
     DEFAULT_DIRECTORY,
@@ -120,10 +123,13 @@ def up(
     with (directory / "output.txt").open("ab") as errors, sigterm_as_interrupt():
         members = Members(layout, arguments, errors, resp)
         runner = ClusterRunner(members, restart_s, as_json=json)
-        if web is None and not has_web_section():
-            return runner.run()
-        addresses = ",".join(map(address_text, layout.addresses))
-        with web_sidecar(app, addresses, web, runner.on_sidecar_event):
+        addresses, report = ",".join(map(address_text, layout.addresses)), runner.on_sidecar_event
+        with contextlib.ExitStack() as sidecars:
+            if web is not None or has_web_section():
+                sidecars.enter_context(web_sidecar(app, addresses, web, report))
+            if "fix" in SettingsFile.find().tables:
+                first = layout.replicas[min(layout.replicas)].directory
+                sidecars.enter_context(fix_sidecar(app, addresses, first, report))
             return runner.run()
 
 

@@ -3,13 +3,11 @@
 Needs aiohttp, and uses uvloop if it is installed. The extra `web` has both.
 """
 
-import asyncio
 import contextlib
 import json as json_module
-import resource
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -27,6 +25,7 @@ from ..replicas.replica_tokens import find_tokens
 from ..replicas.sidecar import with_heartbeat
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import DAY_S, Pid, Port, between
+from ..terminal.servers import fastest_loop, raise_file_limit
 from ..terminal.sigterm import run_until_sigterm
 
 LIMITS = WebLimits()
@@ -184,9 +183,7 @@ def web(
         ),
     )
     server = WebServer(options, loaded)
-    # Each browser needs a file descriptor, and shells and systemd default to a soft limit of 1,024.
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    raise_file_limit()
 
     def report(event: str, message: str, **fields: object) -> None:
         record = {"event": event, "time": time_text(time.time()), **fields}
@@ -202,7 +199,7 @@ def web(
         report("ready", message, url=url, address=[host, port], http_port=http_port or None)
 
     try:
-        run_until_sigterm(with_heartbeat(server.run(ready)), _fastest_loop())
+        run_until_sigterm(with_heartbeat(server.run(ready)), fastest_loop())
     except KeyboardInterrupt:
         report("stopped", "Stopped.")
     return 0
@@ -240,15 +237,6 @@ def _notices(exposure: Exposure, config: WebConfig) -> Iterator[tuple[str, dict[
             "allow= on the actor's class covers its events too."
         )
         yield notice, {"public_events": public}
-
-
-def _fastest_loop() -> Callable[[], asyncio.AbstractEventLoop] | None:
-    """uvloop's constructor, or None for asyncio's own loop."""
-    try:
-        import uvloop
-    except ModuleNotFoundError:
-        return None
-    return uvloop.new_event_loop
 
 
 def _default_pages(app: str) -> Path | None:

@@ -16,7 +16,7 @@ from attrs import field, frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text, host_and_port
-from .services import Service
+from .services import FIX, FIX_MEMBERS, Service
 
 HERE = Path(__file__).parent
 IMAGE_USER = 10001
@@ -66,6 +66,11 @@ class Deployment:
         """leftfold with the extras that these files need, for pip."""
         extras = [EXTRAS, *(service.extra for service in self.services if service.extra)]
         return f"leftfold[{','.join(extras)}]"
+
+    @property
+    def has_fix(self) -> bool:
+        """Whether the replicas have FIX acceptors."""
+        return any(service.name == FIX.name for service in self.services)
 
     def systemd(self) -> dict[str, str]:
         """A unit, and the settings of each machine."""
@@ -118,6 +123,7 @@ class Deployment:
         keys = "\n".join(
             f"      - certificates/{host}.{kind}" for host in self.hosts for kind in ("pem", "key")
         )
+        keys += f"\n      - certificates/{FIX_MEMBERS}" if self.has_fix else ""
         domain = self.hosts[0].partition(".")[2]
         return self._container("/data/backups") | {
             "kubernetes.yaml": self._fill("kubernetes.yaml", image=json.dumps(image), domain=domain)
@@ -140,7 +146,9 @@ class Deployment:
             for name in ("Containerfile", "Containerfile.dockerignore")
         }
         settings = self._settings("/data/replica", backups, FROM_ENVIRONMENT, **paths)
-        settings += "".join(one.section("/app", in_container=True) for one in self.services)
+        secrets = os.path.dirname(paths.get("tokens", ""))
+        for service in self.services:
+            settings += service.section("/app", in_container=True, secrets=secrets)
         return files | {"leftfold.toml": settings}
 
     def _settings(

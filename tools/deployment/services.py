@@ -13,10 +13,11 @@ from attrs import evolve, field, frozen
 
 LOCAL = frozenset(
     {"app", "host", "port", "http", "connect", "tls-certificate", "tls-key", "insecure-i-know"}
-)
-SECRET = frozenset({"token", "token-file"})
-FILES = frozenset({"static"})
+) | {"report-to"}
+SECRET = frozenset({"token", "token-file", "members"})
+FILES = frozenset({"static", "dictionary"})
 """Settings that name a path in the application's directory."""
+FIX_MEMBERS = "fix-members.toml"
 
 
 @frozen
@@ -31,11 +32,10 @@ class Service:
     """Comments on what the operator still has to decide."""
     settings: Mapping[str, Any] = field(factory=dict[str, Any])
 
-    def section(self, app_directory: str, *, in_container: bool) -> str:
-        """Its part of the deployment's leftfold.toml."""
-        return "\n".join(
-            [f"\n[{self.name}]", *self._listening(in_container), *self._own(app_directory), ""]
-        )
+    def section(self, app_directory: str, *, in_container: bool, secrets: str = "") -> str:
+        """Its part of the deployment's leftfold.toml. `secrets`: the folder of the token file."""
+        own = self._own(app_directory, secrets)
+        return "\n".join([f"\n[{self.name}]", *self._listening(in_container), *own, ""])
 
     def _listening(self, in_container: bool) -> Iterator[str]:
         yield f"port = {self.port}"
@@ -47,8 +47,11 @@ class Service:
             yield 'host = "127.0.0.1"'
         yield self.advice
 
-    def _own(self, app_directory: str) -> Iterator[str]:
-        if SECRET & self.settings.keys():  # Leaving it out would open the server to everybody.
+    def _own(self, app_directory: str, secrets: str) -> Iterator[str]:
+        if self.name == FIX.name:
+            yield "# Passwords are not copied: add the members to this file."
+            yield f'members = "{PurePosixPath(secrets, FIX_MEMBERS)}"'
+        elif SECRET & self.settings.keys():  # Leaving it out would open the server to everybody.
             yield "# The secret for development is not copied: provide this file."
             yield f'token-file = "{self.name}-tokens"'
         for name, value in self.settings.items():
@@ -64,7 +67,8 @@ WEB = Service(
     "web",
     '# Pages can connect only from the origins listed, as in: origin = ["https://example.com"]',
 )
-SERVICES = (WEB,)
+FIX = Service("fix", 9878, "fix", "# Give each member the addresses of all acceptors.")
+SERVICES = (WEB, FIX)
 
 
 def services_of(tables: Mapping[str, Any], chosen: Mapping[str, bool | None]) -> Iterator[Service]:

@@ -20,6 +20,8 @@ from ...runtime.replica.config import TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
 from ..replicas.backup_record import BackupRecord
+from ..replicas.fix_record import COUNTERS as FIX_COUNTERS
+from ..replicas.fix_record import fix_status
 from ..replicas.health import LEADER
 from .handler_times import HandlerNames, handler_counts
 from .sample import Reading, take_reading
@@ -181,6 +183,7 @@ class Collector:
         yield cpu
         yield from _state(reading)
         yield from _backups(self.directory)
+        yield from _fix(self.directory)
         yield from _counters(reading)
         yield from _rings(reading)
         yield from _doorbells(reading)
@@ -226,6 +229,20 @@ def _backups(directory: Path) -> "Iterator[Metric]":
         yield GaugeMetricFamily(
             "leftfold_backup_failures", "Consecutive failed backup attempts.", record.failures
         )
+
+
+def _fix(directory: Path) -> "Iterator[Metric]":
+    """Nothing unless the replica has a FIX acceptor."""
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+
+    if (status := fix_status(directory, time.time())) is None:
+        return
+    yield GaugeMetricFamily("leftfold_fix_up", "Whether the FIX acceptor runs.", int(status["up"]))
+    yield GaugeMetricFamily(
+        "leftfold_fix_members", "Members logged on at this acceptor.", len(status["members"])
+    )
+    for name, help_text in FIX_COUNTERS.items():
+        yield CounterMetricFamily(f"leftfold_fix_{name}", help_text, status["counters"][name])
 
 
 def _counters(reading: Reading) -> "Iterator[Metric]":

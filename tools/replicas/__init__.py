@@ -15,5 +15,7 @@ child_process.py      one replica as a child process
 local_cluster.py      a cluster on this machine: its directory, its addresses, its processes
 sidecar.py            another `leftfold` command as a child process, and its JSON events
 web_sidecar.py        the web server as such a sidecar
+fix_sidecar.py        the FIX acceptor as such a sidecar
+fix_record.py         its members and counters, for status and metrics
 temporary_directory.py    directories that are removed even after a kill -9 of their owner
 """

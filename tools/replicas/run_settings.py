@@ -1,4 +1,4 @@
-"""The options of `leftfold run` from LEFTFOLD_* and `[run]`, and of `leftfold web` from `[web]`.
+"""The options of `leftfold run` from LEFTFOLD_* and `[run]`, and of `web` and `fix` from their tables.
 
 A flag overrides a variable, and a variable overrides leftfold.toml. Names, types and ranges come
 from the command's signature, so every flag is also a setting. An invalid value is reported with its
@@ -29,6 +29,9 @@ PATHS = (
     "token-file",
     "backup",
     "static",
+    "members",
+    "dictionary",
+    "report-to",
 )
 """In the config file, these are relative to its folder, wherever the replica is started."""
 TOKENS = {"token", "token-file"}
@@ -64,20 +67,22 @@ def fill_in(arguments: ArgumentCollection) -> None:
         _set(name, options[name], setting)
 
 
-def fill_in_web(arguments: ArgumentCollection) -> None:
-    """The same for `leftfold web`. It reads no variables: LEFTFOLD_PORT is the replica's."""
+def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
+    """The same for `leftfold web` or `fix`. It reads no variables: LEFTFOLD_PORT is the replica's."""
     flags = {argument.name: argument.tokens[-1].value for argument in arguments if argument.tokens}
     options = options_of(arguments)
     file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
     explicit = {name for name, option in options.items() if option.tokens}
-    for name, setting in web_settings_of(options, file).items():
+    for name, setting in server_settings_of(table, options, file).items():
         if name not in explicit and not (name in TOKENS and explicit & TOKENS):
             _set(name, options[name], setting)
 
 
-def web_settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, Setting]:
-    """The settings under `[web]`, whose app defaults to that of `[run]`. Raises OperatorError."""
-    settings = _from_file(options, file, "web")
+def server_settings_of(
+    table: str, options: dict[str, Argument], file: SettingsFile
+) -> dict[str, Setting]:
+    """The settings in the table, whose app defaults to that of `[run]`. Raises OperatorError."""
+    settings = _from_file(options, file, table)
     if isinstance(app := file.table("run").get("app"), str):
         settings.setdefault("app", Setting(app, file.place("run", "app")))
     return settings

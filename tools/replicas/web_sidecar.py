@@ -68,11 +68,13 @@ def replica_web_sidecar(
     options = [] if config_file is None else ["--config", str(config_file)]
     options += ["--caller", caller] if caller else []
     sidecar = web_sidecar(config.app, certified_address(config, address), port, report, options)
-    sidecar.environment = {
-        AUTHORITY_VARIABLE: config.tls_authority,
-        TOKEN_VARIABLE: config.token_for("gateway"),
-    }
+    sidecar.environment = gateway_environment(config)
     return sidecar
+
+
+def gateway_environment(config: ReplicaConfig) -> dict[str, str]:
+    """The replica's credentials, for a sidecar that acts on behalf of its users."""
+    return {AUTHORITY_VARIABLE: config.tls_authority, TOKEN_VARIABLE: config.token_for("gateway")}
 
 
 def certified_address(config: ReplicaConfig, address: tuple[str, int]) -> str:

@@ -9,5 +9,6 @@ plurals.py         counts with their nouns
 option_ranges.py   the valid ranges of numeric options
 spellings.py       --dir and --connect in every command
 service.py         output and shutdown of a worker, an exporter or an importer
+servers.py         the event loop and the file limit of the web server and the FIX acceptor
 sigterm.py         SIGTERM stops a command as Ctrl-C does
 """

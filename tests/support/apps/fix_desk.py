@@ -4,9 +4,9 @@ its handlers misbehave."""
 from decimal import Decimal
 from enum import Enum
 
-from leftfold import Actor, App, Rejected, Table, command, fix, query, setting
+from leftfold import Actor, App, Rejected, Table, command, fix, query
 
-RELEASE = setting("release", 1)
+RELEASE = 1
 
 
 class Side(Enum):

@@ -7,7 +7,7 @@ A block's language says what to do with it:
     text       after a Python block, compare it with what that block printed
     console    run each `$ command`, and compare its output
     sh         run each command, which must succeed
-    toml       save it as leftfold.toml
+    toml       save it as leftfold.toml, or under the name in its first comment
     json       parse it
     html       save it under the name in its first comment
 
@@ -38,7 +38,7 @@ from leftfold.tools.cli import EXIT_INTERRUPTED, call
 BLOCK = re.compile(
     r"^( *)```(\w*)\n(.*?)^\1```$|(?<=\n\n)((?:    [^\n]*\n)+)", re.MULTILINE | re.DOTALL
 )
-FILE = re.compile(r"(?:#|<!--) ([\w./]+\.(?:py|html))(?: -->)?\n")
+FILE = re.compile(r"(?:#|<!--) ([\w./]+\.(?:py|html|toml))(?: -->)?\n")
 COMMAND = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
 SESSION = re.compile(r"\b[0-9a-f]{32}\b")
 ADDRESS = re.compile(r"(?:127\.0\.0\.\d+|localhost)(?::(\d+))?")
@@ -154,7 +154,7 @@ class Reader:
         step = self.steps.popleft()
         text = replace_words(step.text, self.actual)
         match step.language:
-            case "python" | "html" if FILE.match(text):
+            case "python" | "html" | "toml" if FILE.match(text):
                 self.save(step.text)
             case "python":
                 self.compare(step.output or "", self.execute(text, step.page, self.names))

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from leftfold.runtime.fix.members import Members
 from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.tools.cli import call, cli
 
@@ -95,6 +96,27 @@ def test_the_web_section_is_carried_over_without_its_secret(platform, config, ho
     assert "token" not in options and options["token_file"].name == "web-tokens"
     assert platform == "systemd" or "prometheus,web]" in Path("d/Containerfile").read_text()
     assert "[web]" not in Path(config.replace("d/", "without/", 1)).read_text()
+
+
+@pytest.mark.parametrize(
+    ("platform", "config", "members", "written"),
+    [
+        ("systemd", "d/bank-1", "d/bank-1", "d/bank-1"),
+        ("compose", "d", "d/access", "d/certificates/access"),
+        ("kubernetes", "d", "d", "d/certificates"),
+    ],
+)
+def test_the_fix_section_gets_an_empty_list_of_members(platform, config, members, written):
+    Path("leftfold.toml").write_text('[fix]\ncomp-id = "FX"\nmembers = "local.toml"\n')
+
+    assert call(["deploy", platform, "bank:app", "--to", "d"]) == 0
+
+    options = cli.parse_args(["fix", "--config", f"{config}/leftfold.toml"])[1].arguments
+    assert (options["comp_id"], options["port"]) == ("FX", 9878)
+    assert options["members"] == Path(members, "fix-members.toml")
+    file = Path(written, "fix-members.toml")
+    assert file.stat().st_mode & 0o777 == 0o600 and "BANK" not in Members(file)
+    assert platform != "kubernetes" or file.name in Path("d/kustomization.yaml").read_text()
 
 
 def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> None:

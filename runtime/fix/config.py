@@ -1,0 +1,67 @@
+"""The options and limits of one acceptor. None of them can change a command's reply."""
+
+import re
+from pathlib import Path
+
+from attrs import field, frozen
+
+from ..client.credentials import Credentials
+from ..errors import OperatorError
+from ..replica.host_address import is_loopback
+
+DEFAULT_FIX_PORT = 9878
+is_comp_id = re.compile(r"[!-~]([ -~]{0,62}[!-~])?").fullmatch
+
+
+@frozen(kw_only=True)
+class FixLimits:
+    """What one member, or a stranger, may cost."""
+
+    connections_max: int = 10_000
+    strangers_max: int = 256
+    """Connections that have not logged on. A new one displaces the oldest."""
+    logon_s: float = 10.0
+    messages_per_s_max: int = 5_000
+    """Above this rate a member is read more slowly. It may send a second's worth at once."""
+    waiting_max: int = 1_024
+    """With this many of a member's messages waiting for the cluster, it is not read."""
+    unread_bytes_max: int = 8 << 20
+    unread_s: float = 30.0
+    """A member is disconnected if more than those bytes wait for it, or its backlog lasts this long."""
+
+
+@frozen(kw_only=True)
+class FixConfig:
+    """Raises OperatorError for a combination that is unsafe or incomplete."""
+
+    connect: str
+    comp_id: str
+    host: str = "127.0.0.1"
+    port: int = DEFAULT_FIX_PORT
+    members: Path | None = None
+    dictionary: Path | None = None
+    grace_s: float = 5.0
+    tls_certificate: str = ""
+    tls_key: str = ""
+    insecure: bool = False
+    credentials: Credentials = field(factory=Credentials)
+    limits: FixLimits = FixLimits()
+
+    def __attrs_post_init__(self) -> None:
+        if not is_comp_id(self.comp_id):
+            raise OperatorError("--comp-id takes 1 to 64 printable ASCII characters.")
+        if bool(self.tls_certificate) != bool(self.tls_key):
+            raise OperatorError("TLS needs two files: give --tls-certificate and --tls-key.")
+        if is_loopback(self.host):
+            return
+        if self.members is None:
+            raise OperatorError(
+                f"{self.host} can be reached from other machines, and anybody could log on: list "
+                "the members and their passwords in a file, and give --members."
+            )
+        if not (self.tls_certificate or self.insecure):
+            raise OperatorError(
+                f"{self.host} can be reached from other machines, and without a certificate anybody "
+                "in between could read passwords and orders: give --tls-certificate and --tls-key, "
+                "or pass --insecure-i-know."
+            )

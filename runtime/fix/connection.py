@@ -1,0 +1,233 @@
+"""One member's socket: it feeds a conversation, and carries its commands to the cluster.
+
+One batch of commands is in flight at a time, while the next is being read. A member that sends too
+fast is read more slowly, and one that does not read is disconnected, so neither delays the others.
+"""
+
+import asyncio
+import contextlib
+import socket
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, cast
+
+from attrs import define, field
+
+from ...actors.errors import Rejected
+from ...actors.fix.session import FixHangUp, FixOutgoing
+from ..client import Client, ClientError, RequestFailed
+from ..replica.host_address import address_text
+from ..web.quotas import Bucket
+from .conversation import Conversation, Refused
+
+if TYPE_CHECKING:
+    from .process import Acceptor
+
+LINGER_S = 2.0
+"""How long the last events may take, and then how long the member may take to close its side.
+Closing a socket with unread data resets it, which can lose the Logout."""
+MESSAGE_BYTES = 512
+"""For the rate, this many bytes count as a message, even if they are garbage."""
+
+
+@define(eq=False)
+class Connection(asyncio.BufferedProtocol):
+    """It lives until its session has heard of its end, which may be after the socket has closed."""
+
+    acceptor: "Acceptor"
+    id: int
+    conversation: Conversation = field(init=False)
+    address: str = field(default="", init=False)
+    task: "asyncio.Task[None]" = field(init=False)
+    _transport: asyncio.Transport = field(init=False)
+    _bucket: Bucket = field(init=False)
+    _previous: "Connection | None" = field(default=None, init=False)
+    """The same member's connection that is still ending."""
+    _has_work: asyncio.Event = field(factory=asyncio.Event, init=False)
+    _output: list[bytes] = field(factory=list[bytes], init=False)
+    _opened_s: float = field(factory=time.monotonic, init=False)
+    _throttled_until_s: float = field(default=0.0, init=False)
+    _backlog_since_s: float | None = field(default=None, init=False)
+    _is_paused: bool = field(default=False, init=False)
+    _has_eof: bool = field(default=False, init=False)
+    _is_lost: bool = field(default=False, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.conversation = Conversation(
+            self.acceptor.translator, self.id, self._admit, self._report
+        )
+        self._limit_to(self.acceptor.limits.messages_per_s_max)
+
+    def _limit_to(self, rate: int) -> None:
+        self._bucket = Bucket(rate, rate)
+
+    def _admit(self, comp_id: str, password: str) -> bool:
+        member = self.acceptor.members.check(comp_id, password)
+        self._previous = self.acceptor.by_member.get(comp_id)
+        if self._previous is not None and not self._previous.conversation.is_closing:
+            raise Refused(f"{comp_id} is already logged on")
+        self.acceptor.admitted(self, comp_id)
+        self._limit_to(member.rate or self.acceptor.limits.messages_per_s_max)
+        return member.resets_on_logon
+
+    def _report(self, counter: str, sentence: str) -> None:
+        self.acceptor.counters[counter] += 1
+        if sentence:
+            self.acceptor.warn(f"{self.conversation.member} {sentence.rstrip('.')}.")
+
+    # The socket
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self.address = address_text((transport.get_extra_info("peername") or ("?", 0))[:2])
+        with contextlib.suppress(OSError):  # A member without heartbeats could vanish unnoticed.
+            transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        self.task = asyncio.create_task(self._run())
+        self.acceptor.opened(self)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self.acceptor.buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        now_s = time.monotonic()
+        count = self.conversation.feed(bytes(self.acceptor.buffer[:nbytes]), now_s, time.time())
+        self._has_work.set()
+        self.acceptor.counters["received"] += count
+        if delay_s := self._bucket.borrow(max(count, nbytes / MESSAGE_BYTES), now_s):
+            self.acceptor.counters["throttled"] += 1
+            self._throttled_until_s = now_s + delay_s
+            asyncio.get_running_loop().call_later(delay_s + 0.002, self._control_flow)
+        self._control_flow()
+
+    def _control_flow(self) -> None:
+        is_full = len(self.conversation.waiting) >= self.acceptor.limits.waiting_max
+        must_pause = is_full or time.monotonic() < self._throttled_until_s
+        if must_pause != self._is_paused and not (self._has_eof or self._transport.is_closing()):
+            self._is_paused = must_pause
+            (self._transport.pause_reading if must_pause else self._transport.resume_reading)()
+
+    def eof_received(self) -> bool:
+        """What has arrived is still answered."""
+        self._has_eof = True
+        self.close("It closed the connection")
+        return self._transport.can_write_eof()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._has_eof = self._is_lost = True
+        self.close("The connection was lost")
+
+    def pause_writing(self) -> None:
+        self._backlog_since_s = time.monotonic()
+
+    def resume_writing(self) -> None:
+        self._backlog_since_s = None
+        self._has_work.set()
+
+    def close(self, reason: str, *, log_out: bool = False, at_once: bool = False) -> None:
+        """As `Conversation.close`."""
+        self.conversation.close(reason, log_out=log_out, at_once=at_once)
+        self._has_work.set()
+
+    def drop(self, reason: str) -> None:
+        """Close the socket now, and tell the session afterwards."""
+        self.close(reason, at_once=True)
+        self._transport.abort()
+
+    # Events
+
+    def write(self, event: FixOutgoing | FixHangUp, time_ns: int) -> None:
+        """Queue an event's bytes. All that arrive together leave in one write."""
+        if data := self.conversation.write(event, time_ns, time.monotonic()):
+            if not self._output:
+                asyncio.get_running_loop().call_soon(self._flush)
+            self._output.append(data)
+        else:
+            self._has_work.set()
+
+    def _flush(self) -> None:
+        output, self._output = self._output, []
+        if output and not self._transport.is_closing():
+            self.acceptor.counters["sent"] += len(output)
+            self._transport.write(b"".join(output))
+            if self._transport.get_write_buffer_size() > self.acceptor.limits.unread_bytes_max:
+                self.drop("It does not read")
+
+    def tick(self, now_s: float) -> None:
+        """Check all deadlines."""
+        conversation, limits = self.conversation, self.acceptor.limits
+        if self._is_paused:  # Its silence is our doing.
+            conversation.heard(now_s)
+            self._control_flow()
+        if not conversation.member and now_s - self._opened_s > limits.logon_s:
+            self.drop("It sent no Logon in time")
+        if self._backlog_since_s is not None and now_s - self._backlog_since_s > limits.unread_s:
+            self.drop("It does not read")
+        conversation.tick(now_s)
+        if conversation.has_own_work:
+            self._has_work.set()
+
+    # The cluster
+
+    async def _run(self) -> None:
+        conversation = self.conversation
+        try:
+            await self._until(lambda: conversation.member or conversation.is_over)
+            if conversation.member:
+                await self._converse()
+            self.acceptor.ended(self)
+            await self._until(lambda: conversation.has_hung_up or self._is_lost, LINGER_S)
+            conversation.has_hung_up = True
+            self._flush()
+            if conversation.member and self._transport.can_write_eof() and not self._is_lost:
+                with contextlib.suppress(OSError):
+                    self._transport.write_eof()
+                await self._until(lambda: self._has_eof, LINGER_S)
+            self._transport.close()
+            await self._until(lambda: self._is_lost, LINGER_S)
+        finally:
+            self._transport.abort()
+            self.acceptor.closed(self)
+
+    async def _until(self, condition: Callable[[], object], timeout_s: float | None = None) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not condition():
+                    self._has_work.clear()
+                    await self._has_work.wait()
+
+    async def _converse(self) -> None:
+        conversation = self.conversation
+        try:
+            if self._previous is not None:
+                await self.acceptor.wait_for_end(self._previous)
+                self._previous = None
+            client = await self.acceptor.leave_wills(conversation)
+            while not conversation.is_over:
+                self._has_work.clear()
+                batch = conversation.next_batch(may_resend=self._backlog_since_s is None)
+                if not batch:
+                    await self._has_work.wait()
+                    continue
+                if self._is_paused:
+                    self._control_flow()
+                was_logged_on = conversation.is_logged_on
+                conversation.settle(await self._ask(client, batch), time.monotonic())
+                if conversation.is_logged_on and not was_logged_on:
+                    self.acceptor.logged_on(self)
+        except (ClientError, Rejected) as error:
+            # The wills end the session's connection, and the member resends what was not taken.
+            self.drop(f"The cluster did not take its messages: {error}")
+
+    async def _ask(self, client: Client, batch: list[Any]) -> list[object]:
+        """The replies, and the errors that are answers. Raises any other ClientError."""
+        member = self.conversation.member
+        if len(batch) == 1:
+            try:
+                return [await client.ask(member, batch[0])]
+            except (Rejected, RequestFailed) as error:
+                return [error]
+        outcomes: list[object] = [*await client.ask_many([(member, each) for each in batch])]
+        for outcome in outcomes:
+            if isinstance(outcome, ClientError) and not isinstance(outcome, RequestFailed):
+                raise outcome
+        return outcomes

@@ -1,0 +1,96 @@
+"""Who may log on: a TOML file with a table for each CompID, reloaded when it changes.
+
+    [BANK]
+    password = "..."
+    reset-on-logon = true
+    rate = 500
+
+No message quotes the file's values, since one may be a password.
+"""
+
+import hmac
+import re
+import tomllib
+from pathlib import Path
+from typing import Any, cast
+
+from attrs import define, field, frozen
+
+from ...actors.fix.values import ENCODING
+from ..errors import OperatorError
+from ..gateway.tls_renewal import file_stamp
+from .config import is_comp_id
+from .conversation import Refused
+
+KINDS: dict[str, tuple[type, str]] = {
+    "password": (str, 'a quoted string, which is "" for a member without one'),
+    "reset-on-logon": (bool, "true or false"),
+    "rate": (int, "a positive number of messages per second"),
+}
+
+
+@frozen
+class Member:
+    password: str = field(default="", repr=False)
+    resets_on_logon: bool = False
+    rate: int | None = None
+
+
+@define(eq=False)
+class Members:
+    """Without a file, everybody is a member. Raises OperatorError."""
+
+    path: Path | None
+    _members: dict[str, Member] = field(factory=dict[str, Member], init=False)
+    _stamp: object = field(default=None, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.reload()
+
+    def reload(self) -> bool:
+        """Whether the file has changed. One with an error raises OperatorError, once."""
+        if self.path is None or (stamp := file_stamp(self.path)) == self._stamp:
+            return False
+        self._stamp = stamp
+        self._members = _read(self.path)
+        return True
+
+    def __contains__(self, comp_id: str) -> bool:
+        return comp_id in self._members if self.path else bool(is_comp_id(comp_id))
+
+    def check(self, comp_id: str, password: str) -> Member:
+        """`password`: as it came from the wire. Raises Refused."""
+        if comp_id not in self:
+            raise Refused(f"{comp_id[:64]!r} is not a member")
+        member = self._members.get(comp_id, Member())
+        expected = member.password.encode()
+        if expected and not hmac.compare_digest(expected, password.encode(ENCODING)):
+            raise Refused(f"The password of {comp_id} is wrong")
+        return member
+
+
+def _read(path: Path) -> dict[str, Member]:
+    try:
+        tables = tomllib.loads(path.read_text(encoding="utf-8-sig"))
+    except OSError as error:
+        raise OperatorError(f"Cannot read the members in {path}: {error.strerror}.") from None
+    except ValueError as error:
+        place = "".join(re.findall(r" \(at [\w, ]+\)$", str(error)))
+        raise OperatorError(f"{path} is not valid TOML{place}.") from None
+    return {comp_id: _member(path, comp_id, table) for comp_id, table in tables.items()}
+
+
+def _member(path: Path, comp_id: str, table: object) -> Member:
+    if not isinstance(table, dict) or not is_comp_id(comp_id):
+        raise OperatorError(f"{path}: {comp_id!r} is not a member's table, such as [BANK].")
+    settings = cast(dict[str, Any], table)
+    for name in ("password", *settings):
+        if name not in KINDS:
+            raise OperatorError(
+                f"{path}: [{comp_id}] has no setting {name}; there are {', '.join(KINDS)}. A CompID "
+                'with a dot needs quotes: ["A.B"].'
+            )
+        value, (kind, advice) = settings.get(name), KINDS[name]
+        if type(value) is not kind or (kind is int and cast(int, value) < 1):
+            raise OperatorError(f"{path}: {name} of [{comp_id}] must be {advice}.")
+    return Member(settings["password"], settings.get("reset-on-logon", False), settings.get("rate"))

@@ -1,0 +1,295 @@
+"""The acceptor's process: one event loop, its port, and the client that all connections share.
+
+The client follows the leader, so a failover only delays the members' messages. One subscription
+brings the events of all sessions, and each goes to the connection that it names. Every connection
+leaves wills, which end it in its session if this process stops reporting it.
+"""
+
+import asyncio
+import contextlib
+import secrets
+import time
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from ...actors.app import App
+from ...actors.fix.session import FixHangUp, FixOutgoing
+from ...actors.limits import SECOND_NS
+from ...actors.message import Command, message_names
+from ...actors.post import EncodedCommand
+from ...actors.protocol.system_requests import NO_KEY, ReadIds
+from ...actors.protocol.web_requests import OWNER_BYTES, KeepPresent, SetWill
+from ..client import (
+    Client,
+    ClientError,
+    Disconnected,
+    EventsLost,
+    Forbidden,
+    Position,
+    WrongCluster,
+)
+from ..client.codec import call
+from ..client.service_client import Outage
+from ..errors import OperatorError
+from ..protocol.client_frames import ANY_CLUSTER
+from ..web.certificate import Certificate
+from ..web.presence import REPORTS_PER_GRACE
+from ..web.quotas import Bucket
+from .config import FixConfig
+from .connection import LINGER_S, Connection
+from .conversation import Conversation
+from .dictionary import Dictionary
+from .members import Members
+from .requests import Translator, session_class
+
+Report = Callable[..., None]
+"""Takes the name of an event, a sentence for the operator, and any fields."""
+
+TICK_S, RELOAD_S = 0.1, 1.0
+READ_BYTES = 32 << 10
+"""One member's turn in the event loop is this much."""
+ID_BITS = 53
+"""Of a connection's id, which JSON must be able to show."""
+OWNERS_PER_REPORT = 4_096
+
+
+class Acceptor:
+    """What all connections share."""
+
+    def __init__(self, config: FixConfig, app: App, report: Report) -> None:
+        """Raises OperatorError."""
+        self.config, self.limits, self._report = config, config.limits, report
+        dictionary = None if config.dictionary is None else Dictionary.read(config.dictionary)
+        self.translator = Translator(session_class(app), config.comp_id, dictionary)
+        self.members = Members(config.members)
+        self.counters = Counter[str]()
+        self.buffer = memoryview(bytearray(READ_BYTES))
+        self.connections: dict[int, Connection] = {}
+        self.by_member: dict[str, Connection] = {}
+        """From a connection's admission until its session has heard of its end."""
+        self._strangers: dict[int, Connection] = {}
+        self._client: Client | None = None
+        self._ids: dict[str, int] = {}
+        self._changed = asyncio.Event()
+        """Set and replaced when there is a client, and when a connection has ended."""
+        self._warnings = Bucket(20, 1)
+        self._grace_ns = round(config.grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
+
+    def warn(self, sentence: str) -> None:
+        """Tell the operator, but not so often that members could fill the log."""
+        if self._warnings.take(time.monotonic()):
+            self._report("warning", sentence)
+
+    def logged_on_members(self) -> list[str]:
+        """Their CompIDs."""
+        return sorted(id for id, each in self.by_member.items() if each.conversation.is_logged_on)
+
+    # For the connections
+
+    def opened(self, connection: Connection) -> None:
+        """A socket was accepted."""
+        self.connections[connection.id] = self._strangers[connection.id] = connection
+        is_full = len(self.connections) > self.limits.connections_max
+        if is_full or len(self._strangers) > self.limits.strangers_max:
+            self._strangers.pop(next(iter(self._strangers))).drop("There are too many connections")
+
+    def admitted(self, connection: Connection, comp_id: str) -> None:
+        """Its Logon has the right password."""
+        self._strangers.pop(connection.id, None)
+        self.by_member[comp_id] = connection
+
+    def logged_on(self, connection: Connection) -> None:
+        """The session has accepted the Logon."""
+        member, address = connection.conversation.member, connection.address
+        self.counters["logons"] += 1
+        self._report("logon", f"{member} logged on from {address}.", member=member, address=address)
+
+    def ended(self, connection: Connection) -> None:
+        """It sends no more commands."""
+        member = connection.conversation.member
+        if self.by_member.get(member) is connection:
+            del self.by_member[member]
+        self._announce_change()
+
+    def closed(self, connection: Connection) -> None:
+        """Its socket is closed too."""
+        self.ended(connection)
+        del self.connections[connection.id]
+        self._strangers.pop(connection.id, None)
+        conversation = connection.conversation
+        member, reason = conversation.member, conversation.reason.rstrip(".")
+        if conversation.has_logged_on:
+            self._report("logout", f"{member} left: {reason}.", member=member, reason=reason)
+        elif conversation.has_spoken:  # Load balancers connect just to check the port.
+            self.counters["refused"] += 1
+            self.warn(f"Refused {member or 'a connection'} from {connection.address}: {reason}.")
+
+    async def wait_for_end(self, connection: Connection) -> None:
+        """Until it sends no more commands."""
+        while not (connection.conversation.is_over or connection.task.done()):
+            await self._changed.wait()
+
+    def _announce_change(self) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    async def leave_wills(self, conversation: Conversation) -> Client:
+        """Returns the client for the connection's commands. Raises ClientError or Rejected."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self.limits.logon_s):
+                while self._client is None:
+                    await self._changed.wait()
+        if (client := self._client) is None:
+            raise Disconnected("there is no connection to it")
+        wills = [
+            SetWill(
+                _owner(conversation.id), self._grace_ns, self._encode(conversation.member, will)
+            )
+            for will in self._wills(conversation.id)
+        ]
+        for outcome in await client.ask_many((NO_KEY, will) for will in wills):
+            if isinstance(outcome, Exception):
+                raise outcome
+        return client
+
+    def _wills(self, id: int) -> list[Command[int]]:
+        """The second acts only if the first fails. After a connection's end, neither does."""
+        session = self.translator.session
+        return [session.fix_disconnect(id, "The acceptor fell silent"), session.fix_abandon(id)]
+
+    def _encode(self, member: str, command: Command[int]) -> EncodedCommand:
+        encoded, id = call(member, command), self._ids[message_names(type(command))[0]]
+        return EncodedCommand("str", encoded.key, id, encoded.version, encoded.body)
+
+    # The cluster
+
+    async def _follow_cluster(self) -> None:
+        """Keep a client open. Only one whose session has ended is replaced."""
+        outage, cluster = Outage("the cluster", self._report), ANY_CLUSTER
+        credentials = self.config.credentials
+        options: dict[str, Any] = {"authority": credentials.authority, "token": credentials.token}
+        while True:
+            try:
+                async with Client.connect(
+                    self.config.connect, cluster=cluster, **options
+                ) as client:
+                    cluster = client.cluster_id
+                    await self._serve_with(client, outage)
+            except Forbidden as error:
+                raise OperatorError(
+                    f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role gateway."
+                ) from None
+            except (WrongCluster, ValueError) as error:
+                raise OperatorError(f"{str(error).rstrip('.')}.") from None
+            except ClientError as error:
+                await outage.wait(error)
+
+    async def _serve_with(self, client: Client, outage: Outage) -> None:
+        names = [message_names(type(will))[0] for will in self._wills(1)]
+        ids, position = await client.query_with_position(NO_KEY, ReadIds(names))
+        if not ids.assigned.keys() >= {*names}:
+            raise Disconnected(f"its active build has no {self.translator.session.__name__}")
+        outage.end()
+        self._client, self._ids = client, ids.assigned
+        self._announce_change()
+        reports = asyncio.create_task(self._report_presence(client))
+        try:
+            while True:
+                try:
+                    await self._deliver_events(client, position)
+                except EventsLost as lost:
+                    position = lost.floor
+                    for connection in self.by_member.values():
+                        connection.conversation.events_lost()
+        finally:
+            reports.cancel()
+            self._client = None
+            for connection in self.by_member.values():
+                connection.drop("The acceptor has lost its session with the cluster")
+
+    async def _deliver_events(self, client: Client, after: Position) -> None:
+        connections, wanted = self.connections, (FixOutgoing, FixHangUp)
+        session = self.translator.session
+        async for event in client.subscribe(
+            actor=session, message=wanted, after=after, all_private=True
+        ):
+            if (connection := connections.get(event.message.connection)) is not None:
+                connection.write(event.message, event.time_ns)
+
+    async def _report_presence(self, client: Client) -> None:
+        while True:
+            await asyncio.sleep(self.config.grace_s / REPORTS_PER_GRACE)
+            owners = [_owner(connection.id) for connection in self.by_member.values()]
+            for at in range(0, len(owners), OWNERS_PER_REPORT):
+                present = KeepPresent(b"".join(owners[at : at + OWNERS_PER_REPORT]), self._grace_ns)
+                with contextlib.suppress(ClientError):  # The wills then hang up on the members.
+                    await client.ask(NO_KEY, present)
+
+    # Running
+
+    async def _keep_time(self) -> None:
+        while True:
+            await asyncio.sleep(TICK_S)
+            now_s = time.monotonic()
+            for connection in [*self.connections.values()]:
+                connection.tick(now_s)
+
+    async def _follow_members(self) -> None:
+        while True:
+            await asyncio.sleep(RELOAD_S)
+            try:
+                if not self.members.reload():
+                    continue
+            except OperatorError as error:
+                self._report("warning", f"The old list of members stays in use: {error}")
+                continue
+            self._report("notice", f"Reloaded the members in {self.members.path}.")
+            for comp_id, connection in self.by_member.items():
+                if comp_id not in self.members:
+                    connection.close("No longer a member", log_out=True, at_once=True)
+
+    async def run(self, ready: Callable[[str, int], None]) -> None:
+        """Serve until cancelled, and then log the members out. Raises OperatorError."""
+        config, tls, handshake_s = self.config, None, None
+        work = [self._follow_cluster, self._keep_time, self._follow_members]
+        if config.tls_certificate:
+            certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))
+            tls, handshake_s = certificate.context, self.limits.logon_s
+            work.append(certificate.follow)
+        try:
+            server = await asyncio.get_running_loop().create_server(
+                self._accept,
+                config.host,
+                config.port,
+                backlog=1024,
+                ssl=tls,
+                ssl_handshake_timeout=handshake_s,
+            )
+        except OSError as error:
+            raise OperatorError(
+                f"Cannot listen on {config.host}:{config.port}: {error.strerror}. Choose another "
+                "port with --port."
+            ) from None
+        tasks = [asyncio.create_task(function()) for function in work]
+        try:
+            ready(config.host, server.sockets[0].getsockname()[1])
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            done.pop().result()
+        finally:
+            server.close()
+            for connection in self.connections.values():
+                connection.close("The acceptor is stopping", log_out=True, at_once=True)
+            if ending := [connection.task for connection in self.connections.values()]:
+                await asyncio.wait(ending, timeout=LINGER_S)
+            for task in (*tasks, *ending):
+                task.cancel()
+            await asyncio.wait((*tasks, *ending))
+
+    def _accept(self) -> Connection:
+        return Connection(self, secrets.randbits(ID_BITS) or 1)
+
+
+def _owner(id: int) -> bytes:
+    return id.to_bytes(OWNER_BYTES)

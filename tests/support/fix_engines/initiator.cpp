@@ -1,0 +1,95 @@
+// An initiator that uses QuickFIX. It sends orders, and prints what its application gets to see.
+//
+//     initiator SETTINGS PASSWORD
+//
+// Each line of its input is a number of further orders, which it sends about a millisecond apart,
+// whether it is logged on or not. At the end of its input it logs out.
+
+#include <chrono>
+#include <iostream>
+#include <mutex>
+#include <string>
+#include <thread>
+
+#include <quickfix/Application.h>
+#include <quickfix/FileStore.h>
+#include <quickfix/Session.h>
+#include <quickfix/SocketInitiator.h>
+#include <quickfix/fix44/NewOrderSingle.h>
+
+static void record(const std::string &line)
+{
+    static std::mutex mutex;
+    std::lock_guard<std::mutex> lock(mutex);
+    std::cout << line << std::endl;
+}
+
+static std::string field(const FIX::FieldMap &fields, int tag)
+{
+    return fields.isSetField(tag) ? fields.getField(tag) : "-";
+}
+
+class Trader : public FIX::NullApplication {
+public:
+    std::string password;
+
+    void onLogon(const FIX::SessionID &) override { record("logon"); }
+
+    void toAdmin(FIX::Message &message, const FIX::SessionID &) override
+    {
+        const std::string type = field(message.getHeader(), 35);
+        if (type == "A")
+            message.setField(554, password);
+        else if (type == "2")
+            record("gap " + field(message, 7));
+        else if (type == "3")
+            record("problem " + message.toString());
+    }
+
+    void fromAdmin(const FIX::Message &message, const FIX::SessionID &) noexcept override
+    {
+        const std::string type = field(message.getHeader(), 35);
+        if (type == "2")
+            record("resend " + field(message, 7));
+        else if (type == "3")
+            record("problem " + message.toString());
+        else if (type == "5")
+            record("logout " + field(message, 58));
+    }
+
+    void fromApp(const FIX::Message &message, const FIX::SessionID &) noexcept override
+    {
+        const FIX::Header &header = message.getHeader();
+        if (field(header, 35) != "8")
+            record("problem " + message.toString());
+        else
+            record("report " + field(message, 11) + " " + field(message, 17) + " " + field(header, 34));
+    }
+};
+
+int main(int count, char **arguments)
+{
+    if (count != 3)
+        return 2;
+    Trader trader;
+    trader.password = arguments[2];
+    FIX::SessionSettings settings(arguments[1]);
+    FIX::FileStoreFactory store(settings);
+    FIX::SocketInitiator initiator(trader, store, settings);
+    const FIX::SessionID session = *settings.getSessions().begin();
+    initiator.start();
+    for (long sent = 0, more; std::cin >> more;) {
+        for (; more > 0; more--) {
+            const std::string id = std::to_string(sent++);
+            FIX44::NewOrderSingle order{FIX::ClOrdID(id), FIX::Side('1'), FIX::TransactTime(), FIX::OrdType('2')};
+            order.set(FIX::Symbol("EUR/USD"));
+            order.set(FIX::OrderQty(1000000));
+            order.set(FIX::Price(1.085));
+            record("order " + id);
+            FIX::Session::sendToTarget(order, session);
+            std::this_thread::sleep_for(std::chrono::milliseconds(1));
+        }
+    }
+    initiator.stop();
+    return 0;
+}

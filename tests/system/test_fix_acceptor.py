@@ -1,0 +1,218 @@
+"""`leftfold fix` as a process, with real replicas and sockets."""
+
+import json
+import os
+import re
+import signal
+import socket
+import ssl
+import time
+from pathlib import Path
+
+import pytest
+from fix_desk import Member
+from fix_engines.acceptors import DESK, acceptor
+from fix_engines.cases import CASES, DICTIONARY, MEMBER, VENUE, needs_cases, run_case
+from fix_engines.peers import SocketPeer
+from paths import APPS
+from processes.cluster import cluster
+from processes.command import leftfold, start
+from processes.replica import DEADLINE_S, replica, wait_until
+from services.certificates import Authority
+
+from leftfold import BlockingClient
+from leftfold.runtime.replica.host_address import address_text
+from leftfold.tools.metrics.prometheus import Collector
+from leftfold.tools.replicas.fix_record import fix_status
+
+pytestmark = pytest.mark.campaign
+WAIT_FOR_HEARTBEATS = ("4a_NoDataSentDuringHeartBtInt", "6_SendTestRequest")
+
+
+@pytest.fixture(scope="module")
+def desk(tmp_path_factory):
+    """The address of a replica. Each test uses CompIDs of its own."""
+    with replica(tmp_path_factory.mktemp("desk") / "data", DESK) as running:
+        yield f"127.0.0.1:{running.port}"
+
+
+def counts(address, member):
+    with BlockingClient.connect(address) as client:
+        return client.query(member, Member.counts())
+
+
+@pytest.fixture(scope="module")
+def echo(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("echo")
+    members = directory / "members.toml"
+    members.write_text(f'[{MEMBER}]\npassword = ""\nreset-on-logon = true')
+    options = ("--comp-id", VENUE, "--members", members, "--dictionary", DICTIONARY)
+    with (
+        replica(directory / "data", "fix_echo:app") as running,
+        acceptor(directory, f"127.0.0.1:{running.port}", *options, app="fix_echo:app") as server,
+    ):
+        yield server
+
+
+@needs_cases
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=[pytest.mark.long] * (name in WAIT_FOR_HEARTBEATS))
+        for name in CASES
+    ],
+)
+def test_an_acceptance_case_passes_over_a_socket(name, echo):
+    run_case(name, lambda: SocketPeer(echo.port))
+
+
+def test_passwords_are_checked_over_tls_and_reloaded(desk, tmp_path):
+    authority, members = Authority(tmp_path, "ca"), tmp_path / "members.toml"
+    files = authority.issue("venue", "127.0.0.1")
+    tls = ssl.create_default_context(cafile=authority.certificate)
+    members.write_text('[ANN]\npassword = "hunter2"')
+    options = ("--members", members, "--tls-certificate", files.certificate, "--tls-key", files.key)
+    with acceptor(tmp_path, desk, *options) as server:
+        for name, password in [("ANN", ""), ("ANN", "554=hunter3|"), ("BOB", "554=hunter2|")]:
+            with SocketPeer(server.port, tls, name=name) as peer:
+                assert peer.log_on(password) is None
+        with SocketPeer(server.port, tls, name="ANN") as ann:
+            assert ann.log_on("554=hunter2|")[34] == "1"
+            ann.send("D", "11=a|")
+            assert ann.next(35, 11) == ("8", "a")
+            members.write_text("[ANN")
+            server.wait_for("warning", "stays in use")
+            members.write_text('[BOB]\npassword = "hunter2"')
+            assert ann.next(35, 58) == ("5", "No longer a member")
+        with SocketPeer(server.port, tls, name="BOB") as bob:
+            assert bob.log_on("554=hunter2|")[35] == "A"
+        server.wait_for("warning", "The password of ANN is wrong")
+    assert "hunter" not in server.log.read_text()
+
+
+def test_a_dead_acceptor_disconnects_its_members_and_a_live_one_does_not(desk, tmp_path):
+    with (
+        acceptor(tmp_path, desk, "--grace-s", 3) as live,
+        acceptor(tmp_path, desk, "--grace-s", 3) as dying,
+        SocketPeer(live.port, name="STAYS") as stays,
+        SocketPeer(dying.port, name="GOES") as goes,
+    ):
+        assert stays.log_on() and goes.log_on()
+
+        dying.kill()
+
+        wait_until(lambda: counts(desk, "GOES")[3] == 1, "cancel on disconnect")
+        assert counts(desk, "STAYS")[3] == 0
+        live.process.terminate()
+        assert stays.next(35, 58) == ("5", "The acceptor is stopping")
+        assert counts(desk, "STAYS")[3] == 1
+
+
+def test_orders_before_a_half_close_are_answered(desk, tmp_path):
+    with acceptor(tmp_path, desk) as server, SocketPeer(server.port, name="BRIEF") as peer:
+        peer.send("A", "98=0|108=30|")
+        peer.write(b"".join(peer.message("D", f"11={id}|55=WRONG|") for id in range(3)))
+        peer.send("D", "11=last|")
+        peer.socket.shutdown(socket.SHUT_WR)
+
+        assert [peer.next(35)[0] for _ in range(5)] == [*"Ajjj8"] and peer.receive() is None
+
+
+def test_a_flood_is_slowed_to_the_rate_and_loses_nothing(desk, tmp_path):
+    with acceptor(tmp_path, desk, "--rate", 1_000) as server:
+        with SocketPeer(server.port, name="FLOOD") as peer:
+            peer.log_on()
+            began_s = time.monotonic()
+            peer.write(b"".join(peer.message("D", f"11={id}|") for id in range(2_500)))
+
+            assert [peer.next(11)[0] for _ in range(2_500)] == [*map(str, range(2_500))]
+        assert time.monotonic() - began_s > 1.0  # A second's worth and one read come free.
+
+
+def test_a_member_that_does_not_read_is_disconnected_and_others_are_not(desk, tmp_path):
+    with (
+        acceptor(tmp_path, desk) as server,
+        SocketPeer(server.port, name="DEAF") as deaf,
+        SocketPeer(server.port, name="KEEN") as keen,
+        BlockingClient.connect(desk) as client,
+    ):
+        assert deaf.log_on() and keen.log_on()
+
+        def is_gone():
+            client.ask("DEAF", Member.announce(["x" * 20_000], repeat=20))
+            return client.query("DEAF", Member.counts())[3]
+
+        wait_until(is_gone, "the disconnect")
+
+        server.wait_for("logout", "DEAF left: It does not read")
+        keen.send("D", "11=a|")
+        assert keen.next(35) == ("8",)
+
+
+def test_strangers_cannot_keep_a_member_out(desk, tmp_path):
+    with (
+        acceptor(tmp_path, desk, "--connections", 2) as server,
+        SocketPeer(server.port) as first,
+        SocketPeer(server.port),
+        SocketPeer(server.port, name="LATE") as late,
+    ):
+        assert late.log_on()[35] == "A" and first.receive() is None
+
+
+def test_a_change_of_leader_keeps_the_connection_and_every_order(tmp_path):
+    with cluster(tmp_path, DESK) as running:
+        addresses = ",".join(map(address_text, running.addresses))
+        with acceptor(tmp_path, addresses) as server, SocketPeer(server.port) as peer:
+            peer.log_on()
+            peer.write(b"".join(peer.message("D", f"11={id}|") for id in range(1_000)))
+            first = peer.next(34, 11)
+
+            running.kill(running.leader())
+            peer.write(b"".join(peer.message("D", f"11={id}|") for id in range(1_000, 2_000)))
+
+            reports = [first, *(peer.next(34, 11) for _ in range(1_999))]
+            assert reports == [(str(id + 2), str(id)) for id in range(2_000)]
+            assert counts(addresses, "BANK") == (2_000, 2_000, 1, 0)
+
+
+def test_an_app_without_a_session_is_refused():
+    result = leftfold("fix", "counting:app", cwd=APPS)
+
+    assert result.returncode == 1 and "0 subclasses of fix.Session" in result.stderr
+
+
+@pytest.mark.parametrize("command", [["run"], ["up", "--replicas=1"]], ids=["run", "up"])
+def test_the_fix_section_starts_an_acceptor_that_is_supervised_and_reported(command, tmp_path):
+    (tmp_path / "leftfold.toml").write_text('[fix]\nport = 0\ncomp-id = "FX"')
+    (tmp_path / "fix_desk.py").write_text((APPS / "fix_desk.py").read_text())
+    log, data = tmp_path / "log", tmp_path / ("d" if command == ["run"] else "d/replica-1")
+    with log.open("wb") as output, open(os.devnull) as nothing:
+        process = start(
+            [*command, DESK, "--port=0", "--dir=d"], (nothing, output, output), tmp_path
+        )
+
+    def ports():
+        assert process.poll() is None, log.read_text()
+        return re.findall(r"For FIX on 127\.0\.0\.1:(\d+)\.", log.read_text())
+
+    try:
+        (port,) = wait_until(ports, "the acceptor")
+        tasks = Path(f"/proc/{process.pid}/task").iterdir()
+        for pid in [pid for task in tasks for pid in (task / "children").read_text().split()]:
+            if b"\0fix\0" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                os.kill(int(pid), signal.SIGKILL)
+        wait_until(lambda: ports() == [port, port], "a restart on the same port")
+        with SocketPeer(int(port), venue="FX") as peer:
+            assert peer.log_on()[49] == "FX"
+            wait_until(lambda: (fix_status(data, time.time()) or {}).get("members"), "the record")
+
+            assert f":{port}: 1 member logged on (BANK)" in leftfold("status", data).stdout
+            metrics = {family.name: family for family in Collector(data).collect()}
+            assert metrics["leftfold_fix_logons"].samples[0].value == 1
+    finally:
+        process.terminate()
+        try:
+            process.wait(DEADLINE_S)
+        finally:
+            process.kill()
+    assert json.loads(leftfold("status", data, "--json").stdout)["fix"]["up"] is False

@@ -1,0 +1,20 @@
+"""What a command that serves many sockets sets up for itself."""
+
+import asyncio
+import resource
+from collections.abc import Callable
+
+
+def raise_file_limit() -> None:
+    """Each connection needs a descriptor, and shells and systemd default to a soft limit of 1,024."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def fastest_loop() -> Callable[[], asyncio.AbstractEventLoop] | None:
+    """uvloop's constructor, or None for asyncio's own loop."""
+    try:
+        import uvloop
+    except ModuleNotFoundError:
+        return None
+    return uvloop.new_event_loop
