@@ -30,7 +30,7 @@ $(VENV)/.dev: pyproject.toml | $(VENV)/.installed
 	@echo "Installing the packages for development."
 	@$(PIP) 'pip>=25.1'
 	@$(PIP) --no-compile --group dev
-	@for group in lua faster-fifo iceoryx2; do \
+	@for group in lua age faster-fifo iceoryx2; do \
 		$(PIP) --no-compile --only-binary=:all: --group $$group 2>/dev/null || \
 			echo "No wheel for $$group was found for this Python, so the tests that need it will be skipped."; \
 	done

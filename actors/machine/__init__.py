@@ -14,6 +14,7 @@ entry_loop.c      consecutive entries of commands, from an entry_source.h
 query_loop.c      a batch of queries
 targets.py        for each message: its decoder, its method and its checks
 quarantines.py    quarantines for divergence, and when quarantines end
+sweeps.py         removes events and replies that are too old to keep
 change_log.py     which actors recent entries have changed
 creation_log.py   how many actors recent handlers have created, by caller
 build_change.py   migrates the state to another build of the App

@@ -27,6 +27,7 @@ from ..clock.schedules import check_zones, follow_new_zones, take_run
 from ..determinism.secure_random import mix_entropy
 from ..errors import ActorsError
 from ..limits import Limits
+from ..machine_state.forgetting import Forgetting, Sweep
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
@@ -38,7 +39,7 @@ from ..protocol.system_requests import SYSTEM
 from ..schema.routes import Key, Route, encode_key
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
-from . import adoption, build_change, quarantines
+from . import adoption, build_change, quarantines, sweeps
 from .execution import SKIPPED_TEXT, Executor, Watch
 from .failures import Failures
 from .legacy.quarantining import QuarantiningExecutor
@@ -195,6 +196,7 @@ class Machine:
         assert index == state.index + 1, f"I5: entry {index} came after {state.index}"
         assert time_ns >= state.time_ns, f"log time goes back at entry {index}"
         if kind == EntryKind.TERM_START:
+            sweeps.note_jump(state, index, time_ns)
             state.jumps_ns += time_ns - state.time_ns
         state.index = index
         state.time_ns = time_ns
@@ -206,7 +208,10 @@ class Machine:
             skips = self._skips or None
             self.has_failed_reply = self._commands.apply(body, index, time_ns, clock_ns, skips)
         elif kind == EntryKind.TIME:
-            if len(body) and self.active_rules.secure_random:
+            may_sweep = len(body) and self.active_rules.old_data_forgotten
+            if may_sweep and (sweep := Sweep.read(bytes(body))):
+                sweeps.apply(state, sweep)
+            elif len(body) and self.active_rules.secure_random:
                 state.random_key = mix_entropy(state.random_key, bytes(body))
             state.sessions.expire(state.clock_ns)
             self._fire_timers()
@@ -316,6 +321,8 @@ class Machine:
             state.timers.unpark(id)
         if old.runs_follow_zone_rules or new.runs_follow_zone_rules:
             follow_new_zones(state, former_build, new)
+        if not new.old_data_forgotten:
+            state.forgetting = Forgetting()
         if new.transactions and not old.transactions:
             adoption.adopt_all(self.app, state)
         elif old.transactions and not new.transactions:

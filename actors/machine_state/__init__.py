@@ -7,6 +7,7 @@ timers.py            messages scheduled for later
 pending_effects.py   effects that have no result yet
 streams.py           exporters' retention holds and importers' positions
 receipts.py          replies by idempotency key
+forgetting.py        the period after which deleted data is gone, and how far that has got
 wills.py             commands that run when a user has left
 retained_events.py, .c   the last events, for subscribers that come late
 fifo.h               a FIFO queue of slots in one buffer

@@ -6,10 +6,12 @@ shrinks, so that a few callers cannot use up the keys of all others.
 """
 
 from collections import Counter, OrderedDict
+from itertools import takewhile
 
-from attrs import Factory, define, frozen
+from attrs import Factory, define, evolve, frozen
 
 from ..limits import SECOND_NS
+from ..protocol.slot_layout import Status
 
 RETENTION_NS = 3_600 * SECOND_NS
 UNIT_BYTES = 256
@@ -19,6 +21,8 @@ UNITS_LOW = 300_000
 QUOTA_WHEN_LOW = 100
 EXPIRED_PER_STEP_MAX = 1_000
 """Bounds the work per entry. A receipt may therefore outlive its hour."""
+NOBODY = "\0"
+"""The caller of a receipt whose reply was erased."""
 
 
 @frozen
@@ -55,7 +59,7 @@ class Receipts:
         return self._total < UNITS_MAX and self._units[caller] < quota
 
     def add(self, receipt: Receipt) -> None:
-        """Keep the newest receipt."""
+        """Keep the newest receipt, or replace one in its place."""
         self.by_key[receipt.key] = receipt
         self._units[receipt.caller] += receipt.units
         self._total += receipt.units
@@ -67,7 +71,25 @@ class Receipts:
             if oldest.expires_ns > clock_ns:
                 return
             del self.by_key[oldest.key]
-            self._total -= oldest.units
-            self._units[oldest.caller] -= oldest.units
-            if not self._units[oldest.caller]:
-                del self._units[oldest.caller]
+            self._refund(oldest)
+
+    def erase_replies(self, clock_ns: int, text: bytes) -> None:
+        """Erase the caller and the reply of the receipts made up to this time, as
+        `Sessions.erase_replies` does. The digests stay, so that a retry does not run again."""
+        last_ns, receipts = clock_ns + RETENTION_NS, self.by_key.values()
+        for receipt in [*takewhile(lambda receipt: receipt.expires_ns <= last_ns, receipts)]:
+            if receipt.caller != NOBODY:
+                self._refund(receipt)
+                status = int(receipt.status or Status.ANSWER_FORGOTTEN)
+                body = receipt.body if status == Status.FAILED else text
+                self.add(
+                    evolve(
+                        receipt, caller=NOBODY, status=status, message_id=0, version=0, body=body
+                    )
+                )
+
+    def _refund(self, receipt: Receipt) -> None:
+        self._total -= receipt.units
+        self._units[receipt.caller] -= receipt.units
+        if not self._units[receipt.caller]:
+            del self._units[receipt.caller]

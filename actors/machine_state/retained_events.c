@@ -43,22 +43,26 @@ static uint64_t mark_offset(const struct retained_events *events, size_t number)
     return mark.offset;
 }
 
+static inline void drop_first(struct retained_events *events)
+{
+    struct event oldest;
+    memcpy(&oldest, fifo_first(&events->kept), sizeof oldest);
+    events->floor_index = oldest.index;
+    events->floor_ordinal = oldest.ordinal;
+    events->floor_number = oldest.number;
+    if (events->marks.count && mark_offset(events, 0) == events->first_offset)
+        fifo_drop_first(&events->marks);
+    events->first_offset += slot_padded(oldest.length);
+    fifo_drop_first(&events->kept);
+}
+
 /* Drop what is beyond the limits, and more than `kept_bytes_max` before the hold. */
 static void drop_oldest(struct retained_events *events)
 {
     struct fifo *kept = &events->kept;
     while ((kept->count > events->kept_max || fifo_bytes(kept) > events->kept_bytes_max) &&
-           events->hold_offset - events->first_offset > events->kept_bytes_max) {
-        struct event oldest;
-        memcpy(&oldest, fifo_first(kept), sizeof oldest);
-        events->floor_index = oldest.index;
-        events->floor_ordinal = oldest.ordinal;
-        events->floor_number = oldest.number;
-        if (events->marks.count && mark_offset(events, 0) == events->first_offset)
-            fifo_drop_first(&events->marks);
-        events->first_offset += slot_padded(oldest.length);
-        fifo_drop_first(kept);
-    }
+           events->hold_offset - events->first_offset > events->kept_bytes_max)
+        drop_first(events);
     fifo_trim(kept);
     __builtin_prefetch(fifo_first(kept) + PREFETCH_BYTES); /* the oldest events left the CPU cache long ago */
 }
@@ -257,6 +261,32 @@ static PyObject *events_hold(PyObject *self, PyObject *value)
     Py_RETURN_NONE;
 }
 
+static int64_t oldest_time_ns(const struct retained_events *events)
+{
+    struct event oldest = {0};
+    if (events->kept.count)
+        memcpy(&oldest, fifo_first(&events->kept), sizeof oldest);
+    return oldest.time_ns;
+}
+
+static PyObject *events_expire(PyObject *self, PyObject *value)
+{
+    struct retained_events *events = as_events(self);
+    int64_t time_ns = PyLong_AsLongLong(value);
+    if (time_ns == -1 && PyErr_Occurred())
+        return NULL;
+    while (events->kept.count && events->first_offset < events->hold_offset && oldest_time_ns(events) <= time_ns)
+        drop_first(events);
+    fifo_trim(&events->kept);
+    Py_RETURN_NONE;
+}
+
+static PyObject *events_oldest(PyObject *self, void *unused)
+{
+    (void)unused;
+    return PyLong_FromLongLong(oldest_time_ns(as_events(self)));
+}
+
 static PyObject *events_bytes_after(PyObject *self, PyObject *value)
 {
     struct position position;
@@ -315,6 +345,7 @@ static PyMethodDef methods[] = {
     {"keep", events_keep, METH_O, "Append an EVENT slot and evict the oldest beyond the limits; ValueError."},
     {"all", events_all, METH_NOARGS, "Every kept event, oldest first."},
     {"hold", events_hold, METH_O, "Keep all events after this past position; None releases the hold."},
+    {"expire", events_expire, METH_O, "Drop the events up to this log time, except those after the hold."},
     {"bytes_after", events_bytes_after, METH_O, "The size of the kept events after a position."},
     {"after", events_after, METH_VARARGS,
      "(index, ordinal, number, actor type or 0, key or b'', bytes_max, caller or None): the kept events after that "
@@ -324,6 +355,7 @@ static PyMethodDef methods[] = {
 
 static PyGetSetDef properties[] = {
     {"floor", events_floor, events_set_floor, "The position of the newest event that is no longer kept.", NULL},
+    {"oldest_ns", events_oldest, NULL, "The log time of the oldest kept event; 0 if there is none.", NULL},
     {"size_bytes", events_size, NULL, "The size of the kept events.", NULL},
     {"memory_bytes", events_memory, NULL, "The memory used by the kept events.", NULL},
     {NULL, NULL, NULL, NULL, NULL},

@@ -65,6 +65,15 @@ class RetainedEvents:
         """Append an event and evict the oldest beyond the limits."""
         self.kept.keep(slot)
 
+    def expire(self, time_ns: int) -> None:
+        """Drop the events up to this log time, except those that a hold still needs."""
+        self.kept.expire(time_ns)
+
+    @property
+    def oldest_ns(self) -> int:
+        """The log time of the oldest kept event; 0 if there is none."""
+        return self.kept.oldest_ns
+
     def all(self) -> list[bytes]:
         """Every kept event, oldest first."""
         return self.kept.all()

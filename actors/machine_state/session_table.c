@@ -44,6 +44,57 @@ static PyObject *sessions_expire(PyObject *self, PyObject *clock)
     Py_RETURN_NONE;
 }
 
+static int is_erasable(const uint8_t *slot, uint64_t index)
+{
+    struct reply reply;
+    memcpy(&reply, slot, sizeof reply);
+    return reply.index <= index && reply.status != STATUS_FAILED;
+}
+
+static int append_erased(struct fifo *replies, const uint8_t *slot, const char *text, size_t text_bytes)
+{
+    struct reply reply;
+    memcpy(&reply, slot, sizeof reply);
+    reply.length = (uint32_t)(REPLY_BYTES + text_bytes);
+    reply.tag = reply.version = 0;
+    if (reply.status == STATUS_OK)
+        reply.status = STATUS_ANSWER_FORGOTTEN;
+    size_t padded = slot_padded(reply.length);
+    uint8_t *room = fifo_room(replies, padded);
+    if (!room)
+        return 0;
+    memset(room, 0, padded);
+    memcpy(room, &reply, sizeof reply);
+    memcpy(room + REPLY_BYTES, text, text_bytes);
+    fifo_grow(replies, padded);
+    return 1;
+}
+
+static PyObject *sessions_erase_replies(PyObject *self, PyObject *arguments)
+{
+    unsigned long long index;
+    const char *text;
+    Py_ssize_t text_bytes;
+    if (!PyArg_ParseTuple(arguments, "Ky#", &index, &text, &text_bytes))
+        return NULL;
+    for (struct session *each = as_sessions(self)->table.first; each; each = each->after) {
+        struct fifo erased = {0};
+        for (size_t at = each->replies.start; at < each->replies.end;) {
+            const uint8_t *slot = each->replies.bytes + at;
+            size_t length = slot_padded(slot_length(slot));
+            if (!(is_erasable(slot, index) ? append_erased(&erased, slot, text, (size_t)text_bytes)
+                                           : fifo_append(&erased, slot, length))) {
+                fifo_free(&erased);
+                return PyErr_NoMemory();
+            }
+            at += length;
+        }
+        fifo_free(&each->replies);
+        each->replies = erased;
+    }
+    Py_RETURN_NONE;
+}
+
 static PyObject *sessions_open(PyObject *self, PyObject *arguments)
 {
     struct sessions_object *sessions = as_sessions(self);
@@ -195,6 +246,7 @@ static PyMethodDef methods[] = {
     {"open", sessions_open, METH_VARARGS, "(id, clock_ns, caller): the last request applied; None if there are too many, -1 if it is another's."},
     {"close", sessions_close, METH_O, "Forget a session; closing twice is harmless."},
     {"expire", sessions_expire, METH_O, "Forget every session that was silent for the timeout."},
+    {"erase_replies", sessions_erase_replies, METH_VARARGS, "(index, text): see sessions.py."},
     {"find", sessions_find_one, METH_O, "(id, last, floor, active_ns, replies, caller), or None."},
     {"ids", sessions_ids, METH_NOARGS, "The ids, in order of opening."},
     {"restore", sessions_restore, METH_VARARGS, "Add a result of `find`, in order of opening; ValueError."},

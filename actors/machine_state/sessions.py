@@ -78,6 +78,12 @@ class Sessions:
         """Remove every session that has timed out."""
         self.table.expire(clock_ns)
 
+    def erase_replies(self, index: int, text: bytes) -> None:
+        """Replace the content of the replies up to this entry by a text. OK becomes
+        ANSWER_FORGOTTEN; any other status stays, since it says that nothing was applied. A FAILED
+        reply holds no data, and is left as it is."""
+        self.table.erase_replies(index, text)
+
     @property
     def next_check_ns(self) -> int | None:
         """The earliest session clock time at which a session may expire."""

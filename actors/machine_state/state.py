@@ -7,6 +7,7 @@ snapshot can write and rebuild it.
 from attrs import Factory, define, field, frozen
 
 from ..table import Table
+from .forgetting import Forgetting
 from .receipts import Receipts
 from .retained_events import RetainedEvents
 from .sessions import Sessions
@@ -61,6 +62,7 @@ class State:
     random_key: bytes = field(default=b"", repr=False, kw_only=True)
     receipts: Receipts = field(factory=Receipts, repr=False)
     wills: Wills = field(factory=Wills, repr=False)
+    forgetting: Forgetting = field(factory=Forgetting, repr=False, kw_only=True)
     # The ids that the log has given to names (protocol/assigned_ids.py).
     ids: dict[str, int] = field(factory=dict[str, int], repr=False)
     # The log position at which each actor was created, for actors to which a post may be returned

@@ -90,6 +90,9 @@ class Rules:
     transactions = Rule(6)
     """A handler that raises is rolled back, and its actors stay in service (machine/transaction_executor.py).
     Before, they kept its changes and were quarantined (machine/legacy/quarantining.py)."""
+    old_data_forgotten = Rule(7)
+    """A TIME entry may be a sweep, which removes old events and replies (machine/sweeps.py). Before,
+    they were kept by size alone."""
     pythons_agree = Rule(7)
     """`sum` of floats and the order in which a set is read are the same on every Python. Before, they
     were those of the Python that wrote the entry."""

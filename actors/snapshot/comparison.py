@@ -20,6 +20,7 @@ from zlib import crc32
 from attrs import define, evolve, field, frozen
 
 from ..app import App
+from ..machine_state.forgetting import Forgetting
 from ..machine_state.receipts import Receipts
 from ..machine_state.retained_events import RetainedEvents
 from ..machine_state.sessions import Sessions
@@ -92,6 +93,7 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         timers=_timers(state),
         streams=Streams(),
         receipts=Receipts(),
+        forgetting=Forgetting(),
     )
     for record in Writer(app, bare, seed, False).records():
         hasher.add(record)

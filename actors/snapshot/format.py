@@ -21,6 +21,7 @@
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on
     WILLS        a msgpack array of `WillOwner`; from cluster version 6 on
+    FORGETTING   a msgpack map: `Forgetting`; from cluster version 7 on, if there is a period
     EVENTS       a msgpack array of EVENT slots
     END          the number of records before it, and BLAKE2b over them
 
@@ -44,6 +45,7 @@ import msgspec
 from attrs import frozen
 
 from ..errors import SnapshotRefused
+from ..machine_state.forgetting import Forgetting
 from ..machine_state.receipts import Receipt
 from ..machine_state.state import Quarantine
 from ..machine_state.streams import Streams
@@ -92,6 +94,7 @@ class Kind(IntEnum):
     RECEIPTS = 20
     WILLS = 21
     CREATIONS = 17
+    FORGETTING = 24
 
 
 ORDER: tuple[int, ...] = (
@@ -103,6 +106,7 @@ ORDER: tuple[int, ...] = (
     Kind.STREAMS,
     Kind.RECEIPTS,
     Kind.WILLS,
+    Kind.FORGETTING,
     Kind.EVENTS,
     Kind.END,
 )
@@ -181,6 +185,7 @@ decode_schedules = msgspec.msgpack.Decoder(list[Schedule]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode
 decode_receipts = msgspec.msgpack.Decoder(list[Receipt]).decode
 decode_wills = msgspec.msgpack.Decoder(list[WillOwner]).decode
+decode_forgetting = msgspec.msgpack.Decoder(Forgetting).decode
 decode_events = msgspec.msgpack.Decoder(list[bytes]).decode
 _decode_header = msgspec.msgpack.Decoder(Header).decode
 

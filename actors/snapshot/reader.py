@@ -116,6 +116,7 @@ class Reader:
             Kind.STREAMS: self._streams,
             Kind.RECEIPTS: self._receipts,
             Kind.WILLS: self._wills,
+            Kind.FORGETTING: self._forgetting,
             Kind.EVENTS: self._events,
             Kind.END: self._end,
         }
@@ -293,6 +294,9 @@ class Reader:
     def _wills(self, payload: memoryview) -> None:
         for will_owner in records.decode_wills(payload):
             self.state.wills.restore(will_owner)
+
+    def _forgetting(self, payload: memoryview) -> None:
+        self.state.forgetting = records.decode_forgetting(payload)
 
     def _events(self, payload: memoryview) -> None:
         for slot in records.decode_events(payload):

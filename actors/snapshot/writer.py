@@ -169,6 +169,8 @@ class Writer:
             Kind.RECEIPTS, state.receipts.by_key.values(), records.decode_receipts
         )
         yield from self._items(Kind.WILLS, state.wills.by_owner.values(), records.decode_wills)
+        if state.forgetting.period_ns:
+            yield records.record(Kind.FORGETTING, encode_body(state.forgetting))
         yield from self._items(Kind.EVENTS, state.events.all(), records.decode_events)
 
     def header(self) -> Header:

@@ -13,6 +13,7 @@ logic_feed.py         gives logic committed entries, queries and snapshots
 peer_messages.py      Raft's messages to and from the other replicas
 snapshot_schedule.py  when a snapshot is due
 log_compaction.py     takes snapshots, compacts the log, and handles a full disk
+forgetting_schedule.py  sweeps and snapshots by time, so that deleted data is gone within a period
 disk_handover.py      transfers leadership when the leader's disk is full or slow
 logic_lag.py          measures how far logic is behind, and transfers leadership if it is stuck
 memory_room.py        decides when memory is full

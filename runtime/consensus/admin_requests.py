@@ -21,6 +21,7 @@ from ..replica.host_address import host_and_port
 from ..replica.identity import Identity
 from ..replica.reporting import reporting
 from .admin_replies import AdminReplies, status
+from .forgetting_schedule import ForgettingSchedule
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
@@ -58,6 +59,7 @@ class AdminRequests:
     skips: Skips | None = None
     lag_handover: LagHandover | None = None
     memory: MemoryRoom | None = None
+    forgetting: ForgettingSchedule | None = None
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
@@ -98,6 +100,7 @@ class AdminRequests:
             "rules": active.rules,
             "needs_earlier_build": active.since > self.snapshots.taken,
             "clock": self.log_clock.status(),
+            "forgetting": self.forgetting and self.forgetting.status(),
         }
 
     def upgrade(self, control: slots.Control) -> bytes | None:

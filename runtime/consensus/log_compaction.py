@@ -55,6 +55,8 @@ class LogCompaction:
     """The rejection that commands get while the disk is nearly full."""
     make_room_ns: int = field(default=0, init=False)
     """When the next attempt to make room is due."""
+    is_log_too_old: bool = field(default=False, init=False)
+    """Whether the log must be discarded even if a slow peer still needs it."""
 
     # Snapshots
 
@@ -78,9 +80,9 @@ class LogCompaction:
 
     def due(self) -> int | None:
         """The reason for a snapshot now, or None."""
-        return self.snapshots.due(share=self._share())
+        return self.snapshots.due(share=self.share())
 
-    def _share(self) -> float:
+    def share(self) -> float:
         """The factor by which this replica waits longer than the schedule says, so that not all
         replicas fork at once, and the leader last."""
         members = sorted(self.raft.membership.members)
@@ -151,7 +153,7 @@ class LogCompaction:
         """Discard the entries, in memory and on disk, that neither a snapshot nor a reachable
         replica needs."""
         keep_from = min(self.snapshots.keep_from, self.feed.fed + 1)
-        if self.refusal is None:
+        if self.refusal is None and not self.is_log_too_old:
             keep_from = min(keep_from, self.raft.needed_from())
         if keep_from <= self.raft.log.first or self.journal.room() < 4 * slots.ENTRY_OVERHEAD_BYTES:
             return 0

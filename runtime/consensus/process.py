@@ -29,6 +29,7 @@ from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_slots import unpack_active_build
 from ..protocol.digests import unpack_digests, unpack_state_digest
+from ..protocol.forgetting_slots import unpack_forgetting
 from ..protocol.memory_slots import unpack_memory
 from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.transfer_slots import unpack_received
@@ -42,6 +43,7 @@ from .disk_handover import DiskHandover
 from .divergence.monitor import HAND_OVER_NS, DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
+from .forgetting_schedule import ForgettingSchedule
 from .idle_digest import IdleDigest
 from .ingress import Ingress
 from .journal_writes import JournalWrites
@@ -120,6 +122,7 @@ class Consensus:
     standstill: Standstill
     upgrades: Upgrades
     compaction: LogCompaction
+    forgetting: ForgettingSchedule
     queries: Queries
     ingress: Ingress
     log_clock: LogClock
@@ -261,6 +264,7 @@ class Consensus:
         self.next_housekeeping_ns = now_ns + interval_ns
         self._upgrade(now_ns)
         self._record_last_digest(now_ns)
+        self._forget(now_ns)
         if self.config.peer_address:
             self.peers.announce_members()
             self.member_addresses.poll(now_ns)
@@ -385,6 +389,8 @@ class Consensus:
             elif kind == slots.REPLAY_VERDICT:
                 self.repair.take_verdict(ReplayVerdict.unpack(tag, slot))
                 self.queries.leads = self.leader
+            elif kind == slots.FORGETTING:
+                self.forgetting.take(unpack_forgetting(slot))
             elif kind == slots.BUILD:
                 self.upgrades.active = unpack_active_build(slot)
                 self.divergence.rules = self.upgrades.active.rules
@@ -493,6 +499,20 @@ class Consensus:
             covered = self.snapshots.taken if self._is_alone else 0  # A peer may lack the snapshot.
             if self.idle_digest.is_due(now_ns, self.applied_index, self.digest, covered):
                 self._propose_time(now_ns)
+
+    def _forget(self, now_ns: int) -> None:
+        """Write a sweep, and request a snapshot, if the period of forgetting calls for them."""
+
+        def propose(body: bytes) -> int:
+            return (
+                self.propose(EntryKind.TIME, body, now_ns) if self._has_room_for(len(body)) else 0
+            )
+
+        is_current = self.upgrades.proposed <= self.applied_index
+        is_known = is_current and Rules(self.upgrades.active.rules).old_data_forgotten
+        if is_known and self.log_time is not None and self._may_propose_time():
+            self.forgetting.sweep(self.log_time.at(now_ns), propose)
+        self.forgetting.poll(may_snapshot=self.serving and not self.draining)
 
     def _settle_difference(self, now_ns: int) -> None:
         """Propose the entry that resolves a divergence between replicas."""

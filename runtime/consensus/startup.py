@@ -24,7 +24,7 @@ from ..protocol.build_slots import BUILD_OFFERED
 from ..protocol.transfer_slots import CHUNK_HEADER_BYTES
 from ..replica.acknowledged import Acknowledged
 from ..replica.clock import Clock
-from ..replica.config import IN_FLIGHT_ENTRIES_MAX, SLOT_SHARE, ReplicaConfig
+from ..replica.config import IN_FLIGHT_ENTRIES_MAX, NS_PER_S, SLOT_SHARE, ReplicaConfig
 from ..replica.duty_cycle import SLEEP_NS_MAX, Ends
 from ..replica.identity import Identity
 from ..replica.memory_use import MemoryGauge
@@ -37,6 +37,7 @@ from .divergence.first_difference import FirstDifference
 from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
+from .forgetting_schedule import ForgettingSchedule
 from .ingress import Ingress
 from .journal_writes import JournalWrites
 from .log_clock import LogClock
@@ -183,6 +184,11 @@ class Startup:
         ring_bytes = sum(ring.capacity_bytes(config.limits) for ring in RINGS)
         gauge = MemoryGauge(config.memory_bytes_max, ring_bytes)
         memory = MemoryRoom(gauge, self.running_command, apply, counters, report)
+        journal_counters = Counters.attach(config.directory / "counters", JOURNAL)
+        period_ns = config.forget_after_s and config.forget_after_s * NS_PER_S
+        forgetting = ForgettingSchedule(
+            raft, compaction, self.clock, counters, journal_counters.counters, report, period_ns
+        )
         queries = Queries(raft, feed, peers, compaction, send, counters)
         ingress = Ingress(
             self.consumers["ingress"],
@@ -228,6 +234,7 @@ class Startup:
             ),
             standstill=Standstill(raft, report),
             compaction=compaction,
+            forgetting=forgetting,
             queries=queries,
             ingress=ingress,
             log_clock=log_clock,
@@ -235,7 +242,7 @@ class Startup:
                 raft,
                 clocks,
                 compaction,
-                Counters.attach(config.directory / "counters", JOURNAL).histograms["fsync_ns"],
+                journal_counters.histograms["fsync_ns"],
                 report,
             ),
             lag_handover=lag_handover,
@@ -254,6 +261,7 @@ class Startup:
                 skips,
                 lag_handover,
                 memory,
+                forgetting,
             ),
             skips=skips,
             repair=peers.repair,

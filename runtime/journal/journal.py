@@ -115,6 +115,7 @@ class Journal:
     note: Note | None = field(default=None, init=False)
     """The record of damage that the peers have not repaired yet (salvage.py)."""
     _has_peers: Callable[[bytes], bool] = field(default=lambda members: False, init=False)
+    _first_entry_ns: int = field(default=0, init=False)
     _unsynced: bool = field(default=False, init=False)
     _marked: bool = field(default=True, init=False)
 
@@ -335,6 +336,25 @@ class Journal:
             first = self.log_index.first_in(segment_id + 1, header.first)
             self.log_index.forget_segments_before(segment_id + 1, first, header.last_term)
         return released
+
+    def start_segment(self) -> None:
+        """End the current segment, so that its entries can be released. If the disk has no room for
+        another one, it continues."""
+        assert not self._unsynced, "the batch before was not synced"
+        if self.spare.file < 0:
+            self.spare.fill()
+        if self.spare.file >= 0 and self.log_index.last >= self.current.header.first:
+            self._roll([])
+
+    @property
+    def begin_ns(self) -> int:
+        """A log time before which the segments hold no entry; 0 if they never held one."""
+        oldest = self.closed[min(self.closed)].header if self.closed else self.current.header
+        first = self.log_index.first
+        if not (oldest.last_time_ns or self._first_entry_ns) and first <= self.log_index.last:
+            entry = slots.unpack_entry(memoryview(self.read(first, first, 0)))
+            self._first_entry_ns = entry.time_ns
+        return oldest.last_time_ns or self._first_entry_ns
 
     def discard_before(self, index: int) -> int:
         """Remove the segments that have only entries before `index`. Return their number."""

@@ -60,7 +60,14 @@ SPACE_CHECK_NS = 1_000_000_000
 SPACE_CHECK_BYTES = 1024 * 1024
 _ENTRY_HEAD = struct.Struct("<IHHQ")
 _TAG = struct.Struct("<H")
-_REQUESTS = (slots.READ, slots.READ_CHUNK, slots.RESTORE, slots.DISCARD, slots.REPAIRED)
+_REQUESTS = (
+    slots.READ,
+    slots.READ_CHUNK,
+    slots.RESTORE,
+    slots.DISCARD,
+    slots.REPAIRED,
+    slots.NEW_SEGMENT,
+)
 _STEPS = (slots.STORE_CHUNK, slots.RESTART)
 """Slots that are not written to the log, but need work on the disk, in the order of the batch."""
 PERSIST, SNAPSHOT = 1, 2
@@ -412,6 +419,9 @@ class JournalProcess:
             self._restores.append(restoring)
         elif kind == slots.REPAIRED:
             self.journal.repaired()
+        elif kind == slots.NEW_SEGMENT:
+            self.journal.start_segment()
+            self.snapshot_receiver.abandon_if_obsolete()
         else:
             self._discard = max(self._discard, slots.unpack_discard(slot))
             self._release()
@@ -556,6 +566,14 @@ class JournalProcess:
         released = self.journal.release_before(min(self._discard, self.store.keep_from))
         if released:
             self.snapshot_writer.remove(released)
+        self._publish_oldest_files()
+
+    def _publish_oldest_files(self) -> None:
+        """Consensus reads these counters, to know how far back the files reach."""
+        if self.counters is not None:
+            counters, kept = self.counters.counters, self.store.kept
+            counters["oldest_snapshot_index"].set(kept[0].index if kept else 0)
+            counters["log_begin_ms"].set(self.journal.begin_ns // 1_000_000)
 
     def _check_space(self, now_ns: int) -> None:
         """Check the free space on disk, about once a second or after each MiB."""
@@ -571,6 +589,7 @@ class JournalProcess:
         if self.counters is not None:
             self.counters.counters["disk_bytes"].set(self._use().used_bytes)
             self.counters.counters["snapshot_written_bytes"].set(self.snapshot_writer.written_bytes)
+        self._publish_oldest_files()
 
     def _use(self) -> DiskUse:
         spare = self.journal.spare

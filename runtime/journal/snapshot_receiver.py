@@ -79,6 +79,12 @@ class SnapshotReceiver:
                 self.disk.unlink(self._path)
         self.index, self._next = 0, -1
 
+    def abandon_if_obsolete(self) -> None:
+        """Remove what is left of an interrupted transfer, if this replica has got further."""
+        newest = self.store.newest
+        if newest is not None and 0 < self.index <= newest.index:
+            self.abandon()
+
     def _begin(self, index: int) -> None:
         self.abandon()
         self._path = self.store.received_path(index)

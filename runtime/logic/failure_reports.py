@@ -44,19 +44,27 @@ class FailureReports:
     """By handler, the most recent one last."""
     _unreported: set[str] = field(factory=set[str], init=False)
     _traceback_due_ns: dict[str, int] = field(factory=dict[str, int], init=False)
+    _has_expired: bool = field(default=False, init=False)
     _parked: int = field(default=0, init=False)
     _due_ns: int = field(default=0, init=False)
 
     def is_pending(self, machine: "Machine") -> bool:
         """Whether a report is pending."""
         has_failed = bool(machine.failures.unreported or self._unreported)
-        return has_failed or len(machine.state.timers.parked) != self._parked
+        return has_failed or self._has_expired or len(machine.state.timers.parked) != self._parked
 
     def ignore(self, machine: "Machine") -> None:
         """Drop the failures of a replayed entry: they were reported when they happened."""
         if machine.failures.unreported:
             machine.failures.unreported.clear()
             machine.failures.counts.clear()
+
+    def expire(self, index: int) -> None:
+        """Forget the keys and messages of the failures up to this entry. The counts stay."""
+        for handler in [name for name, last in self._last.items() if last["index"] <= index]:
+            del self._last[handler]
+            self._unreported.discard(handler)
+            self._has_expired = True
 
     def collect(self, machine: "Machine") -> None:
         """Take over the machine's failures, which a restore would lose."""
@@ -87,7 +95,7 @@ class FailureReports:
         parked = len(machine.state.timers.parked)
         if parked > self._parked and not self._unreported:  # After a start or a restore.
             self.report({"warning": f"{parked_line(parked)}."})
-        self._parked = parked
+        self._parked, self._has_expired = parked, False
         last = [*reversed(self._last.values())]
         newest = [
             {n: value for n, value in failure.items() if n != "stack"}

@@ -51,6 +51,7 @@ from ..protocol.digests import (
     unpack_ask_culprit,
     unpack_ask_ordinals,
 )
+from ..protocol.forgetting_slots import pack_forgetting
 from ..protocol.memory_slots import pack_memory
 from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.slots import pieces
@@ -124,6 +125,8 @@ class Logic:
     """Returns a message that names the libraries that have changed since a build first ran."""
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
     """The last verdict on the replay that was sent to consensus."""
+    swept: int = field(default=0, init=False)
+    """The last sweep that consensus was told of."""
     build_since: int = field(default=0, init=False)
     outputs: Outputs = field(factory=Outputs, init=False)
     digests: "array[int]" = field(factory=lambda: array("I"), init=False)
@@ -216,6 +219,10 @@ class Logic:
             self.counters.counters["applied_index"].set(last_index)
             self.counters.counters["apply_used_bytes"].set(self.apply.used())
             machine = self.machine
+            if (forgetting := machine.state.forgetting).swept.index != self.swept:
+                self.swept = forgetting.swept.index
+                self.failure_reports.expire(forgetting.expired.index)
+                self._write(self.applied, pack_forgetting(forgetting, self.applied.capacity // 8))
             self._write(
                 self.applied,
                 slots.pack_applied(last_index, machine.digest, machine.next_deadline_ns),

@@ -62,6 +62,7 @@ _SCHEMAS = {
             *("snapshot_index", "log_first_index", "role", "leader"),
             *("logic_lag_ms", "logic_stalled"),
             *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
+            *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
         ),
         histograms=("sequenced_to_durable_ns", "sequenced_to_applied_ns", "entry_bytes"),
     ),
@@ -71,6 +72,7 @@ _SCHEMAS = {
             # The size of journal and snapshots on disk, and the bytes of the next snapshot written
             # so far.
             *("disk_bytes", "snapshot_written_bytes"),
+            *("oldest_snapshot_index", "log_begin_ms"),
         ),
         histograms=("write_ns", "fsync_ns", "batch_bytes"),
     ),

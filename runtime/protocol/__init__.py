@@ -11,6 +11,8 @@ build_names.py            how the log and other replicas name a build of an app
 build_offer.py            the build and cluster version that a replica offers to the others
 build_slots.py            what logic tells consensus about builds
 memory_slots.py           how consensus learns what logic has freed
+forgetting_slots.py       the messages of a replica that forgets old data
+oldest_copy.py            what keeps the oldest copy of deleted data
 release.py                the number of this release, and how a replica reports it
 snapshot_file.py          the format of a snapshot file
 """

@@ -70,7 +70,9 @@ enum wire_type {
     WIRE_CULPRIT = 68,
     WIRE_SETTLED = 69,
     WIRE_REPLAY_VERDICT = 70,
-    WIRE_MEMORY = 71
+    WIRE_MEMORY = 71,
+    WIRE_FORGETTING = 73,
+    WIRE_NEW_SEGMENT = 74
 };
 
 /* Why a request is refused: the low byte of a REFUSED slot's tag. */

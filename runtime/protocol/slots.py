@@ -66,6 +66,8 @@ CULPRIT = lib.WIRE_CULPRIT
 SETTLED = lib.WIRE_SETTLED
 REPLAY_VERDICT = lib.WIRE_REPLAY_VERDICT
 MEMORY = lib.WIRE_MEMORY
+FORGETTING = lib.WIRE_FORGETTING
+NEW_SEGMENT = lib.WIRE_NEW_SEGMENT
 
 REPLAY, SILENT = lib.ENTRY_REPLAY, lib.ENTRY_SILENT
 """Flags in an ENTRY's tag: it was in the journal when this replica started, or this replica is not

@@ -201,6 +201,8 @@ class ReplicaConfig:
     snapshot_log_bytes: int = SNAPSHOT_LOG_BYTES
     snapshot_at_stop: bool = True
     snapshot_stop_s: float = 600.0
+    forget_after_s: int | None = None
+    """The period after which deleted data is gone: 0 for none, None to keep that of the log."""
     disk_bytes_max: int = 0
     """The maximum combined size of journal and snapshots; 0 means limited only by the disk."""
     disk_reserve_bytes: int | None = None

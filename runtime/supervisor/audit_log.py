@@ -6,21 +6,24 @@ client can push operators' actions out of the log.
 """
 
 import json
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from ...actors.protocol.plain_text import one_line
+from ..replica.durable_files import replace
 
 AUDIT_NAME, REFUSED_NAME = "audit.jsonl", "refused.jsonl"
 FILE_BYTES_MAX = 8 << 20
 """A larger file is rotated to the suffix .1, replacing the previous one."""
+INSPECTION = re.compile(rb'^(\{"time": "([^"]*)".*"request": "inspect [^ "]*) .*"\}$', re.MULTILINE)
 
 
 def write_audit(directory: Path, records: list[dict[str, Any]]) -> Iterator[tuple[str, str]]:
     """Append the gateway's records. Yields the level and the text of lines for the output."""
-    time = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    time = _time_text(datetime.now(UTC))
     for name, permitted in ((AUDIT_NAME, True), (REFUSED_NAME, False)):
         selected = [record for record in records if record.get("permitted", False) == permitted]
         if not selected:
@@ -36,3 +39,22 @@ def write_audit(directory: Path, records: list[dict[str, Any]]) -> Iterator[tupl
     for record in records:
         if record.get("permitted"):
             yield "notice", f"Operator {record['token']} requests: {one_line(record['request'])}"
+
+
+def erase_keys(directory: Path, time_ns: int) -> Iterator[str]:
+    """Remove the actor's key, which may name a person, from the inspections up to this time. Who
+    inspected which type of actor stays on record. Yields warnings."""
+    last = _time_text(datetime.fromtimestamp(time_ns / 1e9, UTC)).encode()
+    for name in (AUDIT_NAME, REFUSED_NAME):
+        for path in (directory / name, directory / f"{name}.1"):
+            try:
+                text = path.read_bytes() if path.exists() else b""
+                erased = INSPECTION.sub(lambda m: m[1] + b'"}' if m[2] <= last else m[0], text)
+                if erased != text:
+                    replace(path, erased)
+            except OSError as error:
+                yield f"Cannot erase the old keys in {path}: {error.strerror}."
+
+
+def _time_text(time: datetime) -> str:
+    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")

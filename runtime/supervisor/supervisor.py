@@ -49,7 +49,7 @@ from ..replica.running_command import RunningCommand
 from ..replica.shared_memory import SharedMemory, remove_leftovers
 from ..replica.topology import GATEWAY, JOURNAL, LOGIC, PROCESSES
 from . import crash_counter
-from .audit_log import write_audit
+from .audit_log import erase_keys, write_audit
 from .forked_process import ForkedProcess, fork_processes, pidfd_open
 from .sd_notify import Notifier
 from .stalls import Stalls
@@ -516,6 +516,10 @@ class Supervisor:
             case {"audit": records}:
                 for level, message in write_audit(self.config.directory, records):
                     self.observer(level, {"sentence": message})
+            case {"expired_ns": time_ns}:
+                for message in erase_keys(self.config.directory, time_ns):
+                    self._warn(message)
+                self.observer("expired", {})
             case {"fatal": message}:
                 if self.failure is None:
                     self.failure = message

@@ -58,6 +58,10 @@ ELSEWHERE = {
         "system/test_deployment.py::test_all_machines_get_new_addresses"
     ),
     r"CONTRIBUTING: .*(PYTHONPATH|generated_apps)": "generated/test_generated_apps.py::test_",
+    r"backup-restore: (age-keygen|leftfold \w+ .*\.tar\.age)": (
+        "tools/backups/test_encryption.py::test_the_example_of_the_manual"
+    ),
+    r"forgetting: ": "system/test_forgetting.py::test_erasures_are_applied_again_by_the_manual",
     r"browsers: leftfold demo": "tools/commands/test_demo_web.py::test_",
     (
         r"deploy: (useradd|python3|/opt|cp|chown|systemctl|export)|membership: (sed|systemctl)"

@@ -4,12 +4,12 @@ Time is divided into periods, the same on all machines. A replica takes a backup
 period has begun and the store has none for that period. Followers go first, in order of id, and the
 leader last, so with a shared store it only acts if no follower did. There is no lock, so replicas
 that start together may each take one. A replica that is not serving takes none, since its stale
-state would displace newer backups.
+state would displace newer backups. Backups that reach their maximum age are removed in any case.
 """
 
-import re
 import time
 from collections.abc import Callable
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import NoReturn
 
@@ -20,10 +20,9 @@ from ...runtime.replica.identity import load_identity
 from ..replicas.backup_record import BackupRecord
 from ..replicas.health import health_of
 from ..terminal.log_lines import time_text
-from .series import StoredBackup, backups_among
+from .series import Retention, StoredBackup, backups_among, dates_of
 from .stores import Store
 
-UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 FOLLOWER_SLOTS = 7
 SLOTS = 30
 """The number of time slots in a period: with 1h, each replica gets a two-minute head start."""
@@ -37,16 +36,6 @@ class UnverifiedBackup(OperatorError):
     """A backup was stored, but its replay differs from what clients received."""
 
 
-def parse_period(text: str) -> int:
-    """Parse an interval such as 1h into seconds. Raises OperatorError."""
-    match = re.fullmatch(r"([1-9]\d{0,5})([smhd])", text)
-    if match is None:
-        raise OperatorError(
-            f"{text!r} is not a valid backup interval: write a number with s, m, h or d, as in 1h."
-        )
-    return int(match[1]) * UNITS_S[match[2]]
-
-
 @define
 class Schedule:
     """Calls `take` when a backup of this directory is due."""
@@ -57,6 +46,9 @@ class Schedule:
     take: Callable[[], int]
     """Returns the last entry of the new backup."""
     warn: Callable[[str], None]
+    retention: Retention = field(factory=Retention)
+    _expiry_s: float | None = field(default=None, init=False)
+    """When the ages were last checked."""
     _done_period: int | None = field(default=None, init=False)
     """The last period that is known to have a backup."""
     _failed_period: int | None = field(default=None, init=False)
@@ -99,6 +91,7 @@ class Schedule:
 
     def poll(self, now_s: float) -> float:
         """Take a backup if one is due, and return the seconds until the next check."""
+        self._expire_if_due(now_s)
         try:
             self._take_if_due(now_s)
         except UnverifiedBackup as error:  # Another attempt would store the same again.
@@ -107,10 +100,28 @@ class Schedule:
             self.warn(str(error))
         except OperatorError as error:
             self._record_failure(error, now_s)
-            retry_s = min(RETRY_S, self.every_s / 4)
+            retry_s = min(RETRY_S, self.every_s / 4, self.retention.margin_s / 2 or RETRY_S)
             self.warn(f"The backup failed, and will be retried in {retry_s:g} s. {error}")
             return retry_s
         return min(POLL_S, self.every_s / SLOTS)
+
+    def _expire_if_due(self, now_s: float) -> None:
+        retention, last_s = self.retention, self._expiry_s
+        if retention.max_age_s is None or (last_s and 0 <= now_s - last_s < retention.margin_s / 2):
+            return
+        self._expiry_s, now = now_s, datetime.fromtimestamp(now_s, UTC)
+        try:
+            stored = backups_among(
+                self.store.sizes(), load_identity(self.directory).cluster_id.hex()
+            )
+            for backup in retention.too_old(stored, now):
+                self.store.remove(backup.name)
+                stored.remove(backup)
+        except OperatorError as error:
+            self.warn(f"Backups that are too old could not be removed. {error}")
+            return
+        self._record_at(now_s).oldest_s = min(dates_of(stored, now)).timestamp() if stored else None
+        self._save(now_s)
 
     def _take_if_due(self, now_s: float) -> None:
         period = int(now_s // self.every_s)
@@ -134,7 +145,7 @@ class Schedule:
         record = self._record_at(now_s)
         if not any(backup.taken.timestamp() // self.every_s == period for backup in stored):
             record.last_s, record.last_entry = now_s, self.take()
-            self._failed_period = None
+            self._failed_period = self._expiry_s = None
         # Another replica's backup does not hide this one's failure.
         if self._failed_period != period:
             record.failures, record.error = 0, None
@@ -149,12 +160,13 @@ class Schedule:
     def _record_at(self, now_s: float) -> BackupRecord:
         if self._record is None:
             self._record = BackupRecord.load(self.directory) or BackupRecord(self.every_s, now_s)
-            self._record.every_s = self.every_s
+            self._record.every_s, self._record.max_age_s = self.every_s, self.retention.max_age_s
         return self._record
 
     def _record_newest(self, stored: list[StoredBackup], now_s: float) -> None:
         """A backup that a wrong clock has dated in the future must not look fresh forever."""
-        dated = [backup for backup in stored if backup.taken.timestamp() < now_s + self.every_s]
+        good = [backup for backup in stored if backup.verified]
+        dated = [backup for backup in good if backup.taken.timestamp() < now_s + self.every_s]
         record = self._record_at(now_s)
         record.last_s = dated[-1].taken.timestamp() if dated else None
         record.last_entry = dated[-1].last if dated else None

@@ -2,6 +2,7 @@
 
     20261223T140000.125Z_from_20261223T125958.031Z_entry_1042_cluster_5d1c…e6a7_replica_2.tar
 
+`_unverified` before the suffix marks one whose replay differed, and `.age` after it an encrypted one.
 The name holds everything needed to choose one, so a series has no index that two writers could
 corrupt. Files with other names, and backups of other clusters, never expire. Backups are ordered by
 their last entry, since a machine's clock may be wrong. Nothing here does I/O.
@@ -10,19 +11,22 @@ their last entry, since a machine's clock may be wrong. Nothing here does I/O.
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from attrs import frozen
 
 from ...runtime.errors import OperatorError
+from ..terminal.periods import parse_period
 
 TIME = r"(\d{8}T\d{6}\.\d{3}Z)"
 NAME = re.compile(
-    rf"{TIME}_from_{TIME}_entry_([1-9]\d*)_cluster_([0-9a-f]{{32}})_replica_([1-9]\d*)\.tar"
+    rf"{TIME}_from_{TIME}_entry_([1-9]\d*)_cluster_([0-9a-f]{{32}})_replica_([1-9]\d*)"
+    r"(_unverified)?\.tar(\.age)?"
 )
 PERIODS = {"": "%F %T.%f", "h": "%F %H", "d": "%F", "w": "%G %V", "mo": "%Y %m", "y": "%Y"}
 """The units of --keep. Two times are in the same period if its format renders them alike."""
+MARGIN_S_MAX = 600.0
 
 
 @frozen
@@ -34,6 +38,8 @@ class StoredBackup:
     last: int
     cluster: str
     replica: int
+    verified: bool = True
+    encrypted: bool = False
 
     @property
     def name(self) -> str:
@@ -41,7 +47,8 @@ class StoredBackup:
         taken, begins = (
             f"{at.astimezone(UTC):%Y%m%dT%H%M%S.%f}"[:-3] for at in (self.taken, self.begins)
         )
-        return f"{taken}Z_from_{begins}Z_entry_{self.last}_cluster_{self.cluster}_replica_{self.replica}.tar"
+        suffix = f"{'' if self.verified else '_unverified'}.tar{'.age' if self.encrypted else ''}"
+        return f"{taken}Z_from_{begins}Z_entry_{self.last}_cluster_{self.cluster}_replica_{self.replica}{suffix}"
 
 
 def backups_among(names: Iterable[str], cluster: str = "") -> list[StoredBackup]:
@@ -51,7 +58,8 @@ def backups_among(names: Iterable[str], cluster: str = "") -> list[StoredBackup]
         if (match := NAME.fullmatch(name)) and match[4].startswith(cluster):
             with suppress(ValueError):
                 taken, begins = datetime.fromisoformat(match[1]), datetime.fromisoformat(match[2])
-                backups.append(StoredBackup(taken, begins, int(match[3]), match[4], int(match[5])))
+                numbers = int(match[3]), match[4], int(match[5])
+                backups.append(StoredBackup(taken, begins, *numbers, not match[6], bool(match[7])))
     first_taken = {
         backup.cluster: backup.taken for backup in sorted(backups, key=_log_order, reverse=True)
     }
@@ -69,14 +77,17 @@ def _log_order(backup: StoredBackup) -> tuple[int, datetime, int]:
 class Retention:
     """Which backups are kept: for each (count, unit), the newest of each of the last periods.
 
-    Only periods with a backup count, so an outage expires nothing. Without rules, all are kept.
+    Only periods with a backup count, so an outage expires nothing. Without rules, all are kept. An
+    unverified backup never displaces a verified one. `max_age_s` overrides the rules, but whatever
+    the clock says, it spares the newest backup and the newest verified one.
     """
 
     rules: tuple[tuple[int, str], ...] = ()
+    max_age_s: int | None = None
 
     @classmethod
-    def parse(cls, text: str) -> "Retention":
-        """Parse a policy such as 24h,7d,4w. Raises OperatorError."""
+    def parse(cls, text: str, max_age: str | None = None) -> "Retention":
+        """Parse a policy such as 24h,7d,4w, and an age such as 14d. Raises OperatorError."""
         rules: list[tuple[int, str]] = []
         for part in () if text == "all" else text.split(","):
             match = re.fullmatch(r"([1-9]\d{0,5})([a-z]*)", part.strip())
@@ -86,17 +97,51 @@ class Retention:
                     "or y, as in 24h,7d,4w; a number alone for the newest ones; or all."
                 )
             rules.append((int(match[1]), match[2]))
-        return cls(tuple(rules))
+        max_age_s = None if max_age is None else parse_period(max_age, "maximum age")
+        return cls(tuple(rules), max_age_s)
 
     def expired(self, backups: Sequence[StoredBackup]) -> list[StoredBackup]:
         """The backups of one cluster that no rule keeps."""
+        verified = [backup for backup in backups if backup.verified]
+        retained = self._retained(verified) | self._retained(backups)
+        return [backup for backup in backups if backup not in retained]
+
+    def too_old(self, backups: Sequence[StoredBackup], now: datetime) -> list[StoredBackup]:
+        """The backups of one cluster that have reached the maximum age, or are about to."""
+        if self.max_age_s is None:
+            return []
+        age_max = timedelta(seconds=self.max_age_s - self.margin_s)
+        ordered = sorted(backups, key=_log_order)
+        spared = ordered[-1:] + [backup for backup in ordered if backup.verified][-1:]
+        return [
+            backup
+            for backup, taken in zip(ordered, dates_of(ordered, now), strict=True)
+            if now - taken >= age_max and backup not in spared
+        ]
+
+    @property
+    def margin_s(self) -> float:
+        """How long before its maximum age a backup is removed, so that checks at intervals are in
+        time."""
+        return min(MARGIN_S_MAX, (self.max_age_s or 0) / 10)
+
+    def _retained(self, backups: Sequence[StoredBackup]) -> set[StoredBackup]:
         retained = set[StoredBackup]() if self.rules else set(backups)
         for count, unit in self.rules:
             newest: dict[str, StoredBackup] = {}
             for backup in sorted(backups, key=_log_order, reverse=True):
                 newest.setdefault(backup.taken.strftime(PERIODS[unit]), backup)
             retained.update(list(newest.values())[:count])
-        return [backup for backup in backups if backup not in retained]
+        return retained
+
+
+def dates_of(backups: Sequence[StoredBackup], now: datetime) -> list[datetime]:
+    """When these backups, oldest first, were taken. One that a wrong clock has dated in the future
+    gets the date of the next."""
+    dates = [now]
+    for backup in reversed(backups):
+        dates.append(backup.taken if backup.taken <= now else dates[-1])
+    return dates[:0:-1]
 
 
 def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> StoredBackup:

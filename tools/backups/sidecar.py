@@ -3,23 +3,35 @@
 It is restarted if it exits, and whatever happens to it, the replica keeps running.
 """
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from ..replicas.sidecar import OnEvent, Sidecar
-from .schedule import parse_period
+from ..terminal.periods import parse_period
+from .encryption import parse_recipients
 from .series import Retention, describe_backup
 from .stores import require_store
 
 RESTART_S = 60.0
 
 
-def backup_arguments(directory: Path, location: str, every: str, keep: str) -> list[str]:
+def backup_arguments(
+    directory: Path,
+    location: str,
+    every: str,
+    keep: str,
+    max_age: str | None = None,
+    encrypt_to: Sequence[str] = (),
+) -> list[str]:
     """The arguments of `leftfold backup`. Raises OperatorError if it would refuse them."""
     require_store(location)
     parse_period(every)
-    Retention.parse(keep)
-    return ["--every", every, "--keep", keep, "--", str(directory), location]
+    Retention.parse(keep, max_age)
+    parse_recipients(encrypt_to)
+    options = [f"--encrypt-to={key}" for key in encrypt_to]
+    options += [] if max_age is None else ["--max-age", max_age]
+    return ["--every", every, "--keep", keep, *options, "--", str(directory), location]
 
 
 def backup_sidecar(arguments: list[str], report: OnEvent) -> Sidecar:

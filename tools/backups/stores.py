@@ -58,7 +58,7 @@ def require_store(location: str) -> None:
             raise OperatorError(
                 "Backups in S3 need boto3, which is not installed: pip install boto3."
             )
-    elif "://" in location or location in ("", "-") or location.endswith(".tar"):
+    elif "://" in location or location in ("", "-") or location.endswith((".tar", ".tar.age")):
         raise OperatorError(
             f"{redact(location)!r} cannot hold a series of backups: name a folder, or "
             "s3://BUCKET/PREFIX."

@@ -1,11 +1,12 @@
 """What users get: an app with an actor for each account, called through leftfold's own clients.
 
     python -m leftfold.tools.benchmarks.bank [--accounts N] [--seconds S] [--runs N] [--load NAME ...]
-    [--plain] [--baseline DIR] [--dir DIR] [--json]
+    [--plain] [--forget-after PERIOD] [--baseline DIR] [--dir DIR] [--json]
 
 One replica syncs each command before it replies. The client is one Python process, which builds each
 message and decodes each reply (load/bank_client.py). `--baseline` names a directory with another
 release, such as an unpacked wheel: its replica and client run the same loads, alternating with ours.
+With `--forget-after`, the baseline is this release without that option.
 """
 
 import json
@@ -50,7 +51,10 @@ Results = dict[str, float] | None
 
 @contextmanager
 def bank_replica(
-    directory: Path | None, release: Path | None = None, source: str = "bank_app.py"
+    directory: Path | None,
+    release: Path | None = None,
+    source: str = "bank_app.py",
+    options: tuple[str, ...] = (),
 ) -> Generator[Child]:
     """A replica of the bank, which is the module `bank` in the parent of its directory."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
@@ -58,7 +62,7 @@ def bank_replica(
         shutil.copy(SOURCES / source, root / "bank.py")
         paths = [release and release.absolute(), root, os.environ.get("PYTHONPATH")]
         environment = {"PYTHONPATH": os.pathsep.join(str(path) for path in paths if path)}
-        child = Child("bank:app", root / "replica", environment=environment)
+        child = Child("bank:app", root / "replica", options=options, environment=environment)
         child.start()
         try:
             yield child
@@ -108,14 +112,17 @@ def run(
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
     directory: Directory = None,
     plain: Annotated[bool, Flag("this release runs the bank with plain methods")] = False,
+    forget_after: Annotated[str, Flag("measure what this option of the replica costs")] = "",
 ) -> dict[str, Any]:
     """For each load and release, the results of each run."""
     check_baseline(baseline)
-    releases = {
-        "this": bank_replica(directory, None, "plain_bank_app.py" if plain else "bank_app.py")
-    }
+    source = "plain_bank_app.py" if plain else "bank_app.py"
+    options = ("--forget-after", forget_after) if forget_after else ()
+    releases = {"this": bank_replica(directory, None, source, options)}
     if baseline is not None:
         releases["other"] = bank_replica(directory, baseline)
+    elif forget_after:
+        releases["other"] = bank_replica(directory, None, source)
     rows: dict[str, dict[str, list[Results]]] = {load: {} for load in loads or LOADS}
     with ExitStack() as stack, progress("the bank", runs * len(rows), "runs") as done:
         clients = {

@@ -26,6 +26,7 @@ from ..replicas.run_settings import (
     server_settings_of,
     settings_of,
 )
+from ..terminal.periods import parse_forget_after
 from .fix import fix
 from .run import run
 from .web import web
@@ -67,10 +68,10 @@ def config(
             name: Setting(value, DEFAULT) for name, value in defaults.items()
         } | app_settings
         warnings += app_warnings
+    parse_forget_after(options["forget-after"].value)
     if options["backup"].value:
-        backup_arguments(
-            *(options[name].value for name in ("dir", "backup", "backup-every", "backup-keep"))
-        )
+        names = ("", "-every", "-keep", "-max-age", "-encrypt-to")
+        backup_arguments(options["dir"].value, *(options[f"backup{name}"].value for name in names))
     for warning in warnings:
         print(f"leftfold: {warning}", file=sys.stderr)
     tables = {"run": options, "app": app_settings, **servers}

@@ -18,9 +18,10 @@ import re
 import shutil
 import sys
 import tarfile
+import tempfile
 import time
 import zlib
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -49,6 +50,7 @@ from ...runtime.replica import acknowledged
 from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.durable_files import create_directory, sync_directory, write_new
 from ...runtime.replica.identity import IDENTITY_NAME, Identity
+from ..backups.encryption import decrypt, is_encrypted
 from ..backups.series import StoredBackup, backups_among, choose, local_text
 from ..backups.stores import open_store
 from ..history.backup_manifest import MEMBER, damaged, verify
@@ -63,6 +65,8 @@ from ..terminal.progress_bar import progress
 CHUNK_BYTES = 1 << 20
 REPLICA_ID = 1
 STDIN = "-"
+ENCRYPTED_NAME = "backup.tar.age"
+"""The only file in the directory of an encrypted backup."""
 
 
 def restore(
@@ -72,6 +76,7 @@ def restore(
     *,
     to: str | None = None,
     cluster: str = "",
+    identity: tuple[Path, ...] = (),
     json: bool = False,
 ) -> None:
     """Create a new replica, with a new cluster id, from a backup; or list a series of backups.
@@ -90,6 +95,9 @@ def restore(
         occurrence. Default: the last entry in the backup.
     cluster
         If the series has backups of several clusters: the id of one, or a prefix of it.
+    identity
+        For an encrypted backup: a file with the secret key, from `age-keygen` or SSH. May be
+        repeated.
     json
         Print the result as one JSON object.
     """
@@ -105,18 +113,18 @@ def restore(
     _require_empty(directory)
     with (
         _fetch_backup(backup, cluster, moment, directory) as chosen,
-        unpacked(chosen, directory) as (source, label),
+        unpacked(chosen, directory, identity) as (source, label),
     ):
         history = _open_backup(source, label)
         index = _restore_index(history, moment)
         time_ns = time_ns_of(history, index)
         with _renamed_when_complete(directory) as staging:
-            identity = restore_history(history, index, staging)
+            restored = restore_history(history, index, staging)
     difference = _difference(directory)
     fields = {
         "directory": str(directory),
-        "cluster_id": identity.cluster_id.hex(),
-        "app": identity.app,
+        "cluster_id": restored.cluster_id.hex(),
+        "app": restored.app,
         "index": index,
         "time": datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds"),
         "difference": difference or None,
@@ -132,7 +140,7 @@ def restore(
         return
     print(
         f"Restored to entry {index}, of {time_text(time_ns)}, as cluster "
-        f"{identity.cluster_id.hex()}. Start it with: leftfold run {identity.app} --dir {directory}"
+        f"{restored.cluster_id.hex()}. Start it with: leftfold run {restored.app} --dir {directory}"
     )
 
 
@@ -217,7 +225,8 @@ def _list(location: str, cluster: str, json: bool) -> None:
     print(f"{'restores from':<25}{'to':<25}{'entry':>10}{'MiB':>9}  cluster")
     for stored, size in backups.items():
         times = f"{local_text(stored.begins):<25}{local_text(stored.taken):<25}"
-        print(f"{times}{stored.last:>10}{size / 2**20:>9.1f}  {stored.cluster[:8]}")
+        note = "" if stored.verified else "  not verified"
+        print(f"{times}{stored.last:>10}{size / 2**20:>9.1f}  {stored.cluster[:8]}{note}")
 
 
 @contextmanager
@@ -423,8 +432,12 @@ def _compare(history: History, index: int, directory: Path, identity: Identity) 
 
 
 @contextmanager
-def unpacked(backup: str, directory: Path) -> Generator[tuple[Path, str]]:
+def unpacked(
+    backup: str, directory: Path, key_files: Sequence[Path] = ()
+) -> Generator[tuple[Path, str]]:
     """Yield the backup as a directory, and its name for messages."""
+    if backup != STDIN and os.path.isfile(encrypted := os.path.join(backup, ENCRYPTED_NAME)):
+        backup = encrypted
     if backup != STDIN and Path(backup).is_dir():
         yield Path(backup), backup
         return
@@ -433,7 +446,14 @@ def unpacked(backup: str, directory: Path) -> Generator[tuple[Path, str]]:
         create_directory(directory.absolute().parent)
         with sibling_directory(directory, "unpacked") as scratch:
             with _open_tar(backup) as file:
-                _unpack(file, name, scratch)
+                if is_encrypted(file.peek(1)):
+                    # Without a name, so that no kill leaves plain text that was not authenticated.
+                    with tempfile.TemporaryFile(dir=scratch) as plain:
+                        decrypt(file, plain, name, key_files)
+                        plain.seek(0)
+                        _unpack(plain, name, scratch)
+                else:
+                    _unpack(file, name, scratch)
             yield scratch, name
     except OSError as error:
         parent = directory.absolute().parent
@@ -441,9 +461,10 @@ def unpacked(backup: str, directory: Path) -> Generator[tuple[Path, str]]:
 
 
 @contextmanager
-def _open_tar(backup: str) -> Generator[BinaryIO]:
+def _open_tar(backup: str) -> Generator["io.BufferedReader[Any]"]:
     if backup == STDIN:
-        yield sys.stdin.buffer
+        stdin: Any = sys.stdin.buffer
+        yield stdin if isinstance(stdin, io.BufferedReader) else io.BufferedReader(stdin)
         return
     try:
         file = io.BufferedReader(io.FileIO(backup))

@@ -32,8 +32,10 @@ from ..replicas.fix_record import FIX_RECORD_NAME
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import misspelled_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..replicas.temporary_directory import remove_abandoned
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.option_ranges import DAY_S, Pid, Port, ReplicaId, Seconds, between
+from ..terminal.periods import parse_forget_after
 from .run_display import Display
 from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
@@ -69,6 +71,7 @@ def run(
     snapshot_at_stop: Annotated[bool, Parameter(negative="--no-snapshot-at-stop")] = True,
     disk_max_gib: Annotated[float, between(0.25, TIB / GIB)] | None = None,
     memory_max_gib: Annotated[float, between(0.25, 64 * TIB / GIB)] | None = None,
+    forget_after: str | None = None,
     peer_address: str | None = None,
     cluster: str = "",
     replica: ReplicaId | None = None,
@@ -91,6 +94,8 @@ def run(
     backup: str | None = None,
     backup_every: str = "1h",
     backup_keep: str = "24h,7d,4w",
+    backup_max_age: str | None = None,
+    backup_encrypt_to: tuple[str, ...] = (),
     json: bool = False,
     end_with: Pid = None,
     listed: Annotated[bool, Parameter(show=False, negative="--unlisted")] = True,
@@ -162,6 +167,10 @@ def run(
     memory_max_gib
         The memory that the replica may use, at least 0.25. Near it, commands are refused. Default:
         the machine's memory. A lower limit of the cgroup or of `ulimit` applies in any case.
+    forget_after
+        Remove deleted and overwritten data from every replica's files within this period, such as
+        14d. The leader writes it to the log, where it stays in effect until you set another period,
+        or `never`.
     peer_address
         Listen for other replicas on HOST:PORT, and advertise that address to them. HOST is an IP
         address, or a name that is resolved on every connection. Without it, the replica runs
@@ -226,6 +235,10 @@ def run(
         With --backup: the interval between backups.
     backup_keep
         With --backup: how many hourly, daily and weekly backups to keep.
+    backup_max_age
+        With --backup: remove backups of this age, such as 14d, except the last good one.
+    backup_encrypt_to
+        With --backup: encrypt the backups to this public key. May be repeated.
     json
         Print each event as one JSON object on stdout.
     end_with
@@ -286,6 +299,7 @@ def run(
         snapshot_at_stop=snapshot_at_stop,
         disk_bytes_max=int((disk_max_gib or 0) * GIB),
         memory_bytes_max=int((memory_max_gib or 0) * GIB),
+        forget_after_s=parse_forget_after(forget_after),
         peer_address=options.peer_address or "",
         members=members,
         any_build=any_build,
@@ -304,7 +318,9 @@ def run(
     if backup:
         from ..backups.sidecar import backup_arguments
 
-        backups = backup_arguments(directory, backup, backup_every, backup_keep)
+        backups = backup_arguments(
+            directory, backup, backup_every, backup_keep, backup_max_age, backup_encrypt_to
+        )
     else:
         with contextlib.suppress(OSError):  # Otherwise they would be reported as overdue.
             (directory / RECORD_NAME).unlink()
@@ -357,6 +373,9 @@ def run(
 
             def observer(event: str, fields: dict[str, Any]) -> None:
                 nonlocal started
+                if event == "expired":  # A tool that was killed has left its copy of the log.
+                    remove_abandoned("leftfold-backup", "leftfold-console")
+                    return
                 output.put(event, fields)
                 if event == "ready" and not started:
                     started = True

@@ -35,6 +35,7 @@ from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import health_of, lag_line, memory_line
 from ..replicas.member_releases import add_releases, release_lines
+from ..replicas.oldest_copies import forgetting_lines
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
@@ -185,7 +186,7 @@ def ask_replica(directory: Path) -> dict[str, Any]:
 
     The values are None if the replica does not answer. If it is running, `unanswered` says why.
     """
-    names = ("build", "offers", "rules", "clock", "refusing", "unanswered")
+    names = ("build", "offers", "rules", "clock", "refusing", "forgetting", "unanswered")
     address = address_of(directory)
     if address is None:
         return dict.fromkeys(names)
@@ -313,6 +314,7 @@ def _headline(report: dict[str, Any]) -> Text:
     if indices:
         lines.append("indices: " + ", ".join(indices))
     lines.extend(overview_lines(report))
+    lines.extend(forgetting_lines(report.get("forgetting")))
     lines.extend(backup_lines(report["backup"]))
     lines.extend(fix_lines(report["fix"]))
     if report["log"]:

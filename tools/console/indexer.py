@@ -82,6 +82,8 @@ class Indexer:
     _warning: str = field(default="", init=False)
     _rows: dict[str, list[tuple[Any, ...]]] = field(init=False)
     _since_checkpoint: int = field(default=0, init=False)
+    _start: int | None = field(init=False)
+    _start_ns: int = field(init=False)
     _last_term: int | None = field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -90,6 +92,7 @@ class Indexer:
         start = self.history.earliest or 0
         builds = self.builds
         self.machine = begin(self.history, builds.app, start, watch=self._before, load=builds.load)
+        self._start, self._start_ns = self.history.earliest, max(1, self.machine.state.time_ns)
         self.machine.observe(changed=self._changed)
         self._steps = Steps(self.machine)
         self._record_all()
@@ -114,12 +117,15 @@ class Indexer:
         """Continue with a newer reading of the log; return False if it diverges.
 
         That happens when a later leader overwrote entries, compaction removed some, or an operator
-        skipped a command.
+        skipped a command. The index must not keep what the replica has forgotten, either.
         """
         index = self.machine.state.index
         terms = [entry.term for entry, _ in history.entries(index, index)]
         is_same = self._last_term is None or terms == [self._last_term]
         if not is_same or history.first > index + 1 or set(history.skips) - set(self.history.skips):
+            return False
+        is_expired = self._start_ns <= self.machine.state.forgetting.expired.time_ns
+        if is_expired and history.earliest != self._start:
             return False
         self.history = history
         self.machine.extend(history)

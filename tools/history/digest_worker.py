@@ -4,13 +4,20 @@ The replay needs the replica's hash seed from the start of the interpreter, so i
 process:
 
     python -P -m leftfold.tools.history.digest_worker DIRECTORY [INDEX]
+
+A handler that does not return ends the process, so that a backup or a restore does not wait forever.
 """
 
 import json
+import mmap
+import os
+import signal
 import subprocess
 import sys
+import tempfile
 from collections import Counter
 from pathlib import Path
+from struct import Struct
 from typing import Any
 
 from attrs import frozen
@@ -24,6 +31,16 @@ from .builds import builds_of
 from .fold import apply, begin, entries_between, environment_of
 from .log_reader import open_history
 from .worker import command_for, take_stdout
+
+STUCK_S = 30
+"""How long the handlers of one entry may run."""
+WATCH_VARIABLE = "LEFTFOLD_REPLAY_WATCH"
+"""For the worker: that limit, and the descriptor of a file in which it notes what is running."""
+POSITION = Struct("QQQ")
+
+
+class ReplayStuck(OperatorError):
+    """A handler has not returned."""
 
 
 @frozen(kw_only=True)
@@ -43,12 +60,21 @@ def digest_log(directory: Path, index: int | None = None) -> LogDigest:
     """Replay a directory's log in a separate process, up to an index or to its end."""
     identity = open_history(directory).identity
     arguments = [*command_for("digest_worker"), str(directory)]
-    result = subprocess.run(
-        [*arguments, *([] if index is None else [str(index)])],
-        env=environment_of(identity),
-        capture_output=True,
-        check=False,
-    )
+    with tempfile.TemporaryFile() as position:
+        position.truncate(POSITION.size)
+        result = subprocess.run(
+            [*arguments, *([] if index is None else [str(index)])],
+            env=environment_of(identity) | {WATCH_VARIABLE: f"{STUCK_S} {position.fileno()}"},
+            pass_fds=[position.fileno()],
+            capture_output=True,
+            check=False,
+        )
+        entry, ordinal, _ = POSITION.unpack(os.pread(position.fileno(), POSITION.size, 0))
+    if result.returncode == -signal.SIGALRM:
+        raise ReplayStuck(
+            f"In a replay, the handler at {entry}.{ordinal} has not returned within {STUCK_S} s. "
+            f"If it never does, start the replica with --skip {entry}.{ordinal}."
+        )
     if result.returncode:
         raise OperatorError(f"The log cannot be replayed: {result.stderr.decode().strip()}")
     return LogDigest(**json.loads(result.stdout))
@@ -70,15 +96,20 @@ def main() -> int:
 def _fold(directory: Path, wanted: list[int]) -> dict[str, Any]:
     history = open_history(directory)
     builds = builds_of(history)
+    limit_s, descriptor = map(int, os.environ.pop(WATCH_VARIABLE, "0 -1").split())
+    position = memoryview(mmap.mmap(descriptor, POSITION.size)).cast("Q")
     # The whole log, or what is left of it after the oldest snapshot.
     start = 0 if history.first == 1 else min(history.snapshots, default=0)
-    machine = begin(history, builds.app, start, load=builds.load)
+    machine = begin(history, builds.app, start, position, load=builds.load)
     last = wanted[0] if wanted else history.last
     outputs = Outputs()
     events: Counter[str] = Counter()
     commands = 0
     for entry, body in entries_between(history, machine.state.index + 1, last):
+        # The signal's default action also ends compiled code. An upgrade may rightly take long.
+        signal.alarm(limit_s if entry.kind in (EntryKind.COMMANDS, EntryKind.TIME) else 0)
         apply(machine, entry, body, outputs)
+        signal.alarm(0)
         if entry.kind == EntryKind.COMMANDS:
             commands += sum(kind == SlotType.COMMAND for kind, _, _ in slots_of(body))
         for kind, tag, _ in slots_of(memoryview(bytes(outputs.egress))):

@@ -69,6 +69,13 @@ groups:
         annotations:
           summary: "The cluster {{ $labels.job }} has had no good backup for {{ $value | humanize }} intervals."
           runbook: docs/operations/monitoring.md#leftfoldbackupoverdue
+      - alert: LeftfoldForgettingOverdue
+        expr: leftfold_oldest_copy_age_seconds > leftfold_oldest_copy_limit_seconds
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has deleted data that should be gone, held back by: {{ $labels.kept_by }}."
+          runbook: docs/operations/monitoring.md#leftfoldforgettingoverdue
       - alert: LeftfoldDiskNearlyFull
         expr: leftfold_disk_free_bytes / leftfold_disk_size_bytes < 0.15
         for: 5m

@@ -16,6 +16,7 @@ from attrs import define
 
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.recording import DOORBELL
+from ...runtime.protocol.oldest_copy import Keeper
 from ...runtime.replica.config import TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
@@ -82,6 +83,9 @@ HELP = {
         "memory_state_bytes": "The logic process's part of it, which is mostly the state.",
         "memory_limit_bytes": "The memory limit that has the least room left.",
         "memory_full": "1 if memory is so full that a leader refuses commands, else 0.",
+        "forget_after_s": "The period within which deleted data is removed; 0 if there is none.",
+        "oldest_copy_s": "The date of the oldest copy of deleted data, as a Unix timestamp.",
+        "oldest_copy_keeper": "What keeps it, as a number: see leftfold_oldest_copy_age_seconds.",
         "sequenced_to_durable_ns": "Time from sequencing an entry until it is on disk.",
         "sequenced_to_applied_ns": "Time from sequencing an entry until it is applied.",
         "entry_bytes": "Size of each entry.",
@@ -94,6 +98,8 @@ HELP = {
         "segments": "Number of log segment files.",
         "disk_bytes": "Size of the log and snapshots on disk.",
         "snapshot_written_bytes": "Bytes written so far for the snapshot in progress.",
+        "oldest_snapshot_index": "Index of the last entry that the oldest snapshot covers.",
+        "log_begin_ms": "How far back the log reaches, as a Unix timestamp in milliseconds.",
         "write_ns": "How long a write to the log took.",
         "fsync_ns": "How long an fdatasync took.",
         "batch_bytes": "Size of each write to the log.",
@@ -139,6 +145,8 @@ GAUGES = {
     "certificate_end_s",
     *("logic_lag_ms", "logic_stalled"),
     *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
+    *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
+    *("oldest_snapshot_index", "log_begin_ms"),
 }
 """The counters that are really gauges, as are those that end in _used_bytes."""
 ALIASES = {
@@ -184,6 +192,7 @@ class Collector:
         yield from _state(reading)
         yield from _backups(self.directory)
         yield from _fix(self.directory)
+        yield from _oldest_copies(reading)
         yield from _counters(reading)
         yield from _rings(reading)
         yield from _doorbells(reading)
@@ -243,6 +252,34 @@ def _fix(directory: Path) -> "Iterator[Metric]":
     )
     for name, help_text in FIX_COUNTERS.items():
         yield CounterMetricFamily(f"leftfold_fix_{name}", help_text, status["counters"][name])
+
+
+def _oldest_copies(reading: Reading) -> "Iterator[Metric]":
+    """No samples without --forget-after or --max-age."""
+    from prometheus_client.core import GaugeMetricFamily
+
+    age = GaugeMetricFamily(
+        "leftfold_oldest_copy_age_seconds",
+        "Age of the oldest copy of deleted data, by what keeps it.",
+        labels=["kept_by"],
+    )
+    limit = GaugeMetricFamily(
+        "leftfold_oldest_copy_limit_seconds",
+        "The age at which that copy is overdue: --forget-after, or a backup's --max-age.",
+        labels=["kept_by"],
+    )
+    copies: list[tuple[str, float, int]] = []
+    if period_s := reading.counter(CONSENSUS, "forget_after_s"):
+        keeper = Keeper(reading.counter(CONSENSUS, "oldest_copy_keeper"))
+        copies.append((keeper.label, reading.counter(CONSENSUS, "oldest_copy_s"), period_s))
+    record = BackupRecord.load(reading.directory)
+    if record is not None and record.max_age_s and record.oldest_s is not None:
+        copies.append(("backup", record.oldest_s, record.max_age_s))
+    for kept_by, date_s, limit_s in copies:
+        age.add_metric([kept_by], max(0.0, time.time() - date_s))
+        limit.add_metric([kept_by], limit_s)
+    yield age
+    yield limit
 
 
 def _counters(reading: Reading) -> "Iterator[Metric]":

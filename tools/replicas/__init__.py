@@ -4,6 +4,7 @@ status_file.py        the status of a replica's processes, from its directory
 run_settings.py       the options of `leftfold run` from leftfold.toml and LEFTFOLD_*
 configured_app.py     imports an app with its settings, and finds unused ones
 backup_record.py      the last good backup and failed attempts, for status and metrics
+oldest_copies.py      the date of the oldest copy of deleted data, for status
 replica_tokens.py     where the tokens of a replica come from
 health.py             whether a replica is ready and is the leader, also over HTTP
 admin_client.py       one connection for an operator's requests

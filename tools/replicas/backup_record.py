@@ -13,6 +13,9 @@ from typing import Any
 import msgspec
 from attrs import asdict, define
 
+from ..terminal.periods import period_text
+from .oldest_copies import date_text
+
 RECORD_NAME = "backup.json"
 OVERDUE_PERIODS = 2.5
 """Two backups in a row may be nearly two periods apart."""
@@ -30,6 +33,9 @@ class BackupRecord:
     failures: int = 0
     """This replica's failed attempts since its last success or failure-free period."""
     error: str | None = None
+    max_age_s: int | None = None
+    oldest_s: float | None = None
+    """When the cluster's oldest backup was taken."""
 
     @classmethod
     def load(cls, directory: Path) -> "BackupRecord | None":
@@ -56,7 +62,8 @@ def backup_status(directory: Path, now_s: float) -> dict[str, Any] | None:
         return None
     age_s = record.age_s(now_s)
     overdue = age_s > OVERDUE_PERIODS * record.every_s
-    return asdict(record) | {"age_s": round(age_s), "overdue": overdue}
+    too_old = bool(record.max_age_s and now_s - (record.oldest_s or now_s) > record.max_age_s)
+    return asdict(record) | {"age_s": round(age_s), "overdue": overdue, "too_old": too_old}
 
 
 def backup_lines(status: dict[str, Any] | None) -> Iterator[str]:
@@ -75,5 +82,9 @@ def backup_lines(status: dict[str, Any] | None) -> Iterator[str]:
     if status["last_s"] is None:
         last = f"none yet, scheduled for {age}"
     yield f"backups: {last}{'; OVERDUE' if status['overdue'] else ''}"
+    if status["max_age_s"] and status["oldest_s"]:
+        period, date = period_text(status["max_age_s"]), date_text(status["oldest_s"])
+        late = "; OVERDUE, it stays until a newer one is verified" if status["too_old"] else ""
+        yield f"backups expire after {period}: the oldest dates from {date}{late}"
     if status["failures"]:
         yield f"backups FAIL (attempts: {status['failures']}): {status['error']}"

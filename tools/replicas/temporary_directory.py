@@ -25,11 +25,17 @@ EXIT_TIMEOUT_S = 10.0
 """How long a killed replica may take to exit."""
 
 
+def remove_abandoned(*kinds: str) -> None:
+    """Remove the temporary directories of these kinds whose owners have died."""
+    for kind in kinds:
+        for leftover in Path(tempfile.gettempdir()).glob(f"{kind}-*"):
+            _remove_if_abandoned(leftover)
+
+
 @contextlib.contextmanager
 def temporary_directory(kind: str) -> Generator[Path]:
     """A new temporary directory, removed with its content at the end of the block."""
-    for leftover in Path(tempfile.gettempdir()).glob(f"{kind}-*"):
-        _remove_if_abandoned(leftover)
+    remove_abandoned(kind)
     path, lock = _create_locked(lambda: Path(tempfile.mkdtemp(prefix=f"{kind}-")))
     try:
         yield path

@@ -7,6 +7,7 @@ console.py         stdout, as wide as the terminal or, in a pipe, as wide as the
 progress_bar.py    progress of work that takes longer than a second
 plurals.py         counts with their nouns
 option_ranges.py   the valid ranges of numeric options
+periods.py         periods such as 14d
 spellings.py       --dir and --connect in every command
 service.py         output and shutdown of a worker, an exporter or an importer
 servers.py         the event loop and the file limit of the web server and the FIX acceptor

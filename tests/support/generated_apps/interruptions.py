@@ -2,9 +2,11 @@
 except that an upgrade converts the state."""
 
 from collections.abc import Callable
+from importlib.util import find_spec
 from pathlib import Path
 
 from attrs import frozen
+from samples.age_keys import new_key
 
 from .programs import Program, leftfold
 
@@ -47,13 +49,18 @@ def _snapshot(world):
 
 @interruption("backup and restore", replicas=0.25)
 def _restore(world):
+    """For half of the histories, the backup is encrypted."""
     world.stop_services()
-    leftfold("backup", world.directory, "backup.tar", "--from", 1)
+    backup, encryption, decryption = "backup.tar", (), ()
+    if len(world.indexes) % 2 and find_spec("pyrage"):
+        backup, decryption = "backup.tar.age", ("--identity", "key.txt")
+        encryption = "--encrypt-to", new_key(Path("key.txt"))
+    leftfold("backup", world.directory, backup, "--from", 1, *encryption)
     world.stop_replica(Program.kill)
     world.directory, step = Path("restored"), len(world.indexes)
     if any(earlier in ("snapshot", "upgrade") for earlier in world.case.steps[:step]):
         world.first_step = step  # A restored log begins at the newest snapshot.
-    leftfold("restore", "backup.tar", world.directory)
+    leftfold("restore", backup, world.directory, *decryption)
     world.start_replica()
 
 

@@ -151,7 +151,7 @@ class Cluster:
     def members(self, replica: int, **arguments: Any) -> dict[str, Any]:
         return self.control(replica, CONTROL_MEMBERS, **arguments)
 
-    def join(self, leader: int) -> int:
+    def join(self, leader: int, **request: Any) -> int:
         """Start a replica with an empty directory and the next free id; the leader adds it as a
         member."""
         membership = self.members(leader)
@@ -170,7 +170,8 @@ class Cluster:
         )
         open_identity(self.path(id), self.app, identity)
         self.start(id)
-        assert self.members(leader, operation="add", address=self.peers[id])["id"] == id
+        added = self.members(leader, operation="add", address=self.peers[id], **request)
+        assert added["id"] == id
         return id
 
     def agree(self) -> tuple[int, int]:

@@ -17,15 +17,17 @@ from services.s3 import mock_bucket
 
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.replica.identity import member_identity, open_identity
+from leftfold.runtime.replica.identity import load_identity, member_identity, open_identity
 from leftfold.tools.backups import schedule, stores
 from leftfold.tools.backups.series import Retention, StoredBackup, backups_among, choose
 from leftfold.tools.cli import call
+from leftfold.tools.commands import backup as backup_module
 from leftfold.tools.commands.backup import add_backup
+from leftfold.tools.history import digest_worker
 from leftfold.tools.history.digest_worker import digest_log
 from leftfold.tools.history.moment import parse_moment
 from leftfold.tools.metrics.prometheus import Collector
-from leftfold.tools.replicas.backup_record import backup_status
+from leftfold.tools.replicas.backup_record import backup_lines, backup_status
 from leftfold.tools.replicas.health import Health
 
 CLUSTER = "ab" * 16
@@ -48,6 +50,43 @@ def test_retention_keeps_hourly_daily_and_weekly_backups() -> None:
     assert kept == [at_hour(last - age) for age in reversed(ages)]
     assert Retention.parse("all").expired(kept) == []
     assert retention.expired([at_hour(0), at_hour(50_000)]) == []
+
+
+def test_a_maximum_age_spares_only_the_newest_backup_and_the_last_good_one() -> None:
+    retention, series = Retention.parse("all", "5h"), [at_hour(hour) for hour in range(8)]
+    assert retention.too_old(series, MONDAY + 7 * HOUR) == series[:3]
+    assert retention.too_old(series, MONDAY + 90_000 * HOUR) == series[:7]
+    assert retention.too_old(series, MONDAY - 90_000 * HOUR) == []
+
+    series[1] = evolve(series[1], taken=MONDAY + 90_000 * HOUR)
+    assert retention.too_old(series, MONDAY + 7 * HOUR) == series[:3]
+    series[5:] = [evolve(backup, verified=False, encrypted=True) for backup in series[5:]]
+    assert retention.too_old(series, MONDAY + 99 * HOUR) == series[:4] + series[5:7]
+    assert backups_among(backup.name for backup in series) == series
+
+
+def test_backups_expire_in_time_even_while_none_can_be_taken(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(schedule, "health_of", lambda _: Health(True, False, False, "cut off"))
+    data, store = tmp_path / "data", stores.Folder(tmp_path / "backups")
+    cluster = open_identity(data, "a:b").cluster_id.hex()
+    series = [at_hour(hour, cluster) for hour in range(3)]
+    for backup in (*series, at_hour(0)):
+        store.put(Path(__file__), backup.name)
+    hourly = schedule.Schedule(data, store, 3_600, int, str, Retention.parse("all", "3h"))
+
+    now, removed = MONDAY + 2 * HOUR, {}
+    while now < MONDAY + 6 * HOUR:
+        pause_s = hourly.poll(now.timestamp())
+        removed = {backup: now for backup in series if backup.name not in store.sizes()} | removed
+        status = backup_status(data, now.timestamp())
+        assert status["too_old"] == (now > series[2].taken + 3 * HOUR)
+        now += timedelta(seconds=max(pause_s, 60))
+
+    assert store.sizes().keys() == {series[2].name, at_hour(0).name}
+    assert [2.8 * HOUR < at - old.taken <= 3 * HOUR for old, at in removed.items()] == [True] * 2
+    assert "OVERDUE, it stays until" in "".join(backup_lines(status))
 
 
 def test_a_restore_takes_the_backup_that_holds_the_moment_or_the_one_before() -> None:
@@ -178,6 +217,9 @@ def test_every_says_when_the_next_backup_is_due(
         ("backup data ftp://b", "cannot hold a series"),
         ("backup data s3://id:a/secret@b", "without keys"),
         ("backup data ftp://ann:secret@b", "'ftp://...@b' cannot"),
+        ("backup data b --max-age 2w", "not a valid maximum age"),
+        ("backup data b.tar.age", "give --encrypt-to"),
+        ("run counters:first --forget-after soon", "not a valid period"),
         ("restore b.tar", "Name the new replica's directory"),
         ("run counters:first --backup b --backup-every often", "not a valid backup interval"),
     ],
@@ -276,6 +318,26 @@ def test_a_backup_that_fails_its_check_displaces_none(
         add_backup(running.directory, store, Retention.parse("1"))
 
     assert os.listdir(folder) == [old]
+
+
+def test_unverified_backups_expire_too_but_displace_no_verified_one(
+    running: RunningReplica, folder: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def stuck(directory: Path) -> None:
+        raise digest_worker.ReplayStuck("It has not returned.")
+
+    store = stores.open_store(folder)
+    good = at_hour(0, load_identity(running.directory).cluster_id.hex())
+    store.put(Path(__file__), good.name)
+    monkeypatch.setattr(backup_module, "digest_log", stuck)
+
+    for _ in range(3):
+        with pytest.raises(schedule.UnverifiedBackup, match="has not returned") as failure:
+            add_backup(running.directory, store, Retention.parse("1", "1d"))
+
+    kept, newest = backups_among(store.sizes())
+    assert kept == good
+    assert not newest.verified and newest.name in str(failure.value)
 
 
 def test_status_and_metrics_show_failures_and_then_the_last_good_backup(

@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 import pytest
+import stalling
 from faults.disks import mounted
 from paths import APPS
 from processes.replica import replica, shm_leftovers, wait_until
@@ -31,6 +32,8 @@ from leftfold.runtime.replica.identity import load_identity, open_identity
 from leftfold.tools.backups.stores import Folder
 from leftfold.tools.cli import call
 from leftfold.tools.commands import backup as backup_module
+from leftfold.tools.commands import restore as restore_module
+from leftfold.tools.history import digest_worker
 from leftfold.tools.history.backup_manifest import BLOCK_BYTES, NAME
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history
@@ -624,3 +627,24 @@ def test_only_the_owner_can_read_data_directories_and_backups(
         assert path.stat().st_mode & 0o077 == 0, path
     with tarfile.open(archive) as members:
         assert {member.mode for member in members} == {0o600}
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("how", ["loops", "loops in C"])
+def test_a_restore_does_not_wait_for_a_stuck_command_after_a_library_has_changed(
+    how: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    log = WrittenLog(tmp_path / "data", stalling.app, "stalling:app")
+    log.append(EntryKind.TERM_START)
+    index = log.commands(log.open_session(), log.command("a", stalling.Work(how)))
+    log.close()
+    assert call(["backup", str(log.directory), str(tmp_path / "stuck.tar")]) == 0
+    monkeypatch.setenv("PYTHONPATH", str(APPS))
+    monkeypatch.setattr(restore_module, "recorded_builds", lambda _: ["a build"])
+    monkeypatch.setattr(restore_module.BuildLoader, "changes", lambda _: "A library has changed.")
+    monkeypatch.setattr(digest_worker, "STUCK_S", 1)
+
+    assert call(["restore", str(tmp_path / "stuck.tar"), str(tmp_path / "restored")]) == 0
+
+    assert f"start the replica with --skip {index}.1" in capsys.readouterr().err
+    assert open_history(tmp_path / "restored").last == index

@@ -22,6 +22,10 @@ tests:
       - {series: 'leftfold_backup_failures{job="bank", instance="1"}', values: "3x40"}
       - {series: 'leftfold_backup_age_seconds{job="bank", instance="1"}', values: "9500+30x40"}
       - {series: 'leftfold_backup_interval_seconds{job="bank", instance="1"}', values: "3600x40"}
+      - {series: 'leftfold_oldest_copy_age_seconds{job="bank", instance="1", kept_by="exporter"}', values: "90000+30x40"}
+      - {series: 'leftfold_oldest_copy_limit_seconds{job="bank", instance="1", kept_by="exporter"}', values: "86400x40"}
+      - {series: 'leftfold_oldest_copy_age_seconds{job="bank", instance="3", kept_by="log"}', values: "60000+30x40"}
+      - {series: 'leftfold_oldest_copy_limit_seconds{job="bank", instance="3", kept_by="log"}', values: "86400x40"}
       - {series: 'leftfold_disk_free_bytes{job="bank", instance="1"}', values: "10x40"}
       - {series: 'leftfold_disk_size_bytes{job="bank", instance="1"}', values: "100x40"}
       - {series: 'leftfold_consensus_memory_in_use_bytes{job="bank", instance="1"}', values: "85x40"}
@@ -55,6 +59,7 @@ tests:
           - {labels: '{alertname="LeftfoldInvariantBroken", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupFailing", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupOverdue", job="bank"}', value: 1}
+          - {labels: '{alertname="LeftfoldForgettingOverdue", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldDiskNearlyFull", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldNoMemoryToDouble", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldNoMemoryToDouble", job="bank", instance="3"}', value: 1}

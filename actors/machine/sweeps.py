@@ -1,0 +1,86 @@
+"""Applies a sweep (machine_state/forgetting.py): removes the state's copies of past data.
+
+Events and stored replies go once they are older than a quarter of the period. The rest of the period
+is for the snapshots and the log that hold them too (runtime/consensus/forgetting_schedule.py).
+
+A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
+that an exporter still needs stay, and so do parked timers: the state then says which is the oldest.
+"""
+
+from attrs import evolve
+
+from ..machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Mark, Sweep
+from ..machine_state.pending_effects import CANCELLED_NS
+from ..machine_state.state import State
+
+KEPT_SHARE = 4
+EXPIRED_TEXT = b"the reply has expired, since the cluster forgets old data"
+
+
+def apply(state: State, sweep: Sweep) -> None:
+    """Set the period, and remove what has expired."""
+    if not sweep.period_ns:
+        state.forgetting = Forgetting()
+        return
+    forgetting, now_ns = state.forgetting, state.time_ns
+    forgetting.period_ns, marks = sweep.period_ns, forgetting.marks
+    if not marks:  # The age of the replies so far is unknown, so they count from here.
+        marks.append(
+            Mark(state.index - 1, now_ns, state.clock_ns, state.events.oldest_ns or now_ns)
+        )
+    cutoff_ns = now_ns - sweep.period_ns // KEPT_SHARE
+    state.events.expire(cutoff_ns)
+    oldest_ns = _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns)
+    mark = forgetting.swept = Mark(state.index, now_ns, state.clock_ns, oldest_ns)
+    progress_ns = max(now_ns - marks[-1].time_ns, oldest_ns - marks[-1].oldest_ns)
+    if progress_ns >= sweep.period_ns // MARKS_PER_PERIOD:
+        marks.append(mark)
+    while len(marks) > 1 and marks[1].time_ns <= now_ns - sweep.period_ns:
+        del marks[0]
+    first_seen_ns = sweep.oldest_ns or oldest_ns
+    forgetting.absent = {id: forgetting.absent.get(id, first_seen_ns) for id in sweep.absent}
+
+
+def note_jump(state: State, index: int, time_ns: int) -> None:
+    """Log time is about to jump, as it does after an outage. Marks on both sides let the next sweep
+    remove all that has expired meanwhile."""
+    forgetting = state.forgetting
+    if forgetting.period_ns and time_ns - state.time_ns >= forgetting.period_ns // MARKS_PER_PERIOD:
+        before = Mark(state.index, state.time_ns, state.clock_ns, forgetting.swept.oldest_ns)
+        forgetting.marks += [before, evolve(before, index=index, time_ns=time_ns)]
+
+
+def _expire_replies(state: State, cutoff_ns: int) -> int:
+    """Returns a time before which no remaining reply was made."""
+    forgetting = state.forgetting
+    expired = [mark for mark in forgetting.marks if mark.time_ns <= cutoff_ns]
+    if not expired:
+        return forgetting.marks[0].time_ns
+    last = expired[-1]
+    if last != forgetting.expired:
+        forgetting.expired = last
+        state.sessions.erase_replies(last.index, EXPIRED_TEXT)
+        state.receipts.erase_replies(last.clock_ns, EXPIRED_TEXT)
+    return max(mark.time_ns for mark in forgetting.marks if mark.index <= last.index + 1)
+
+
+def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
+    """The date of the oldest copy that is left. Notes what keeps it, if it should be gone."""
+    forgetting = state.forgetting
+    forgetting.exporter, forgetting.parked_timer = "", 0
+    events_ns = state.events.oldest_ns or state.time_ns
+    parked_ns, timer = min(
+        (
+            (max(parked.deadline_ns, forgetting.swept.oldest_ns), id)
+            for id, parked in state.timers.parked.items()
+            if parked.deadline_ns > CANCELLED_NS or forgetting.swept.oldest_ns
+        ),
+        default=(state.time_ns, 0),
+    )
+    if events_ns <= min(parked_ns, cutoff_ns):
+        holds = state.streams.holds.items()
+        waiting = ((hold.position, name) for name, hold in holds if not hold.dropped)
+        _, forgetting.exporter = min(waiting, default=(None, ""))
+    elif parked_ns <= cutoff_ns:
+        forgetting.parked_timer = timer
+    return min(replies_ns, events_ns, parked_ns)

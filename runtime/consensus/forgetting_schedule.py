@@ -1,0 +1,182 @@
+"""Makes a replica forget deleted data within a period (`--forget-after`), and reports if it cannot.
+
+The leader writes sweeps, which put the period into the log and clear the state of old events and
+replies (actors/machine/sweeps.py). Each replica then follows the log's period, whatever its own
+option says: it takes snapshots by time, and starts a segment with each, so that the usual compaction
+removes the older files. The delays add up, to about three quarters of the period:
+
+    events and replies stay in the state        1/4, and up to 1/16 until a sweep finds them
+    the older of two snapshots holds that state  2 x 3/16 at most
+
+Files that are older than that, after an outage or a jump of the clock, are replaced at once. Nothing
+here removes a file: the journal does, and only when it has verified two newer snapshots.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from attrs import define, field
+
+from ...actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Sweep
+from ...raft import Raft
+from ...shm import Counters
+from ..protocol import slots
+from ..protocol.forgetting_slots import pack_new_segment
+from ..protocol.oldest_copy import Keeper
+from ..replica.clock import Clock
+from ..replica.config import NS_PER_S
+from .log_compaction import LogCompaction
+
+SWEEP_NS_MAX = 300 * NS_PER_S
+SNAPSHOTS_PER_PERIOD = 8
+LATE_SHARE = 0.8
+"""A file that reaches back further than this share of the period must go now."""
+
+
+class Copy(NamedTuple):
+    """The oldest copy of deleted data in one place."""
+
+    time_ns: int
+    keeper: Keeper
+    detail: str = ""
+
+
+@define(eq=False)
+class ForgettingSchedule:
+    """See the module docstring."""
+
+    raft: Raft
+    compaction: LogCompaction
+    clock: Clock
+    counters: Counters
+    journal_counters: Mapping[str, Any]
+    report: Callable[[dict[str, Any]], None]
+    wanted_ns: int | None
+    """The period that this replica sets when it leads: 0 for none, None to keep that of the log."""
+    state: Forgetting = field(factory=Forgetting, init=False)
+    """As logic last reported it."""
+    _proposed: int = field(default=0, init=False)
+    _snapshot_ns: int = field(default=0, init=False)
+    """The log time at which the last snapshot was requested."""
+
+    def take(self, state: Forgetting) -> None:
+        """Logic has applied a sweep, or restored a snapshot."""
+        if state.expired != self.state.expired and state.period_ns:
+            self.report({"expired_ns": state.expired.time_ns})
+        self.state = state
+
+    @property
+    def period_ns(self) -> int:
+        """The period in effect, or else the one that this replica waits for; 0 if there is none."""
+        return self.state.period_ns or self.wanted_ns or 0
+
+    @property
+    def _sweep_interval_ns(self) -> int:
+        return min(self.period_ns // MARKS_PER_PERIOD, SWEEP_NS_MAX)
+
+    def sweep(self, log_ns: int, propose: Callable[[bytes], int]) -> None:
+        """On a leader: propose a sweep, if one is due. `propose` returns its index, or 0."""
+        state, raft = self.state, self.raft
+        period_ns = state.period_ns if self.wanted_ns is None else self.wanted_ns
+        if raft.applied_index < min(self._proposed, raft.log.last):
+            return
+        is_time = period_ns and log_ns - state.swept.time_ns >= self._sweep_interval_ns
+        if period_ns != state.period_ns or is_time:
+            ticks = raft.config.election_ticks
+            absent = sorted(id for id, peer in raft.progress.items() if not peer.is_heard(ticks))
+            oldest_ns = min((copy.time_ns for copy in self._own_copies()), default=0)
+            self._proposed = propose(Sweep(period_ns, oldest_ns, tuple(absent)).encode())
+
+    def poll(self, *, may_snapshot: bool) -> None:
+        """Request a snapshot if one is due, and publish the date of the oldest copy."""
+        period_ns, now_ns = self.state.period_ns, self.raft.log.last_time_ns
+        late_ns = now_ns - int(LATE_SHARE * period_ns) if period_ns else 0
+        files = self._files() if period_ns else []
+        # A peer that is this far behind gets a snapshot instead of the log.
+        self.compaction.is_log_too_old = any(
+            copy.keeper is Keeper.LOG and copy.time_ns < late_ns for copy in files
+        )
+        # After a jump of log time, a snapshot is of use only once the next sweep is in it.
+        is_swept = now_ns - self.state.swept.time_ns <= 2 * self._sweep_interval_ns
+        if period_ns and may_snapshot and is_swept:
+            useless_ns = min(late_ns, self.state.swept.oldest_ns)
+            if any(copy.time_ns < useless_ns for copy in files):
+                self._snapshot_after(self._sweep_interval_ns // 2)
+            else:
+                self._snapshot_after(
+                    int(period_ns / SNAPSHOTS_PER_PERIOD * self.compaction.share())
+                )
+        copy, counters = self.oldest_copy(), self.counters.counters
+        counters["forget_after_s"].set(self.period_ns // NS_PER_S)
+        counters["oldest_copy_s"].set(copy.time_ns // NS_PER_S if copy else 0)
+        counters["oldest_copy_keeper"].set(copy.keeper if copy else 0)
+
+    def _snapshot_after(self, interval_ns: int) -> None:
+        compaction, now_ns = self.compaction, self.raft.log.last_time_ns
+        snapshots, journal = compaction.snapshots, compaction.journal
+        if now_ns - self._snapshot_ns < interval_ns or snapshots.busy:
+            return
+        if (
+            compaction.feed.fed > snapshots.taken
+            and journal.room() >= 4 * slots.ENTRY_OVERHEAD_BYTES
+        ):
+            self._snapshot_ns = now_ns
+            journal.write(pack_new_segment())
+            snapshots.want(slots.BY_SCHEDULE)
+
+    # The oldest copy
+
+    def oldest_copy(self) -> Copy | None:
+        """The date of the oldest copy, and what keeps it; None without a period. If it is overdue,
+        a cause is named rather than the files that it has left behind."""
+        absent = self.state.absent.items() if self.period_ns else ()
+        copies = self._own_copies() + [
+            Copy(time_ns, Keeper.ABSENT_MEMBER, f"replica {id}") for id, time_ns in absent
+        ]
+        if not copies:
+            return None
+        overdue_ns = self.clock.wall_ns() - self.period_ns
+        causes = [copy for copy in copies if copy.keeper > Keeper.LOG and copy.time_ns < overdue_ns]
+        return min(causes or copies)._replace(time_ns=min(copies).time_ns)
+
+    def status(self) -> dict[str, Any] | None:
+        """For `leftfold status`."""
+        copy = self.oldest_copy()
+        if copy is None:
+            return None
+        return {
+            "period_s": self.period_ns // NS_PER_S,
+            "oldest_copy_s": copy.time_ns // NS_PER_S,
+            "overdue": copy.time_ns < self.clock.wall_ns() - self.period_ns,
+            "kept_by": copy.keeper.label,
+            "detail": copy.detail,
+        }
+
+    def _own_copies(self) -> list[Copy]:
+        state = self.state
+        if not state.period_ns:
+            return [Copy(self._log_begin_ns(), Keeper.STALLED_LOG)] if self.period_ns else []
+        keeper, detail = Keeper.STATE, ""
+        if self.clock.wall_ns() - state.swept.time_ns > state.period_ns // SNAPSHOTS_PER_PERIOD:
+            keeper = Keeper.STALLED_LOG
+        elif state.exporter:
+            keeper, detail = Keeper.EXPORTER, state.exporter
+        elif state.parked_timer:
+            keeper, detail = Keeper.PARKED_TIMER, f"id {state.parked_timer}"
+        copies = [Copy(state.swept.oldest_ns, keeper, detail), *self._files()]
+        if keeper is Keeper.STALLED_LOG:  # Then the files cannot be replaced either.
+            return [min(copies)._replace(keeper=keeper)]
+        return copies
+
+    def _files(self) -> list[Copy]:
+        failure = self.compaction.snapshots.failure and "the last snapshot failed"
+        copies = [Copy(self._log_begin_ns(), Keeper.LOG, failure)]
+        if index := self.journal_counters["oldest_snapshot_index"].value:
+            marks = self.state.marks
+            mark = next((mark for mark in reversed(marks) if mark.index <= index), marks[0])
+            copies.append(Copy(mark.oldest_ns, Keeper.SNAPSHOT, failure))
+        return copies
+
+    def _log_begin_ns(self) -> int:
+        begin_ns: int = self.journal_counters["log_begin_ms"].value * (NS_PER_S // 1_000)
+        return begin_ns or self.raft.log.last_time_ns or self.clock.wall_ns()

@@ -1,0 +1,28 @@
+"""The messages of a replica that forgets old data (runtime/consensus/forgetting_schedule.py)."""
+
+import msgspec
+from attrs import evolve
+
+from ...actors.machine_state.forgetting import Forgetting
+from .slots import FORGETTING, HEADER, HEADER_BYTES, NEW_SEGMENT, pack_text
+
+
+def pack_forgetting(forgetting: Forgetting, bytes_max: int) -> bytes:
+    """Logic tells consensus how far the state has been cleared. If not all marks fit, every other
+    one is left out, which can only make a snapshot seem older than it is."""
+    marks = forgetting.marks
+    while True:
+        body = msgspec.msgpack.encode(evolve(forgetting, marks=marks))
+        if HEADER_BYTES + len(body) <= bytes_max or len(marks) <= 1:
+            return pack_text(FORGETTING, 0, body)
+        marks = marks[::2]
+
+
+def unpack_forgetting(slot: memoryview) -> Forgetting:
+    """Read a FORGETTING slot."""
+    return msgspec.msgpack.decode(bytes(slot[HEADER_BYTES:]), type=Forgetting)
+
+
+def pack_new_segment() -> bytes:
+    """Consensus tells the journal to end the current segment, so that it can be removed later."""
+    return HEADER.pack(HEADER_BYTES, NEW_SEGMENT, 0)

@@ -1,0 +1,20 @@
+"""How a replica reports what keeps its oldest copy of deleted data, in its status and counters."""
+
+from enum import IntEnum
+
+
+class Keeper(IntEnum):
+    """The value of the counter `oldest_copy_keeper`."""
+
+    STATE = 0
+    SNAPSHOT = 1
+    LOG = 2
+    EXPORTER = 3
+    PARKED_TIMER = 4
+    ABSENT_MEMBER = 5
+    STALLED_LOG = 6
+
+    @property
+    def label(self) -> str:
+        """Its name in `status` and in the metrics."""
+        return self.name.lower().replace("_", " ")

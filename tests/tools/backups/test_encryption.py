@@ -1,0 +1,200 @@
+"""Encrypted backups: in every kind of target, readable by `age`, and never plain text."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+import pytest
+from paths import ROOT
+from processes.command import start
+from samples.age_keys import new_key
+from samples.written_log import LAST, written_deposits
+from services.s3 import mock_bucket
+
+from leftfold.tools.backups import encryption, stores
+from leftfold.tools.cli import call
+from leftfold.tools.history.log_reader import open_history
+
+needs_pyrage = pytest.mark.needs("pyrage")
+needs_age = pytest.mark.skipif(not shutil.which("age"), reason="needs the program age")
+
+
+@pytest.fixture(autouse=True)
+def data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The current directory has `data`, and `tmp` for temporary files."""
+    written_deposits(tmp_path / "data").close()
+    (tmp_path / "tmp").mkdir()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "tmp"))
+
+
+def restores(backup: str, *options: str) -> bool:
+    directory = Path(tempfile.mkdtemp(dir="."))
+    return (
+        call(["restore", backup, str(directory), *options]) == 0
+        and open_history(directory).last == LAST
+    )
+
+
+def everything() -> set[Path]:
+    return set(Path().rglob("*"))
+
+
+@needs_pyrage
+@pytest.mark.parametrize(
+    "target",
+    [
+        *("one.tar.age", "one.tar", "folder"),
+        pytest.param("series --keep 2", marks=pytest.mark.campaign),
+    ],
+)
+def test_any_of_the_keys_restores_and_only_encrypted_bytes_are_stored(target: str, capsys):
+    keys = [f"--encrypt-to={new_key(Path(name))}" for name in ("a", "b")]
+    new_key(Path("other"))
+    before, name = everything(), target.split()[0]
+
+    assert call(["backup", "data", *target.split(), *keys]) == 0
+
+    (stored,) = (path for path in everything() - before if path.is_file())
+    assert stored.read_bytes().startswith(b"age-encryption.org/v1\n")
+    assert b"identity.json" not in stored.read_bytes()
+    assert stored.stat().st_mode & 0o077 == 0
+    assert restores(name, "--identity", "a")
+    assert restores(name, "--identity", "other", "--identity", "b")
+    assert not restores(name) and "--identity" in capsys.readouterr().err
+    assert not restores(name, "--identity", "other") and "other keys" in capsys.readouterr().err
+    assert not restores(name, "--identity", "data/identity.json")
+    assert "no usable secret key" in capsys.readouterr().err
+    if " " not in target:
+        assert call(["backup", "data", name, *keys]) == 1, "nothing is overwritten"
+
+
+@needs_pyrage
+@pytest.mark.campaign
+def test_s3_and_pipes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    key = new_key(Path("key"))
+    with mock_bucket(tmp_path, monkeypatch) as url:
+        assert call(["backup", "data", url, "--encrypt-to", key]) == 0
+        (name,) = stores.open_store(url).sizes()
+        assert stores.open_store(url).get(name, tmp_path).read_bytes().startswith(b"age-")
+        assert restores(url, "--identity", "key")
+
+    with open(os.devnull, "r+b") as nothing, Path("piped").open("w+b") as piped:
+        backup = ["backup", "data", "-", "--encrypt-to", key]
+        assert start(backup, (nothing, piped, nothing), tmp_path).wait(60) == 0
+        assert os.pread(piped.fileno(), 4, 0) == b"age-"
+        piped.seek(0)
+        restore = ["restore", "-", "restored", "--identity", "key"]
+        assert start(restore, (piped, nothing, nothing), tmp_path).wait(60) == 0
+    assert open_history(Path("restored")).last == LAST
+
+
+@needs_pyrage
+def test_a_truncated_or_altered_backup_is_refused_and_leaves_nothing(capsys):
+    import pyrage
+
+    key = new_key(Path("key"))
+    assert call(["backup", "data", "plain.tar"]) == 0
+    # The padding adds pieces, so that the whole tar decrypts before the damage is found.
+    padded = Path("plain.tar").read_bytes() + bytes(2 * encryption.PIECE_BYTES)
+    good = pyrage.encrypt(padded, encryption.parse_recipients([key]))
+    last_piece = len(padded) % encryption.PIECE_BYTES + encryption.TAG_BYTES
+    places = (30, 90, 400, len(good) // 2, len(good) - 1)
+    damaged = [good[:end] for end in (5, *places, len(good) - last_piece)] + [good + b"\0"]
+    damaged += [good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :] for at in (0, *places)]
+
+    for content in damaged:
+        Path("bad.tar.age").write_bytes(content)
+        before = everything()
+        assert call(["restore", "bad.tar.age", "restored", "--identity", "key"]) == 1
+        assert "bad.tar.age" in capsys.readouterr().err
+        assert everything() == before
+    Path("good.tar.age").write_bytes(good)
+    assert restores("good.tar.age", "--identity", "key")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("backup data b.tar --encrypt-to", "backup data - --encrypt-to"),
+        *(
+            "backup data b --every 1h --encrypt-to",
+            "run counters:first --backup b --backup-encrypt-to",
+        ),
+    ],
+)
+def test_without_the_library_nothing_is_written(command: str, monkeypatch, capsys):
+    monkeypatch.setitem(sys.modules, "pyrage", None)
+    before = everything()
+
+    assert call([*command.split(), "age1key"]) == 1
+
+    output = capsys.readouterr()
+    assert "pip install pyrage" in output.err and not output.out
+    assert everything() == before
+
+
+@needs_pyrage
+def test_a_wrong_key_or_a_short_write_fails_the_backup(monkeypatch, capsys):
+    import pyrage
+
+    key = new_key(Path("key"))
+    secret, before = Path("key").read_text().split()[-1], everything()
+    for wrong in ("", secret, key[:-1]):
+        assert call(["backup", "data", "b.tar", f"--encrypt-to={wrong}"]) == 1
+        error = capsys.readouterr().err
+        assert "not a public key" in error and secret not in error
+
+    monkeypatch.setattr(
+        pyrage,
+        "encrypt_io",
+        lambda plain, to, keys: to.write(pyrage.encrypt(plain.read(), keys)[:-9]),
+    )
+    assert call(["backup", "data", "b.tar", "--encrypt-to", key]) == 1
+    assert "incomplete" in capsys.readouterr().err
+    assert everything() == before
+
+
+@needs_pyrage
+def test_an_ssh_key_works_too():
+    from cryptography.hazmat.primitives import serialization as forms
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+    key = Ed25519PrivateKey.generate()
+    secret = key.private_bytes(
+        forms.Encoding.PEM, forms.PrivateFormat.OpenSSH, forms.NoEncryption()
+    )
+    Path("id").write_bytes(secret)
+    public = key.public_key().public_bytes(forms.Encoding.OpenSSH, forms.PublicFormat.OpenSSH)
+
+    assert call(["backup", "data", "b.tar.age", "--encrypt-to", f"{public.decode()} ann@host"]) == 0
+    assert restores("b.tar.age", "--identity", "id")
+
+
+@needs_pyrage
+@needs_age
+@pytest.mark.campaign
+def test_the_example_of_the_manual_and_the_program_age_in_both_directions():
+    def shell(script: str) -> None:
+        path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+        subprocess.run(["sh", "-ec", script], check=True, env=os.environ | {"PATH": path})
+
+    page = (ROOT / "docs/operations/backup-restore.md").read_text()
+    Path("data").rename("leftfold-data")
+    shell(re.search(r"```sh\n(age-keygen.*?)```", page, re.DOTALL)[1])
+    assert open_history(Path("decrypted")).last == LAST
+
+    shell("age --decrypt -i key.txt -o plain.tar monday.tar.age")
+    with tarfile.open("plain.tar") as archive:
+        assert json.load(archive.extractfile("identity.json"))["app"]
+    assert restores("plain.tar")
+
+    for options in ("", "--armor"):
+        shell(f"age {options} -r $(age-keygen -y key.txt) plain.tar > theirs.tar.age")
+        assert restores("theirs.tar.age", "--identity", "key.txt")

@@ -1,0 +1,105 @@
+"""Encrypts backups to public keys, and decrypts them, in the age format (age-encryption.org).
+
+The cryptography is pyrage's, an optional dependency. Whoever takes a backup has only public keys and
+cannot read the result, so a backup is verified before it comes here. Decryption authenticates piece
+by piece: its output may be used only once it has returned. No message quotes a key.
+"""
+
+from collections.abc import Sequence
+from importlib import import_module
+from pathlib import Path
+from typing import Any, BinaryIO
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.durable_files import create_private
+
+SUFFIX = ".age"
+MAGICS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
+PIECE_BYTES, TAG_BYTES, NONCE_BYTES = 64 * 1024, 16, 16
+
+
+def _pyrage() -> Any:
+    try:
+        return import_module("pyrage")
+    except ImportError:
+        raise OperatorError(
+            "Encrypted backups need pyrage, which is not installed: pip install pyrage."
+        ) from None
+
+
+def parse_recipients(keys: Sequence[str]) -> list[Any]:
+    """The recipients for these public keys. Raises OperatorError, also if pyrage is missing."""
+    recipients: list[Any] = []
+    for number, key in enumerate(keys, 1):
+        pyrage = _pyrage()
+        kind = pyrage.ssh if key.startswith("ssh-") else pyrage.x25519
+        try:
+            recipients.append(kind.Recipient.from_str(key.strip()))
+        except pyrage.RecipientError:
+            raise OperatorError(
+                f"Key {number} to encrypt to is not a public key: give one that begins with age1, "
+                "as `age-keygen -y` prints it, or with ssh-ed25519 or ssh-rsa."
+            ) from None
+    return recipients
+
+
+def encrypt(source: Path, recipients: Sequence[Any]) -> Path:
+    """Write the encrypted file next to the source, and return it. Raises OSError."""
+    pyrage, target = _pyrage(), source.with_name(source.name + SUFFIX)
+    try:
+        with source.open("rb") as plain, create_private(target) as encrypted:
+            pyrage.encrypt_io(plain, encrypted, list(recipients))
+    except pyrage.EncryptError as error:
+        raise OSError(0, f"encryption failed ({error})") from None
+    # pyrage ignores an error in its last write.
+    size = source.stat().st_size
+    payload_bytes = NONCE_BYTES + size + TAG_BYTES * max(1, -(-size // PIECE_BYTES))
+    with target.open("rb") as encrypted:
+        has_header = any(line.startswith(b"--- ") for line in encrypted)
+        if not has_header or encrypted.tell() + payload_bytes != target.stat().st_size:
+            raise OSError(0, "the encrypted file is incomplete")
+    return target
+
+
+def is_encrypted(start: bytes) -> bool:
+    """Whether a file begins like an encrypted one. A pipe may have delivered only a few bytes."""
+    return bool(start) and any(magic.startswith(start[: len(magic)]) for magic in MAGICS)
+
+
+def decrypt(source: BinaryIO, target: BinaryIO, name: str, key_files: Sequence[Path]) -> None:
+    """Decrypt the backup of this name. Raises OperatorError, and OSError if a file fails."""
+    if not key_files:
+        raise OperatorError(
+            f"{name} is encrypted: name the file of its secret key with --identity."
+        )
+    pyrage = _pyrage()
+    identities = [identity for path in key_files for identity in _read_identities(path)]
+    try:
+        pyrage.decrypt_io(source, target, identities)
+    except (pyrage.DecryptError, OSError) as error:
+        if isinstance(error, OSError) and error.errno:
+            raise
+        raise OperatorError(
+            f"Cannot decrypt {name}: {str(error).lower()}. It is truncated or altered, or was "
+            "encrypted to other keys: use another backup, or another --identity."
+        ) from None
+
+
+def _read_identities(path: Path) -> list[Any]:
+    pyrage = _pyrage()
+    try:
+        content = path.read_bytes()
+        if b"PRIVATE KEY-----" in content:
+            return [pyrage.ssh.Identity.from_buffer(content)]
+        lines = (line.strip() for line in content.decode("utf-8-sig").splitlines())
+        keys = [line for line in lines if line and not line.startswith("#")]
+        if keys:
+            return [pyrage.x25519.Identity.from_str(key) for key in keys]
+    except OSError as error:
+        raise OperatorError(f"Cannot read the secret key in {path}: {error.strerror}.") from None
+    except (pyrage.IdentityError, UnicodeDecodeError):
+        pass
+    raise OperatorError(
+        f"{path} holds no usable secret key: name a file that `age-keygen` wrote, or an SSH key "
+        "without a passphrase."
+    )

@@ -1,0 +1,39 @@
+"""The date of a replica's oldest copy of deleted data, for `leftfold status`.
+
+Consensus finds it (runtime/consensus/forgetting_schedule.py). That of the backups is in
+backup_record.py.
+"""
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Any
+
+from ...runtime.protocol.oldest_copy import Keeper
+from ..terminal.periods import period_text
+
+REMEDIES = {
+    Keeper.STATE: "the next sweep should remove it",
+    Keeper.SNAPSHOT: "two more snapshots replace it",
+    Keeper.LOG: "two more snapshots replace it",
+    Keeper.EXPORTER: "run it, or release its hold with `leftfold streams`",
+    Keeper.PARKED_TIMER: "retry or discard it with `leftfold parked`",
+    Keeper.ABSENT_MEMBER: "start it, or remove it and delete its directory",
+    Keeper.STALLED_LOG: "forgetting needs a leader, room on its disk and cluster version 7",
+}
+
+
+def date_text(time_s: float) -> str:
+    """A Unix time, in this machine's time zone."""
+    return f"{datetime.fromtimestamp(time_s, UTC).astimezone():%Y-%m-%d %H:%M:%S %Z}"
+
+
+def forgetting_lines(status: dict[str, Any] | None) -> Iterator[str]:
+    """What consensus has answered, in human-readable form."""
+    if status is None:
+        return
+    period, date = period_text(status["period_s"]), date_text(status["oldest_copy_s"])
+    yield f"forgets after {period}: the oldest copy of deleted data dates from {date}"
+    if status["overdue"]:
+        keeper, detail = status["kept_by"], status["detail"] and f" ({status['detail']})"
+        remedy = next((text for kind, text in REMEDIES.items() if kind.label == keeper), "")
+        yield f"forgetting is OVERDUE, held back by: {keeper}{detail}; {remedy}"
