@@ -26,6 +26,7 @@ HEXADECIMAL = re.compile(r"-?0x[0-9a-f]+")
 FRACTIONAL = re.compile(r"-?\d+(\.\d+|(\.\d+)?[eE][-+]?\d{1,9})")
 BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
 _TEXTS = tuple(row.info for row in FIELD_TYPES if row.group == "text")
+_FREE_TEXTS = (inspect.StrType, inspect.DecimalType)
 _ARRAYS = tuple(row.info for row in FIELD_TYPES if row.group == "array")
 NESTING = frozenset[type]((dict, list))
 # A float would round a number that is meant for a Decimal.
@@ -89,12 +90,25 @@ def _translated(data: Any, info: inspect.Type, *, is_key: bool = False) -> Any:
     if data == "-0" and _find(members, inspect.DecimalType):
         return Decimal(data)  # Unless it is strict, msgspec would read the integer 0.
     if type(data) is str:
-        return data if _find(members, _TEXTS) else _from_text(data, members)
+        # No bytes, date or UUID is written as "inf", so beside those it is the float.
+        rivals = _FREE_TEXTS if data in NON_FINITE else _TEXTS
+        return (
+            data
+            if _find(members, rivals) or _is_constant(data, members)
+            else _from_text(data, members)
+        )
     if type(data) is list:
         return _from_array(cast(list[Any], data), members, is_key)
     if type(data) is dict:
         return _from_object(cast(dict[str, Any], data), members, is_key)
     return data
+
+
+def _is_constant(text: str, members: list[inspect.Type]) -> bool:
+    """Whether a Literal or an Enum among the members has this value."""
+    literals = (member.values for member in members if isinstance(member, inspect.LiteralType))
+    enums = (member.cls for member in members if isinstance(member, inspect.EnumType))
+    return text in chain(*literals, (constant.value for constant in chain(*enums)))
 
 
 def _float(number: Decimal) -> float:

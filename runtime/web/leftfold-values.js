@@ -173,7 +173,9 @@ function write(out, type, value, where, schema) {
     if (classes.size > 1 && classes.has(value?.[TAG])) {
       return writeFields(out, [[TAG, "str"], ...schema.classes[classes.get(value[TAG])]], value, where, schema);
     }
-    for (const member of of.filter(member => classes.size < 2 || parts(member)[0] !== "class")) {
+    // A float takes every number, so an enum or a literal gets the first choice.
+    const members = of.filter(member => member !== "float" && (classes.size < 2 || parts(member)[0] !== "class"));
+    for (const member of of.includes("float") ? [...members, "float"] : members) {
       try {
         return write(out, member, value, where, schema);
       } catch (error) {

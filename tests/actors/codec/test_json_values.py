@@ -4,7 +4,7 @@ import json
 import math
 from datetime import date
 from decimal import Decimal
-from typing import Any
+from typing import Any, Literal
 
 import attrs
 import msgspec
@@ -104,6 +104,17 @@ def test_fields_keep_the_order_that_each_format_was_released_with():
 def test_a_member_of_a_union_has_its_tag_even_on_its_own():
     message_of(Cash | Voucher)
     assert to_plain(Cash(1), STATE) == to_plain(Cash(1)) == {"$type": "Cash", "cents": 1}
+
+
+@pytest.mark.parametrize("rival", [bytes, date, Literal["none"], Literal["inf"]])
+def test_an_infinity_is_read_beside_text_that_cannot_spell_it(rival):
+    assert decode_json(b'{"value": "-inf"}', message_of(rival | float)).value == -math.inf
+
+
+def test_a_constant_that_looks_like_an_infinity_stays_one():
+    assert decode_json(
+        b'{"value": ["inf", "-inf"]}', message_of(list[Literal["inf"] | float])
+    ).value == ["inf", -math.inf]
 
 
 def test_a_decimal_beside_pairs_keeps_all_its_digits():

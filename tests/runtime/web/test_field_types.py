@@ -1,6 +1,7 @@
 """Every supported type, nested in every other, in the readers that need no replica: query strings,
 OpenAPI, the JavaScript client, export, import and the console."""
 
+import enum
 import json
 import math
 import re
@@ -218,6 +219,13 @@ def test_javascript_confuses_neither_names_nor_containers(tmp_path):
         tmp_path, "written(given, { either: [7], valueOf: 5 })", web_schema.web_schema(app)
     )
     assert app.decode(1, bytes.fromhex(body)) == Put([7], 1, 5, 3)
+
+
+def test_javascript_prefers_a_constant_to_a_float(tmp_path):
+    Level = enum.IntEnum("Level", {"LOW": 1})
+    app, Put, _ = app_of({"levels": list[float | Level]})
+    body = in_node(tmp_path, "written(given, { levels: [1, 2] })", web_schema.web_schema(app))
+    assert repr(app.decode(1, bytes.fromhex(body))) == repr(Put([Level.LOW, 2.0]))
 
 
 def test_javascript_never_rounds_or_wraps_a_key(tmp_path):

@@ -119,7 +119,7 @@ class Model:
             sent = (call.actor, call.key), self.message(call)
             command = self._log(before, via, caller, *sent, "FORBIDDEN")
             if via == "on_leave":
-                self._tick(call, via, caller, "left")
+                self.tick(call, via, caller, "left")
             return command
         status, reason = ("OK", None) if route.later else self._write(call)
         if call.route == "catch" and call.ending in ("reject", "raise"):
@@ -137,9 +137,9 @@ class Model:
         elif route.later:
             self._run_later(call)
         if route.later == "timer":
-            self._tick(call, "timer", None, "tick")
+            self.tick(call, "timer", None, "tick")
         if via == "on_leave":
-            self._tick(call, via, caller, "left")
+            self.tick(call, via, caller, "left")
         return command
 
     def _run_later(self, call):
@@ -153,7 +153,7 @@ class Model:
         message = type_, type_.of(call.value, call.ending)
         self._log(before, LATER[later], None, (call.actor, call.key), message, status, reason)
 
-    def _tick(self, call, via, caller, method):
+    def tick(self, call, via, caller, method):
         actor, before = self.actors[call.actor], self.state
         self._update(call, {len(actor.fields) + 1: (self.ticks(call) or 0) + 1})
         type_ = Class(actor.message_name(method), ())

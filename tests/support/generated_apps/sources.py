@@ -116,6 +116,10 @@ def _can_be_left(call, field):
 def _on_leave(world, call):
     actor = world.model.actors[call.actor]
     signal = json.dumps(actor.message_name("left").rpartition(".")[2])
+    if call.route == "delete" and world.model.ticks(call) == 1:
+        # The signal will create the actor again with one tick, which would look like no change.
+        world.blocking.ask(call.key, world.evaluate(f"{actor.message_name('left')}()"))
+        world.model.tick(call, "client", CONFIDANT, "left")
     world.page.run(f"""
         const leaver = connect({json.dumps(LEAVER)});
         try {{
