@@ -63,7 +63,7 @@ def web(
     config: Path | None = None,
     json: bool = False,
     end_with: Pid = None,
-    listening_fd: Annotated[int | None, Parameter(show=False)] = None,
+    listening_fd: Annotated[int | None, between(3, 1 << 20), Parameter(show=False)] = None,
 ) -> int:
     """Serve an app to browsers, until Ctrl-C.
 
