@@ -5,6 +5,7 @@ a member's hash is an address. A replay within one process would see the same ad
 `Folded.check_replay` reverses such sets instead, and sees whether any result changes.
 """
 
+from collections.abc import Iterable
 from typing import Any, ClassVar, cast
 
 from .. import _native
@@ -39,7 +40,7 @@ def call_mode() -> int:
 
 def _other_order(members: list[Any]) -> list[Any] | None:
     """None if their order is the same in every process."""
-    kind = next(filter(None, map(_hashed_by_address, members)), "")
+    kind = _first_hashed_by_address(members)
     if not kind or len(members) < 2:
         return None
     ReversedSets.suspect = (
@@ -49,14 +50,18 @@ def _other_order(members: list[Any]) -> list[Any] | None:
     return members[::-1]
 
 
-def _hashed_by_address(value: object) -> str:
-    """What within the value has such a hash; empty if nothing has."""
-    cls = cast(type[Any], type(value))
-    if value is None:
-        return "None" if RUNNING < 12 else ""
-    if cls.__hash__ is object.__hash__:
-        return f"a {cls.__name__} object"
-    parts: Any = value if isinstance(value, tuple | frozenset) else ()
-    if is_record(cls):
-        parts = [getattr(value, name, 0) for name in field_names(cls)]
-    return next(filter(None, map(_hashed_by_address, parts)), "")
+def _first_hashed_by_address(values: Iterable[Any]) -> str:
+    """What within these values has such a hash; empty if nothing has."""
+    for value in values:
+        cls = cast(type[Any], type(value))
+        if value is None:
+            kind = "None" if RUNNING < 12 else ""
+        elif cls.__hash__ is object.__hash__:
+            kind = f"a {cls.__name__} object"
+        elif is_record(cls):
+            kind = _first_hashed_by_address(getattr(value, name, 0) for name in field_names(cls))
+        else:
+            kind = _first_hashed_by_address(value if issubclass(cls, tuple | frozenset) else ())
+        if kind:
+            return kind
+    return ""

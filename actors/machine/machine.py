@@ -24,6 +24,7 @@ from attrs import Factory, define
 from .. import _native
 from ..app import App
 from ..clock.schedules import check_zones, follow_new_zones, take_run
+from ..context import Context
 from ..determinism.secure_random import mix_entropy
 from ..errors import ActorsError
 from ..limits import Limits
@@ -428,6 +429,11 @@ class Machine:
     def report_to(self, witness: Witness) -> None:
         """Tell this witness what runs from now on (witness.py)."""
         self._witness = self._executor.witness = witness
+
+    @property
+    def context(self) -> Context:
+        """The context that handlers see, for code that they call."""
+        return self._executor.context
 
     @property
     def last_error(self) -> BaseException | None:

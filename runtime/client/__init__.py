@@ -27,6 +27,7 @@ log_ids.py              an App with the ids that a cluster has assigned
 window_queue.py         `WindowQueue`, kept only for compatibility
 credentials.py          the certificate authority and the token
 history.py              a record of all calls, for consistency checkers
+tracing.py              OpenTelemetry spans that carry a position in the log
 
 session.c, request.c and subscriptions.c do the work that is needed for every message.
 """

@@ -104,14 +104,15 @@ async def send_all(
         steps = _from_async(batch, pairs, watch)
     else:
         steps = _from_iterable(batch, pairs, watch)
-    async with aclosing(steps):
-        async for _ in steps:
-            yield
-    while batch.requests:
-        await _oldest(batch)
-        yield batch.take()
-    if batch.input_error is not None and not batch.is_stopped:
-        raise batch.input_error
+    with batch.traced():
+        async with aclosing(steps):
+            async for _ in steps:
+                yield
+        while batch.requests:
+            await _oldest(batch)
+            yield batch.take()
+        if batch.input_error is not None and not batch.is_stopped:
+            raise batch.input_error
 
 
 def _oldest(batch: Batch) -> Request:

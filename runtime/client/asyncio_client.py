@@ -231,7 +231,7 @@ class Client(ClusterClient):
         if loop is not self._loop:
             self._running_loop()
         request = (  # The common case of `_request`, without the cost of two calls.
-            self._recorder is None and encode_request(self._codec.routes, key, message, is_query)
+            not self._is_observed and encode_request(self._codec.routes, key, message, is_query)
         ) or self._request(key, message, is_query)
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
         request.loop, request.deadline_s = loop, due_s

@@ -5,7 +5,8 @@ the call ends, each command that it took from its input has an outcome. No I/O; 
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import islice
 from typing import Any, TypeAlias, TypeVar
 
@@ -15,6 +16,7 @@ from ...actors._native import encode_request, submit_pairs, take_replies
 from ...actors.errors import Rejected
 from ...actors.message import Command
 from ...actors.schema.routes import Key
+from . import tracing
 from .errors import ClientError
 from .request import Request
 from .session import Session
@@ -37,6 +39,9 @@ class Batch:
     withdraw: Callable[[Request], Any]
     routes: dict[type, Any]
     """Messages of these classes need nothing but the encoder in C (codec.py)."""
+    is_traced: bool = False
+    _span: Any = field(default=None, init=False)
+    """The span of the batch, until it has the position of the first reply."""
     requests: deque[Request] = field(factory=deque[Request], init=False)
     """The requests whose outcomes were not taken yet, in order."""
     outcomes: list[Any] = field(factory=list[Any], init=False)
@@ -47,6 +52,21 @@ class Batch:
     """The caller wants no more of the input to be read."""
     _taking: tuple[Request | None, int] = field(default=(None, 0), init=False)
     """The request that `take` handled last, and where its outcome goes."""
+
+    @contextmanager
+    def traced(self) -> Generator[None]:
+        """Wraps the whole call. Its commands share one span, since a span costs more than a command."""
+        if not self.is_traced:
+            yield
+            return
+        span = self._span = tracing.start("ask_many", "CLIENT", {})
+        try:
+            yield
+        except Exception as error:
+            tracing.end(span, error)
+            raise
+        finally:
+            tracing.end(span)
 
     def read(self, pairs: Iterable[Item[Any]]) -> Iterator[Item[Any]]:
         """The input, which ends at its first error."""
@@ -89,6 +109,9 @@ class Batch:
         `overdue`: the deadline has passed, so give up on the remaining requests as well.
         """
         requests, outcomes = self.requests, self.outcomes
+        if self._span is not None and requests and requests[0].settled:
+            tracing.note_position(self._span, requests[0].reply)
+            self._span = None
         take_replies(requests, outcomes)
         while requests and (overdue or requests[0].settled or requests[0].overdue):
             request = requests[0]

@@ -183,16 +183,17 @@ class BlockingClient(ClusterClient):
     def _ask_many(self, pairs: Iterable[Item[Any]], deadline: float) -> list[Any]:
         batch, has_more, in_time = self._batch(), True, True
         try:
-            unread = batch.read(pairs)
-            while has_more or batch.requests:
-                if has_more:
-                    count = batch.room if in_time else CHUNK
-                    has_more = len(batch.add(unread, count)) == count
-                if in_time and batch.requests and not batch.requests[0].settled:
-                    in_time = self._pump(deadline, wait=not (has_more and batch.room))
-                batch.take(overdue=not in_time)
-            if batch.input_error is not None:
-                raise batch.input_error
+            with batch.traced():
+                unread = batch.read(pairs)
+                while has_more or batch.requests:
+                    if has_more:
+                        count = batch.room if in_time else CHUNK
+                        has_more = len(batch.add(unread, count)) == count
+                    if in_time and batch.requests and not batch.requests[0].settled:
+                        in_time = self._pump(deadline, wait=not (has_more and batch.room))
+                    batch.take(overdue=not in_time)
+                if batch.input_error is not None:
+                    raise batch.input_error
         except BaseException as error:
             attach(error, batch.close())
             raise

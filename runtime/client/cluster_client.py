@@ -7,6 +7,7 @@ asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
 import ssl
 import time
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -17,6 +18,7 @@ from ...actors.schema.routes import Key, key_and_message
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from . import reconnect as addresses
+from . import tracing
 from .batch import Batch
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
 from .credentials import Credentials
@@ -81,6 +83,9 @@ class ClusterClient:
     history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
     """A file in which to record all calls as JSON lines, for a consistency checker."""
     _recorder: Recorder | None = field(default=None, init=False)
+    _is_traced: bool = field(default=False, init=False, repr=False)
+    _is_observed: bool = field(default=False, init=False, repr=False)
+    """Whether calls are recorded or traced, so that C cannot make them alone."""
     _codec: Codec = field(factory=Codec, init=False, repr=False)
     _unresolved: dict[int, Request] = field(factory=dict[int, Request], init=False, repr=False)
     """Commands whose callers stopped waiting, by number."""
@@ -196,6 +201,8 @@ class ClusterClient:
         if self.history is not None:
             history = self.history
             self._recorder = history if isinstance(history, Recorder) else Recorder(Path(history))
+        self._is_traced = tracing.is_on()
+        self._is_observed = self._is_traced or self._recorder is not None
 
     def _stop_recording(self) -> None:
         """Close the recorder, unless the caller created it."""
@@ -204,17 +211,20 @@ class ClusterClient:
 
     # A call and its outcome
 
-    def _request(self, key: Key, message: Any, is_query: bool) -> Request:
+    def _request(self, key: Key, message: Any, is_query: bool, is_single: bool = True) -> Request:
         if message is None:
             key, message = key_and_message(key, message)
         request = self._codec.request(key, message, is_query)
         if self._recorder is not None:
             request.recording = self._recorder.invoke(key, message)
+        if self._is_traced and is_single:
+            tracing.trace_call(request, message)
         return request
 
     def _batch(self) -> Batch:
         routes = self._codec.routes if self._recorder is None else {}
-        return Batch(self.session, self._request, self._outcome, self._withdraw, routes)
+        encode = partial(self._request, is_single=False)
+        return Batch(self.session, encode, self._outcome, self._withdraw, routes, self._is_traced)
 
     def _outcome(self, request: Request) -> Any:
         """The wait is over: return the reply or raise the error, and record it."""

@@ -150,7 +150,7 @@ class StateRepair:
             f"new results, start {'one replica' if has_peers else 'it'} with "
             f"--accept-difference {verdict.index}{', and the others as usual' * has_peers}. All "
             "commands are then kept, but those from here on have the results of this replay, and "
-            "one that now fails has no effect; `leftfold upgrade --check` lists those that differ."
+            "one that now fails has no effect; `leftfold upgrade --check APP` lists them."
         )
 
     # The replica that provides its snapshot

@@ -5,7 +5,9 @@ entry_io.[ch], .py    the fast path: takes an entry and passes on its outputs
 build_check.py        whether this build may replay entries of one whose sources are missing
 replay_digests.py     whether a replay produces the replies that clients got
 replay_diagnosis.py   if not, what has differed, and what to do about it
-replay_output.py      keeps a replay from repeating what handlers have logged
+replay_output.py      marks what handlers print during a replay
+handler_logs.py       gives a handler's log records their position, actor and caller
+muting.py             keeps replays and followers from repeating log records and spans
 query_guard.py        interrupts a query that takes too long, and refuses one that has crashed
 replay_check.py       whether this code can read the commands that an older build wrote
 recent_outputs.py     the last outputs, kept for comparison with other replicas

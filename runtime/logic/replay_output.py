@@ -1,10 +1,7 @@
-"""Keeps a replay from repeating what handlers have logged.
-
-While logic replays entries that were in its log at the start, `logging` is disabled, so that no old
-line raises a new alert. Lines that handlers print begin with `[replay]`.
+"""Marks what handlers print while logic replays the entries that were in its log at the start: each
+line begins with `[replay]`. What they log or trace then is muted (muting.py).
 """
 
-import logging
 import sys
 from typing import Any, TextIO
 
@@ -35,14 +32,17 @@ class MarkedStream:
 class ReplayOutput:
     """Switches the process's output between the replay and normal operation."""
 
-    _before: tuple[int, TextIO, TextIO] | None = field(default=None, init=False)
+    _before: tuple[TextIO, TextIO] | None = field(default=None, init=False)
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether the last entry that Python began to apply is a replayed one."""
+        return self._before is not None
 
     def switch(self, replays: bool) -> None:
         """The following entries are replayed, or they are new."""
         if replays and self._before is None:
-            self._before = logging.root.manager.disable, sys.stdout, sys.stderr
-            logging.disable()
+            self._before = sys.stdout, sys.stderr
             sys.stdout, sys.stderr = MarkedStream(sys.stdout), MarkedStream(sys.stderr)
         elif not replays and self._before is not None:
-            (level, sys.stdout, sys.stderr), self._before = self._before, None
-            logging.disable(level)
+            (sys.stdout, sys.stderr), self._before = self._before, None

@@ -13,6 +13,7 @@ build_slots.py            what logic tells consensus about builds
 memory_slots.py           how consensus learns what logic has freed
 forgetting_slots.py       the messages of a replica that forgets old data
 oldest_copy.py            what keeps the oldest copy of deleted data
+log_line.py               a handler's log record, from logic to the supervisor
 release.py                the number of this release, and how a replica reports it
 snapshot_file.py          the format of a snapshot file
 """

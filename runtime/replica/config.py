@@ -185,6 +185,8 @@ class ReplicaConfig:
     placement: str = ""
     """A profile of placement.py. If empty, the number of cores decides."""
     handler_budget_ms: int = 1_000
+    follower_logs: bool = False
+    """Whether handlers log and trace on a follower too."""
     query_budget_ms: int = 5_000
     hung_ms: int = 90_000
     """A process that has not run for this long is killed (runtime/supervisor/watchdog.py). It exceeds

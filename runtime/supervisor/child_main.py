@@ -384,11 +384,14 @@ def _run_logic(context: ProcessContext) -> int:
     from ...actors.determinism.python_versions import untested
     from ...actors.machine.machine import Machine
     from ...actors.machine.self_test import check_interpreter
+    from ...raft import Role
     from ..builds.build_loader import BuildLoader
     from ..builds.load_app import load_app
     from ..logic.build_check import BuildCheck
     from ..logic.digest_child import DigestChild
     from ..logic.forked_child import ForkedChild
+    from ..logic.handler_logs import HandlerLogs
+    from ..logic.muting import muted
     from ..logic.process import Logic
     from ..logic.query_guard import QueryGuard
     from ..logic.replay_digests import ReplayDigests
@@ -470,6 +473,7 @@ def _run_logic(context: ProcessContext) -> int:
     attachment, counters = _attach(context, LOGIC)
     handler_metrics = counters.words["handlers"] if recording.is_recording() else None
     spin = spin_ns(config.placement, LOGIC)
+    replay_output = ReplayOutput()
     process = Logic(
         Machine(
             app, limits, seed, position=position.words, figures=handler_metrics, load=loader.load
@@ -501,11 +505,21 @@ def _run_logic(context: ProcessContext) -> int:
             acknowledged.Acknowledged.read(directory), config.accept_difference
         ),
         query_guard=query_guard,
-        on_replay=ReplayOutput().switch,
+        on_replay=replay_output.switch,
         on_build=on_build,
         changes=loader.changes,
     )
-    duty_cycle.run(process, attachment.bell, spin, _never)
+    role = Counters.attach(directory / "counters", CONSENSUS, protected=True).counters["role"]
+    leader = list(Role).index(Role.LEADER)
+    logs = HandlerLogs(
+        lambda: process.machine,
+        position.words,
+        replay_output,
+        speaks=lambda: config.follower_logs or role.value == leader,
+    )
+    logs.install()
+    with muted(logs.is_muted):
+        duty_cycle.run(process, attachment.bell, spin, _never)
     return 0
 
 

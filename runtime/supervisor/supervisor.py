@@ -39,6 +39,7 @@ from ..errors import OperatorError
 from ..gateway.listeners import require_addresses
 from ..metrics import definitions as metrics
 from ..metrics import recording
+from ..protocol import log_line
 from ..protocol.release import Release
 from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
@@ -452,12 +453,14 @@ class Supervisor:
             except BlockingIOError:
                 return
             *lines, child.printed = (child.printed + data).split(b"\n")
-            if child.printed and (not data or len(child.printed) > PRINTED_BYTES_MAX):
+            is_record = log_line.MARK.encode() in child.printed
+            bytes_max = log_line.LINE_BYTES_MAX if is_record else PRINTED_BYTES_MAX
+            if child.printed and (not data or len(child.printed) > bytes_max):
                 lines.append(child.printed)
                 child.printed = b""
             for line in lines:
-                text = line.decode(errors="backslashreplace")
-                self.observer("output", {"process": child.name, "line": text})
+                for fields in log_line.unpack(line.decode(errors="backslashreplace")):
+                    self.observer("output", {"process": child.name, **fields})
             if not data:
                 with contextlib.suppress(KeyError):
                     self.selector.unregister(child.output)

@@ -24,6 +24,7 @@ from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import Status
 from ...actors.protocol.web_requests import KEY_REUSED, Outcome, RunOnce
 from ...actors.schema.routes import Route
+from ..client import tracing
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .browser_connection import RUN_BYTES_MAX
@@ -141,15 +142,14 @@ class HttpApi:
         key = b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
         try:
             async with asyncio.timeout(ANSWER_S_MAX):
-                if verb == "ask":
-                    idempotency_key = request.headers.get("Idempotency-Key", "")
-                    index, outcome = await self._ask(client, route, key, body, idempotency_key)
-                else:
-                    message = message_of_parameters(route.message, request.query.items())
-                    command = self._encoded(route, key, message)
-                    arguments = command.message_id, command.version, key, command.body
-                    caller = client.login.caller.encode()
-                    index, outcome = _outcome(await server.calls.query(*arguments, caller))
+                with tracing.current(route.message.__qualname__, "SERVER", {}, request.headers):
+                    if verb == "ask":
+                        idempotency_key = request.headers.get("Idempotency-Key", "")
+                        index, outcome = await self._ask(client, route, key, body, idempotency_key)
+                    else:
+                        index, outcome = await self._query(client, route, key, request)
+                    if outcome.status not in (Status.OK, Status.REJECTED):
+                        tracing.note_failure(Status(outcome.status).name)
                 return await self._respond(index, outcome)
         except TooLarge as error:
             raise _too_large(str(error)) from None
@@ -190,6 +190,14 @@ class HttpApi:
         key_type = cast(Any, route.actor.key.__name__)
         return EncodedCommand(key_type, key, id, route.versions.current, body)
 
+    async def _query(
+        self, client: Client, route: Route, key: bytes, request: web.Request
+    ) -> tuple[int, Outcome]:
+        message = message_of_parameters(route.message, request.query.items())
+        command, caller = self._encoded(route, key, message), client.login.caller.encode()
+        arguments = command.message_id, command.version, key, command.body
+        return _outcome(await self._server.calls.query(*arguments, caller))
+
     async def _ask(
         self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
     ) -> tuple[int, Outcome]:
@@ -222,6 +230,7 @@ class HttpApi:
             # Before cluster version 6, a key is a session with one request.
             return _outcome(await server.calls.command(*plain, session=digest))
         outcome = system_reply(RunOnce, reply)
+        tracing.note_reply(reply)
         return _outcome(reply) if outcome is None else (reply.index, outcome)
 
     async def _has_too_many_actors(self, client: Client, route: Route, key: bytes) -> bool:
@@ -348,6 +357,7 @@ class HttpApi:
 
 
 def _outcome(response: Response) -> tuple[int, Outcome]:
+    tracing.note_reply(response)
     outcome = Outcome(response.status, response.message_id, response.version, response.body)
     return response.index, outcome
 

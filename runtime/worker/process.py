@@ -31,6 +31,7 @@ from ...actors.protocol.system_requests import (
     ReadyEffects,
     ReadyGroup,
 )
+from ..client import tracing
 from ..client.log_ids import LogIds
 from ..client.service_client import Poll, ServiceClient
 from ..redaction import redact
@@ -143,6 +144,12 @@ class Worker:
                 task.result()
 
     async def _attempt(self, pending: PendingEffect) -> None:
+        name = self.app.messages[pending.message_id].__name__
+        attributes = {"leftfold.effect_key": pending.key, "leftfold.attempt": pending.attempts}
+        with tracing.current(name, "CONSUMER", attributes):
+            await self._run_and_report(pending)
+
+    async def _run_and_report(self, pending: PendingEffect) -> None:
         # In a task of its own, so that a function which cancels its task does not cancel the report.
         outcome = await _in_own_task(self._outcome(pending))
         if isinstance(outcome, BaseException):
@@ -177,6 +184,7 @@ class Worker:
 
     async def _fail(self, pending: PendingEffect, error: BaseException) -> None:
         reason, permanent = redact(describe_error(error)), isinstance(error, PermanentError)
+        tracing.note_failure(type(error).__name__)
         how = "permanently in" if permanent else "in"
         line = self._line_of(pending, error)
         warning = f"{self._name(pending)} failed {how} attempt {pending.attempts}: {reason}{line}"

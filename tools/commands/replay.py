@@ -57,6 +57,7 @@ def replay(
     app: str | None = None,
     pdb: bool = False,
     json: bool = False,
+    logs: bool = False,
 ) -> None:
     """Replay a replica's log to a position, and show the state there.
 
@@ -83,12 +84,15 @@ def replay(
         each entry.
     pdb
         Stop in the debugger, in the handler of the last command.
+    logs
+        Let handlers log and trace again, to wherever the app sends that.
     json
         Print the whole state as one JSON object.
     """
     history = open_history(directory)
     restart_in_environment_of(history.identity)
     # What the app prints must not get into the JSON.
+    Replay.shows_logs = logs
     with redirect_stdout(sys.stderr if json and not pdb else sys.stdout):
         builds = builds_of(history, app)
         index, ordinal = _last_command(

@@ -97,6 +97,7 @@ def run(
     backup_max_age: str | None = None,
     backup_encrypt_to: tuple[str, ...] = (),
     json: bool = False,
+    follower_logs: bool = False,
     end_with: Pid = None,
     listed: Annotated[bool, Parameter(show=False, negative="--unlisted")] = True,
 ) -> int:
@@ -153,6 +154,8 @@ def run(
     handler_budget_ms
         Print the stack of a handler that runs for longer than this. After five times as long, the
         replica is considered stuck and no longer reports ready.
+    follower_logs
+        Let handlers log and trace while this replica is a follower too. By default only the leader does.
     query_budget_ms
         Interrupt a query that runs for longer than this, and answer it with an error.
     drain_s
@@ -292,6 +295,7 @@ def run(
         accept_build=accept_build,
         accept_difference=accept_difference or 0,
         query_budget_ms=query_budget_ms,
+        follower_logs=follower_logs,
         placement=placement,
         handler_budget_ms=handler_budget_ms,
         drain_s=drain_s,

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from ..terminal.console import PlainConsole
 
 PLAIN_PROGRESS_S = 1.0
+LOGGING_LEVELS = {"WARNING": WARNING, "ERROR": ERROR, "CRITICAL": ERROR}
 
 
 @frozen
@@ -50,6 +51,16 @@ PROGRESS = {
     "replaying": ProgressKind("Replaying", "applied", "last", "entries"),
     "snapshotting": ProgressKind("Writing the last snapshot", "bytes", "of", "MiB", MIB),
 }
+
+
+def _origin(record: dict[str, Any]) -> str:
+    """Where a handler's log record comes from, as in `(at 12.0, Account 'ann', for bob)`."""
+    parts = [f"at {record['position']}"]
+    if record["key"] is not None:
+        parts.append(f"{record['actor']} {record['key']!r}")
+    if record["caller"]:
+        parts.append(f"for {record['caller']}")
+    return f"({', '.join(parts)})"
 
 
 def _terminal() -> "PlainConsole | None":
@@ -119,6 +130,9 @@ class Display:
                 self._print(fields["sentence"], WARNING)
             case "notice":
                 self._print(fields["sentence"], NOTICE)
+            case "output" if "position" in fields:
+                level = LOGGING_LEVELS.get(fields["level"], INFO)
+                self._print(f"{fields['process']}: {fields['line']} {_origin(fields)}", level)
             case "output":
                 self._print(f"{fields['process']}: {fields['line']}")
             case "lost":

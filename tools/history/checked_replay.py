@@ -7,13 +7,14 @@ entries have one. So if a replay stops at an entry without one, a fork continues
 
 import os
 import sys
-from contextlib import suppress
-from typing import TYPE_CHECKING, NoReturn
+from contextlib import nullcontext, suppress
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from attrs import define
 
 from ...actors.machine.machine import Machine
 from ...runtime.builds.build_loader import BuildLoader
+from ...runtime.logic.muting import muted
 from ...runtime.logic.replay_diagnosis import diagnosed
 from ...runtime.logic.replay_digests import ReplayDigests
 from ...runtime.protocol.slots import DISTANCE_MAX, EntryHeader, read_outputs_note
@@ -36,11 +37,17 @@ class CutEntry(EntryHeader):
 class Replay(Machine):
     """Entries that are applied through `replay` are checked; those through `apply_entry` are not."""
 
+    shows_logs: ClassVar[bool] = False
     _history: "History"
     _digests: ReplayDigests
     _checked: int
     """The last entry that `_digests` has seen."""
     _before_cut: str | None
+
+    def apply_entry(self, index: int, time_ns: int, kind: int, body: Any) -> bytes:
+        """As in `Machine`, without repeating what handlers have logged or traced."""
+        with nullcontext() if Replay.shows_logs else muted():
+            return super().apply_entry(index, time_ns, kind, body)
 
     def follow(self, history: "History") -> None:
         """This is the log that continues the machine's state. Call it before the first entry."""

@@ -28,11 +28,14 @@ from .log_reader import History
 from .start_point import restore_nearest
 
 Entry = tuple[EntryHeader, memoryview]
+CHANGING_RESULTS = ("PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONINTMAXSTRDIGITS", "PYTHONTZPATH")
+"""A replica does not inherit these. They remove assertions, make warnings raise, and the like."""
 
 
 def environment_of(identity: Identity) -> dict[str, str]:
     """This process's environment, adjusted to match that of the replica's processes."""
-    return os.environ | {
+    inherited = {name: value for name, value in os.environ.items() if name not in CHANGING_RESULTS}
+    return inherited | {
         "PYTHONHASHSEED": str(identity.hash_seed),
         "TZ": "UTC",
         "LC_ALL": "C.UTF-8",
@@ -40,11 +43,9 @@ def environment_of(identity: Identity) -> dict[str, str]:
 
 
 def restart_in_environment_of(identity: Identity) -> None:
-    """Start this command again with the replica's hash seed, unless it has it already."""
+    """Start this command again in that environment, unless it is in it already."""
     environment = environment_of(identity)
-    if all(
-        os.environ.get(name) == environment[name] for name in ("PYTHONHASHSEED", "TZ", "LC_ALL")
-    ):
+    if environment == os.environ and not sys.flags.optimize:
         return
     sys.stdout.flush()
     arguments = [sys.executable, "-P", "-m", "leftfold.tools", *sys.argv[1:]]

@@ -1,0 +1,139 @@
+"""OpenTelemetry spans that lead to a position in the log, for clients, the web server and workers.
+
+A process makes them only if it has set a tracer provider. Otherwise OpenTelemetry is not even imported,
+and clients keep their path in C. No span holds a message's arguments or an error's text, and a rejection
+is not an error.
+"""
+
+import sys
+from collections.abc import Generator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from attrs import define
+
+from ...actors.errors import Rejected
+from ...actors.protocol.system_requests import SYSTEM
+from ..protocol import client_frames as frames
+from .codec import frame_of
+from .history import Recording
+from .request import Request
+
+POSITION = "leftfold.position"
+
+
+def is_on() -> bool:
+    """Whether this process has a tracer provider."""
+    trace: Any = sys.modules.get("opentelemetry.trace")
+    absent = trace and (trace.ProxyTracerProvider, trace.NoOpTracerProvider)
+    return bool(trace) and not isinstance(trace.get_tracer_provider(), absent)
+
+
+def start(
+    name: str, kind: str, attributes: dict[str, Any], headers: Mapping[str, str] | None = None
+) -> Any:
+    """A new span of this SpanKind, below the one that the headers name or else the current one."""
+    from opentelemetry import propagate, trace
+
+    parent = None if headers is None else propagate.extract(headers)
+    return trace.get_tracer("leftfold").start_span(name, parent, trace.SpanKind[kind], attributes)
+
+
+def end(span: Any, error: BaseException | None = None) -> None:
+    """End a span, unless it has ended."""
+    if not span.is_recording():
+        return
+    if isinstance(error, Rejected):
+        span.set_attribute("leftfold.rejected", True)
+    elif error is not None:
+        _mark_failed(span, type(error).__name__)
+    span.end()
+
+
+def note_failure(error: str) -> None:
+    """Give the current span, if there is one, the status ERROR."""
+    if is_on():
+        _mark_failed(_current_span(), error)
+
+
+def note_reply(reply: frames.Reply | frames.Answer) -> None:
+    """Give the current span, if there is one, the position of this reply."""
+    if is_on():
+        note_position(_current_span(), reply)
+
+
+def _current_span() -> Any:
+    from opentelemetry.trace import get_current_span
+
+    return get_current_span()
+
+
+def _mark_failed(span: Any, error: str) -> None:
+    from opentelemetry.trace import StatusCode
+
+    span.set_attribute("error.type", error)
+    span.set_status(StatusCode.ERROR)
+
+
+@contextmanager
+def current(
+    name: str, kind: str, attributes: dict[str, Any], headers: Mapping[str, str] | None = None
+) -> Generator[Any]:
+    """A span that is the current one within the block; None if tracing is off."""
+    if not is_on():
+        yield None
+        return
+    from opentelemetry.trace import use_span
+
+    span = start(name, kind, attributes, headers)
+    try:
+        with use_span(span, record_exception=False, set_status_on_exception=False):
+            yield span
+    except BaseException as error:
+        end(span, error)
+        raise
+    end(span)
+
+
+def note_position(span: Any, reply: frames.Reply | frames.Answer | bytes | None) -> None:
+    """A command has its position, and a query the index of the state that answered it."""
+    if span is not None and reply is not None and span.is_recording():
+        frame = frame_of(reply)
+        is_command = isinstance(frame, frames.Reply)
+        span.set_attribute(POSITION, f"{frame.index}{f'.{frame.ordinal}' * is_command}")
+
+
+@define(eq=False)
+class TracedCall:
+    """Takes the place of a request's `recording`, and passes the outcome on to the real one."""
+
+    span: Any
+    request: Request | None
+    recording: Recording | None
+
+    def answered(self, reply: Any) -> None:
+        """It ended with this reply."""
+        self._end(None)
+        if self.recording is not None:
+            self.recording.answered(reply)
+
+    def ended(self, error: BaseException) -> None:
+        """It ended with this error."""
+        self._end(error)
+        if self.recording is not None:
+            self.recording.ended(error)
+
+    def _end(self, error: BaseException | None) -> None:
+        request, self.request = self.request, None  # The two refer to each other.
+        if request is not None:
+            note_position(self.span, request.reply if request.settled else None)
+            end(self.span, error)
+
+
+def trace_call(request: Request, message: object) -> None:
+    """Give a single command or query its span. The polls of workers and exporters get none, and
+    their commands only within another span."""
+    is_system = getattr(message, "__message_id__", None) == SYSTEM
+    if not is_system or (not request.is_query and _current_span().is_recording()):
+        span = start(type(message).__qualname__, "CLIENT", {})
+        request.recording = TracedCall(span, request, request.recording)

@@ -1,0 +1,113 @@
+"""Leads from a handler's `logging` record to its place in the log.
+
+Each record gets the attributes `leftfold_position`, `leftfold_actor`, `leftfold_key`, `leftfold_handler`
+and `leftfold_caller`, for any formatter. They have a prefix because `logging` raises if `extra` repeats
+an attribute. A record that would be printed goes to the supervisor with its level and fields
+(protocol/log_line.py). Nothing is computed until a record is made.
+"""
+
+import logging
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from attrs import define, field
+
+from ...actors.codec.json_values import STATE, to_plain
+from ...actors.machine.machine import Machine
+from ..protocol import log_line
+from ..replica.running_command import APPLYING, IDLE, MESSAGE, RUNNING
+from .replay_output import ReplayOutput
+
+NAMES = ("position", "actor", "key", "handler", "caller")
+PREFIX = "leftfold_"
+NOT_EXTRA = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime"})
+
+
+@define(eq=False)
+class HandlerLogs:
+    """The logic process's side of `logging`."""
+
+    machine: Callable[[], Machine]
+    words: memoryview
+    """Those of running_command.py."""
+    replay: ReplayOutput
+    speaks: Callable[[], bool]
+    """Whether this replica reports on the entries that it applies now. A follower does not."""
+    _diverted: set[logging.Handler] = field(factory=set[logging.Handler], init=False)
+
+    def install(self) -> None:
+        """Call it once the app is imported, which may set a record factory of its own."""
+        logging.setLogRecordFactory(partial(self._make, logging.getLogRecordFactory()))
+
+    def is_muted(self) -> bool:
+        """Whether the running handler only repeats what another process has run."""
+        is_applying = self._is_in_logic() and self.words[RUNNING] == APPLYING
+        return is_applying and (self.replay.is_replaying or not self.speaks())
+
+    def _is_in_logic(self) -> bool:
+        """A library's own threads log too."""
+        return self.words[RUNNING] != IDLE and threading.current_thread() is threading.main_thread()
+
+    def _make(
+        self, make: Callable[..., logging.LogRecord], *arguments: Any, **keywords: Any
+    ) -> logging.LogRecord:
+        record, origin = make(*arguments, **keywords), dict[str, object]()
+        if self._is_in_logic() and not self.is_muted():
+            with suppress(Exception):  # A log line must not change what its handler does.
+                origin = self._origin()
+                self._divert_printing(record.name)
+        vars(record).update({PREFIX + name: origin.get(name) for name in NAMES})
+        return record
+
+    def _origin(self) -> dict[str, object]:
+        machine = self.machine()
+        context, app = machine.context, machine.app
+        actor = context._actor  # pyright: ignore[reportPrivateUsage]
+        index, ordinal = context.position
+        is_query = self.words[RUNNING] != APPLYING
+        id = 0 if is_query or actor is None else self.words[MESSAGE]
+        route = app.commands.get(id) or app.timers.get(id)
+        route = route or (actor and app.results.get((actor.id, id)))
+        return {
+            "position": str(machine.state.index) if is_query else f"{index}.{ordinal}",
+            "actor": actor and actor.name,
+            "key": to_plain(context.key, STATE) if actor and not actor.is_keyless else None,
+            "handler": route and route.method.name,
+            "caller": context.caller,
+        }
+
+    def _divert_printing(self, name: str) -> None:
+        """Handlers may be added at any time: the first `logging.warning` adds one itself."""
+        logger, handlers = logging.getLogger(name), [logging.lastResort]
+        while logger is not None:
+            handlers += logger.handlers
+            logger = logger.parent
+        for handler in handlers:
+            is_plain = handler is logging.lastResort or type(handler) is logging.StreamHandler
+            is_printing = is_plain and getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
+            if handler is not None and is_printing and handler not in self._diverted:
+                self._diverted.add(handler)
+                handler.addFilter(partial(_send, handler))
+
+
+def _send(handler: logging.Handler, record: logging.LogRecord) -> bool:
+    """A filter that prints a handler's record itself. If that fails, `logging` does as usual."""
+    values = vars(record)
+    if values.get(f"{PREFIX}position") is None:
+        return True
+    try:
+        extra = {
+            name: value
+            for name, value in values.items()
+            if name not in NOT_EXTRA and not name.startswith(PREFIX)
+        }
+        details = {"level": record.levelname, "logger": record.name, "fields": extra}
+        origin = {name: values[PREFIX + name] for name in NAMES}
+        sys.stderr.write(log_line.pack(handler.format(record), details | origin))
+    except Exception:  # noqa: BLE001 (the application's formatter or values)
+        return True
+    return False

@@ -1,0 +1,61 @@
+"""Keeps `logging` records and OpenTelemetry spans from leaving a process that only repeats what
+another has run: a replay, or a follower.
+
+A muted call does all that it does elsewhere, up to the point of output. `logging.disable` would not do:
+a call with a wrong `extra` raises only if its record is made, so the replay would differ.
+"""
+
+import logging
+import sys
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from functools import cache
+from typing import Any
+
+BELOW_ALL_HANDLERS = logging.NOTSET - 1
+
+
+@contextmanager
+def muted(is_muted: Callable[[], bool] = lambda: True) -> Generator[None]:
+    """Within the block, mute whatever is logged or traced while `is_muted()`."""
+    make = logging.getLogRecordFactory()
+
+    def make_muted(*arguments: Any, **keywords: Any) -> logging.LogRecord:
+        record = make(*arguments, **keywords)
+        if is_muted():
+            record.levelno = BELOW_ALL_HANDLERS
+        return record
+
+    logging.setLogRecordFactory(make_muted)
+    try:
+        if "opentelemetry.trace" not in sys.modules:
+            yield
+            return
+        from opentelemetry import trace
+
+        with trace.use_span(_parent_class()(is_muted)):
+            yield
+    finally:
+        if logging.getLogRecordFactory() is make_muted:
+            logging.setLogRecordFactory(make)
+        is_muted = bool  # Another factory may have wrapped this one for good.
+
+
+@cache
+def _parent_class() -> Any:
+    from opentelemetry.trace import INVALID_SPAN_CONTEXT, NonRecordingSpan, SpanContext
+
+    unsampled = SpanContext(trace_id=1, span_id=1, is_remote=False)
+
+    class Parent(NonRecordingSpan):
+        """The default sampler drops the children of a span that was not sampled. Those of an
+        invalid one begin a trace of their own."""
+
+        def __init__(self, is_muted: Callable[[], bool]) -> None:
+            super().__init__(INVALID_SPAN_CONTEXT)
+            self._is_muted = is_muted
+
+        def get_span_context(self) -> SpanContext:
+            return unsampled if self._is_muted() else INVALID_SPAN_CONTEXT
+
+    return Parent
