@@ -51,7 +51,7 @@ class Guard:
             raise ContextMisuse(
                 f"an `allow` function returns the callers who are allowed, not {type(names).__name__}"
             )
-        return names
+        return cast(Iterable[object], names)
 
     def lists(self, actor: object, caller: str) -> bool:
         """Whether the function names the caller. A dict, a set or a Table is not scanned."""

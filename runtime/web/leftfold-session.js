@@ -94,7 +94,7 @@ export class SessionStore {
   }
 }
 
-const nameOf = (actor, key, command) => JSON.stringify([actor, String(key), command]);
+const nameOf = (actor, key, command) => JSON.stringify([actor, [key].flat().map(String), command]);
 
 /** Reconciles a page's calls of `onLeave` and `presence` with the cluster, which keeps one command for each actor and
  *  name: that of the newest call that is still in effect. */

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 from attrs import Factory, define
@@ -118,7 +118,7 @@ def _problem(boxes: dict[str, dict[str, type]], schemas: dict[type, Any]) -> dic
 
 def _describe_non_finite(schema: Any) -> None:
     """Amend every float in a schema, or in a list or dict of them."""
-    cls = cast(type, type(schema))
+    cls: type = schema.__class__
     if cls is dict and schema.get("type") == "number":
         schema |= {"type": ["number", "null"], "description": NON_FINITE}
     elif cls is dict:

@@ -186,19 +186,28 @@ def test_the_tutorial(reader: Reader):
     reader.run("leftfold run auction:app")
     reader.follow(until="leftfold up")
     with browser() as chromium:
-        tabs = [chromium.open(f"http://127.0.0.1:{reader.actual['8080']}") for _ in range(2)]
-        tabs[0].wait("document.querySelector('output').value === '150'")
-        tabs[0].run("document.querySelector('button').click()")
-        for tab in tabs:
-            tab.wait("document.querySelector('output').value === '160'")
-            chromium.close(tab)
+        port = reader.actual["8080"]
+        eve, fay = (
+            chromium.open(f"http://127.0.0.1:{port}/?user={name}") for name in ("eve", "fay")
+        )
+
+        def outbid_bob():
+            shows = "[...document.querySelectorAll('output')].map(shown => shown.value).join() === "
+            eve.wait("document.querySelector('output').value === '150'")
+            eve.run("document.querySelector('button').click()")
+            eve.wait(shows + "'160,840,live'")
+            fay.wait(shows + "'160,1000,live'")
+
+        outbid_bob()
         reader.stop()
 
+        reader.reused["8080"] = port
         reader.follow(until="sed -i 's/127")
         wait_for_cluster()
         for host, port in Layout.load(Path("leftfold-cluster")).addresses:
             reader.actual[f"{host}:7700"] = f"{host}:{port}"
         reader.follow(until="leftfold state Wallet")
+        outbid_bob()
         wait_for_cluster()
         reader.follow(until="leftfold replay")
 
@@ -206,7 +215,7 @@ def test_the_tutorial(reader: Reader):
         for rows, text in (("#actors .row", "ann"), ("#fields .row", "cents")):
             row = f"[...document.querySelectorAll('{rows}')].find(r => /{text}/.test(r.innerText))"
             page.wait(f"{row}.click() || true")
-        page.wait("document.querySelector('#detail h2').innerText.includes('bob')")
+        page.wait("document.querySelector('#detail h2').innerText.includes('150')")
         page.wait(
             "[...document.querySelectorAll('.line.ran')].some(l => /refund/.test(l.innerText))"
         )

@@ -59,7 +59,9 @@ def test_a_user_logs_in_with_a_token_and_withdraws_by_leaving(
             assert caller == user
         pages["bob"].wait("window.price === 200")
         assert (
-            pages["ann"].run(f"(async () => {{ {presence} return typeof cancel; }})()")
+            pages["ann"].run(
+                f"(async () => {{ {presence} await app.Lot('lamp').ask('watch'); return typeof stop; }})()"
+            )
             == "function"
         )
         chromium.close(pages["ann"])

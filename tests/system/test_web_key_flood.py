@@ -22,7 +22,7 @@ from leftfold.tools.benchmarks.measure.memory_use import pss_bytes
 APP, CONNECTIONS, PIPELINED = "whispers:app", 100, 20
 GROWTH_BYTES_MAX = 64 << 20
 ALL_KEYS_BYTES_MAX = 400 << 20
-"""The limit that docs/guides/browsers.md states."""
+"""The limit that docs/reference/web.md states."""
 REQUEST = (
     b"POST /ask/Room/%b/Say HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer %b\r\n"
     b'Idempotency-Key: %d\r\nContent-Length: 12\r\n\r\n{"text":"."}'

@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 from browsers.chromium import browser
 from documentation.browsers_guide import examples, lamps, save_files
-from paths import APPS, ROOT
+from paths import APPS
 from processes.replica import replica
 from processes.web_server import web_server
 
+from leftfold.runtime.web.npm_package import write_package
 from leftfold.tools.cli import call
 
 PACKAGES = (
@@ -45,7 +46,7 @@ createRoot(document.querySelector("main")!).render(<StrictMode><Chat /></StrictM
 """
 MISTAKES = """
 import { connect } from "leftfold";
-import { useEvents, useLive } from "leftfold/react";
+import { useEvents, useLive, usePresence } from "leftfold/react";
 
 const room = connect().Room("hall");
 // @ts-expect-error
@@ -56,6 +57,11 @@ useLive(room, "Sum");
 useLive(room, "CountOf").data?.heard;
 // @ts-expect-error
 useEvents(room, "Said", ({ words }) => words);
+usePresence(room, "Say", "Leave", { enterFields: { text: "hi" } });
+// @ts-expect-error
+usePresence(room, "Say", "Leave", { enterFields: { words: "hi" } });
+// @ts-expect-error
+room.presence("Say", "CountOf");
 """
 GUIDE_MAIN = """
 import { createRoot } from "react-dom/client";
@@ -92,8 +98,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     if not shutil.which("npm") or run(directory, "node", "--version").stdout < "v18":
         pytest.skip("needs npm, and Node.js 18")
     (directory / "package.json").write_text('{"type": "module"}')
-    succeed(directory, "npm", "pack", str(ROOT / "runtime/web"))
-    (archive,) = directory.glob("leftfold-*.tgz")
+    write_package(archive := directory / "leftfold.tgz")
     npm_flags = (
         "--no-audit",
         "--no-fund",
@@ -158,7 +163,7 @@ def test_the_component_of_the_guide_shows_the_price(project: Path, tmp_path: Pat
 
     with lamps(tmp_path, "--static", str(root / "dist")) as server, browser() as chromium:
         page = chromium.open(server.url)
-        page.wait("document.body.innerText.trim() === '(live)'")
+        page.wait("document.body.innerText.trim() === '0 (live)'")
         page.run("bid(300)")
         page.wait("document.body.innerText.trim() === '300 (live)'")
         page.run("bid(400)")  # The subscription is certain to precede this bid.

@@ -139,6 +139,8 @@ class Reader:
     steps: deque[Step]
     actual: dict[str, str] = field(factory=dict)
     """What to type in place of a port, a path or an id on the page."""
+    reused: dict[str, str] = field(factory=dict)
+    """The ports on which a server is to listen again, in place of a free one."""
     names: dict[str, Any] = field(factory=lambda: {"__name__": "__main__"})
     servers: list[Server] = field(factory=list)
     unused: set[str] = field(factory=set)
@@ -162,6 +164,7 @@ class Reader:
                 self.converse(text, step.page)
             case "toml":
                 (self.directory / "leftfold.toml").write_text(step.text)
+                self.unused -= set(re.findall(r'"(\w+):', step.text))
             case "json":
                 json.loads(text)
             case "sh":
@@ -264,7 +267,10 @@ class Reader:
         ports = {}
         for option in {"--port", "--resp", "--web"} & {*arguments}:
             index = arguments.index(option) + 1
-            ports[option], arguments[index] = arguments[index], "0"
+            ports[option], arguments[index] = (
+                arguments[index],
+                self.reused.get(arguments[index], "0"),
+            )
         server = self.start(
             command, [sys.executable, "-P", "-m", "leftfold.tools", *map(self.local, arguments)]
         )
