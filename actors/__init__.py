@@ -8,6 +8,7 @@ Context    time, ids, sends, events and timers        @on_timer  a method that a
 Rejected   refuses a command with a reason            @state     a class nested in an actor's state
 Fields, @upcast  read what an older version of a class wrote
 @effect, Effect, Retry, GaveUp, @on_result, @runs  side effects (effect.py, webhook.py)
+@migration changes the state once, when its build is activated (migration.py)
 @audience  the callers who may receive an actor's events
 Guest, Unbounded  what an app tells its web server (web_options.py)
 @invariant what must hold after every command (invariants.py)
@@ -44,10 +45,21 @@ from .actor import actor, handler, on_result, on_returned, on_timer, returned, s
 from .app import App
 from .context import Context
 from .determinism.handler_code import unchecked
-from .effect import Cancelled, Effect, GaveUp, PermanentError, Retry, RetryAfter, effect, runs
+from .effect import (
+    Cancelled,
+    Effect,
+    GaveUp,
+    PermanentError,
+    Retry,
+    RetryAfter,
+    effect,
+    effect_cancelled,
+    runs,
+)
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
 from .invariants import invariant
 from .message import Command, event, message
+from .migration import migration
 from .plain.actor_class import Actor
 from .plain.indexes import index
 from .plain.methods import command, query, timer
@@ -82,11 +94,13 @@ __all__ = [
     "audience",
     "command",
     "effect",
+    "effect_cancelled",
     "event",
     "handler",
     "index",
     "invariant",
     "message",
+    "migration",
     "on_result",
     "on_returned",
     "on_timer",

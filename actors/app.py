@@ -78,7 +78,7 @@ class App:
         - `resp`: the commands and queries that Redis clients may send, by name. Each needs an `id`.
         - `web`: the commands and queries that browsers may send, and the events that they may see.
         - `imports`: the internal commands that streams and other clusters may send.
-        - `functions`: keyless commands and queries that are outside the modules of its actors.
+        - `functions`: keyless commands, queries and migrations that are outside the modules of its actors.
         - `build`: a string that must change whenever the code's behavior does. By default, the
           build is computed from the sources.
         """
@@ -130,6 +130,12 @@ class App:
         self._schema_json: bytes | None = None
         for cls, declared in self._contents.actors:
             self._add_actor(cls, declared)
+        self.migrations = {
+            route.method.name: route
+            for route in self.commands.values()
+            if "__migration__" in vars(route.message)
+        }
+        """By name, in the order in which they run."""
         # By upper-case name.
         self.resp_commands: dict[str, RespCommand] = resp_commands_of(self._resp, self.route_for)
 
@@ -161,6 +167,10 @@ class App:
         other._written = self.written
         other._connect(table)
         return other
+
+    def migrations_after(self, table: Mapping[str, int]) -> list[str]:
+        """The migrations that a log with this table of ids has yet to run (migration.py)."""
+        return [name for name in self.migrations if name not in table]
 
     def id_of(self, cls: type) -> int | None:
         """The wire id of a message class; None if it does not belong to this App."""
@@ -263,7 +273,10 @@ class App:
         """All classes as plain values (schema/schema.py), and `also` these message classes."""
         messages = {**self.messages, **also}
         routes = self.commands | self.queries | self.timers
-        return schema_of(self.name, messages, self.actor_types, routes, self.results, self.ids)
+        schema = schema_of(self.name, messages, self.actor_types, routes, self.results, self.ids)
+        for route in self.migrations.values():
+            schema["messages"][str(route.message_id)]["migration"] = True
+        return schema
 
     def schema_json(self) -> bytes:
         """The schema as JSON. Equal schemas give identical bytes."""

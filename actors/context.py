@@ -51,6 +51,7 @@ from .schema.routes import ActorType, Key, Route, decode_key, encode_body, encod
 
 if TYPE_CHECKING:
     from .app import App
+    from .machine.lost_writes import Deletion
 
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
@@ -109,6 +110,7 @@ class Lifetime:
     actor_type: int
     key: bytes
     begins: bool
+    deletion: "Deletion | None" = attrs.field(default=None, repr=False)
 
 
 Output = Lifetime | Send | Emit | EmitTo | SetTimer | CancelTimer | Post

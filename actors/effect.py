@@ -14,6 +14,8 @@ runs the functions.
 """
 
 from collections.abc import Callable, Iterable
+from contextvars import ContextVar
+from inspect import iscoroutinefunction
 from math import isfinite
 from typing import Any, Generic, TypeVar, dataclass_transform, overload
 
@@ -202,7 +204,9 @@ def options_of(cls: type) -> EffectOptions:
     return vars(cls)["__effect__"]
 
 
-def runs(cls: type[Effect[Any]], /, *, concurrency: int | None = None) -> Callable[[F], F]:
+def runs(
+    cls: type[Effect[Any]], /, *, concurrency: int | None = None, interrupt: bool = False
+) -> Callable[[F], F]:
     """Mark the function, sync or async, that `leftfold work` calls to run effects of this class.
 
         @runs(SendMail)
@@ -210,7 +214,8 @@ def runs(cls: type[Effect[Any]], /, *, concurrency: int | None = None) -> Callab
             return f"sent to {mail.to}"  # pass `key` to the mail service as an idempotency key
 
     If it raises, it is retried later with the same key. `concurrency` limits how many effects of
-    this class one worker runs at once.
+    this class one worker runs at once. With `interrupt`, an async function gets `CancelledError` when
+    its effect is cancelled.
     """
     if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
         raise DefinitionError(f"@runs(concurrency={concurrency!r}): must be a positive integer")
@@ -218,11 +223,52 @@ def runs(cls: type[Effect[Any]], /, *, concurrency: int | None = None) -> Callab
         raise DefinitionError(f"@runs({cls!r}): pass a class decorated with @effect")
 
     def decorate(function: Any) -> Any:
+        if interrupt:
+            if not iscoroutinefunction(function):
+                raise DefinitionError(
+                    f"@runs({cls.__name__}, interrupt=True): only an async function can be "
+                    "interrupted; any other can check effect_cancelled()"
+                )
+            function.__interrupted__ = (*getattr(function, "__interrupted__", ()), cls)
         function.__runs__ = (*effects_run_by(function), cls)
         function.__concurrency__ = getattr(function, "__concurrency__", {}) | {cls: concurrency}
         return function
 
     return decorate
+
+
+def effect_cancelled() -> bool:
+    """In an effect's function: whether its result is no longer wanted, because the effect was
+    cancelled, its actor was deleted, or another attempt has delivered one.
+
+        @runs(SendMail)
+        def send(mail: SendMail, key: str) -> str:
+            if effect_cancelled():
+                raise PermanentError("cancelled")
+            return "sent"
+
+    It does not block, and learns of a cancellation within about a second. If the function then
+    raises, the actor gets `Cancelled`; a result that it returns is still delivered.
+    """
+    attempt = running_attempt.get(None)
+    return attempt is not None and attempt.is_cancelled
+
+
+@attrs.define(eq=False)
+class Attempt:
+    """What a worker tells the function of an effect while it runs."""
+
+    key: str
+    is_cancelled: bool = False
+    interrupt: Callable[[], None] | None = None
+
+
+running_attempt = ContextVar[Attempt]("running_attempt")
+
+
+def is_interruptible(function: object, cls: type) -> bool:
+    """Whether `@runs` has recorded `interrupt=True` on a function for this class."""
+    return cls in getattr(function, "__interrupted__", ())
 
 
 def effects_run_by(function: object) -> tuple[type, ...]:

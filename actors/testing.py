@@ -19,13 +19,14 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
 from hashlib import blake2b
+from itertools import islice
 from typing import Any, TypeVar, overload
 
 import msgspec
 from attrs import define, frozen
 
 from .app import App
-from .app_warnings import AppWarning, Listener
+from .app_warnings import AppWarning, Listener, warn
 from .clock.instants import datetime_of, instant_ns
 from .codec.subclasses import encode_request, may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
@@ -34,6 +35,7 @@ from .errors import ActorsError, Rejected  # noqa: F401 (it was released here)
 from .limits import SECOND_NS, Limits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
+from .machine.upgrade_checks import warn_of_broken_methods
 from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
@@ -42,6 +44,7 @@ from .post import POST, Post, decode_post
 from .private_events import decode_audience
 from .protocol import system_requests as requests
 from .protocol.build_record import BuildRecord
+from .protocol.failure import Code
 from .protocol.rules import NEWEST
 from .protocol.slot_layout import (
     CALLER_FOLLOWS,
@@ -87,6 +90,22 @@ class CommandFailed(ActorsError):
 
     def __str__(self) -> str:
         return self.args[0]  # Not the wording of the client's class.
+
+
+class UpgradeRefused(ActorsError, AssertionError):
+    """The new App cannot read the state that the old one left, or one of its migrations failed.
+
+    ```python
+    class Lamp(Actor[str]):
+        @command
+        def switch(self) -> None: ...
+
+    scenario = Scenario(app)
+    scenario.ask("alice", Account.deposit(100))
+    with pytest.raises(UpgradeRefused):
+        scenario.upgrade(App(actors=[Lamp]))  # it has no Account
+    ```
+    """
 
 
 @cache
@@ -156,6 +175,9 @@ class Folded:
         log time at the start; by default 14 November 2023, 22:13:20 UTC."""
         self.app = app
         """The App, with the ids that this log has assigned."""
+        self.apps = [app]
+        """The first App, and those that `upgrade` has activated."""
+        self._offered, self._strict = [app], strict
         with _issuing_warnings():
             self.machine = Machine(app, limits, seed, strict=strict)
         self._is_strict = strict
@@ -243,11 +265,61 @@ class Folded:
             quarantine = next(reversed(quarantined.values()))
             raise self._error(Status.FAILED, str(quarantine), quarantine.index, quarantine.ordinal)
 
+    @property
+    def dropped(self) -> list[requests.ParkedRow]:
+        """The results and returned posts whose methods raised `Rejected`, oldest first. Each has a
+        `message`, an `actor` and a `failure`, as `leftfold parked` shows them."""
+        rows: list[requests.ParkedRow] = []
+        while len(rows) < len(self.machine.state.timers.dropped):
+            rows += self.ask_system(requests.ListDropped(len(rows))).rows
+        return rows
+
+    def retry_dropped(self) -> None:
+        """Deliver those again, as an operator would."""
+        self.ask_system(requests.RetryDropped(None))
+        self.advance()
+
+    def upgrade(self, app: App) -> None:
+        """Continue with another version of the App, as in a rolling upgrade: its upcasters and its
+        new migrations run. If that fails, UpgradeRefused is raised, and the old App stays active."""
+        old = self.machine
+        self._offered.append(app)
+        self.machine = Machine(
+            old.app, old.limits, old.seed, strict=self._strict, state=old.state, load=self.app_of
+        )
+        self.apply(EntryKind.UPGRADE, BuildRecord(str(len(self._offered) - 1), NEWEST).encode())
+        if reason := self.machine.refused_build:
+            error = self.machine.migration_error
+            raise UpgradeRefused(f"the upgrade is refused: {reason}") from error
+        self.apps.append(app)
+        with _issuing_warnings():
+            warn_of_broken_methods(old.app, self.app)
+
+    def app_of(self, record: BuildRecord) -> App:
+        """The App that a build record of this log names."""
+        return self._offered[int(record.names or 0)]
+
+    def _warn_of_drops(self) -> None:
+        drops = self.machine.drops
+        routes = (*self.app.timers.values(), *self.app.results.values())
+        functions = {route.method.name: route.method.function for route in routes}
+        for drop in drops.unreported.values():
+            warn(
+                "W202",
+                f"{drop.handler} of {drop.actor} {drop.key!r} was rolled back and dropped, because "
+                f"of {drop.error}: {drop.message}",
+                "No client hears of that: catch the rejection, or return instead of raising it",
+                at=functions[drop.handler],
+            )
+        drops.unreported.clear()
+
     def _raise_if_failed_since(self, count: int) -> None:
         failures = self.machine.failures
-        if failures.counts.total() > count:
-            failure = next(reversed(failures.recent.values()))
-            raise self._error(Status.FAILED, str(failure), failure.index, failure.ordinal)
+        for failure in islice(
+            reversed(failures.recent.values()), max(0, failures.counts.total() - count)
+        ):
+            if failure.code is not Code.ORPHANED:  # No method has run.
+                raise self._error(Status.FAILED, str(failure), failure.index, failure.ordinal)
 
     def _effects(self) -> list[tuple[PendingEffect, Any]]:
         timers = self.machine.state.timers
@@ -333,6 +405,8 @@ class Folded:
         if self._is_strict:
             self.machine.collect_garbage(0)
         self.app = self.machine.app
+        if self.machine.drops.unreported:
+            self._warn_of_drops()
         self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
         for slot in slots_of(egress):
             if slot[4] != SlotType.EVENT:
@@ -381,7 +455,7 @@ class Folded:
 
     def _builds(self) -> tuple[App, LoadBuild | None]:
         """The App with which a replay begins, and how it finds those of later builds."""
-        return self.app, None
+        return (self.apps[0], self.app_of) if len(self._offered) > 1 else (self.app, None)
 
     def _reply(self, slot: bytes, message_id: int = 0) -> Any:
         length, _, tag, _, _, index, ordinal, status, version = REPLY.unpack_from(slot)

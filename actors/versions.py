@@ -18,7 +18,8 @@
 A class of version N has one upcaster from each version below N, back to `oldest`. They run in
 order, before anything else sees the message or the state. Each gets the fields as plain values:
 strings, numbers, bytes, lists and dicts. A nested attrs object is a dict of its fields; an
-enum is its value; a date, a UUID or a Decimal is a string. It may return real objects as well.
+enum is its value; a date, a UUID or a Decimal is a string, unless `types` names the field. It may
+return real objects as well.
 
 An upcaster must use nothing but what it is given, because every replica runs it. Data of the
 current version skips all this.
@@ -29,16 +30,18 @@ schema/compatibility.py.
 """
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 from attrs import frozen
 
-from .codec.integers import encode, read_extension
+from . import _native
+from .codec.integers import decoder, encode, read_extension
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .protocol.failure import describe_error
 from .schema.class_scope import signature_of
+from .schema.field_rules import check_types
 
 Fields: TypeAlias = dict[str, Any]
 """The plain values of an object by field name, which an `@upcast` method takes and returns.
@@ -57,7 +60,7 @@ _decode_fields = msgspec.msgpack.Decoder(Fields, ext_hook=read_extension).decode
 _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).decode
 
 
-def upcast(*, from_version: int) -> Callable[[L], L]:
+def upcast(*, from_version: int, types: Mapping[str, object] | None = None) -> Callable[[L], L]:
     """Mark a static method that migrates the stored fields of one version to the next.
 
         class Wallet(Actor[str], version=1):
@@ -67,6 +70,9 @@ def upcast(*, from_version: int) -> Callable[[L], L]:
             @staticmethod
             def from_euros(fields: Fields) -> Fields:
                 return {"cents": 100 * fields["euros"]}
+
+    The fields are plain values, so a Decimal, a date or a UUID is a string, and an object is a dict.
+    Those that `types` names arrive as that type, as with `types={"euros": Decimal}`.
 
     Data that is several versions old passes through each upcaster in turn.
     """
@@ -79,9 +85,31 @@ def upcast(*, from_version: int) -> Callable[[L], L]:
     def decorate(method: L) -> L:
         function: Any = getattr(method, "__func__", method)
         function.__upcasts__ = from_version
+        if types:
+            function.__converts__ = {
+                name: _converter(function, name, types[name]) for name in types
+            }
         return method
 
     return decorate
+
+
+def _converter(upcaster: Lift, name: str, hint: object) -> Callable[[object], object]:
+    """Gives a field its type. An earlier upcaster may have left a plain value or a real one."""
+    body = {"__module__": upcaster.__module__, "__annotations__": {name: hint}}
+    holder = frozen(type(f"{upcaster.__qualname__}: types", (), body))
+    check_types(holder, is_last_try=True)
+    decode = decoder(holder)
+    return lambda value: getattr(decode(encode({name: value})), name)
+
+
+def _call(upcaster: Lift, fields: Fields) -> Fields:
+    converts: dict[str, Callable[[object], object]] | None = getattr(upcaster, "__converts__", None)
+    if converts is None:
+        return upcaster(fields)
+    typed = {name: convert(fields[name]) for name, convert in converts.items() if name in fields}
+    # The order of a set differs between processes.
+    return _native.with_sorted_sets(upcaster, fields | typed)
 
 
 @frozen(eq=False)
@@ -114,20 +142,23 @@ class Versions:
         if refusal is not None:
             raise UnreadableVersion(refusal)
         for step in range(version, self.current):
-            name, upcaster = self.steps[step]
-            try:
-                fields = upcaster(fields)
-            except MemoryError:
-                raise
-            except Exception as error:
-                # The error is the application's, and the first thing to fix.
-                raise UpcastFailed(
-                    f"{name}, from version {step}: {describe_error(error)}"
-                ) from error
-            if type(fields) is not dict:
-                raise UpcastFailed(
-                    f"{name}, from version {step}: returned {type(fields).__name__}, not a dict"
-                )
+            fields = self.lift_once(step, fields)
+        return fields
+
+    def lift_once(self, step: int, fields: Fields) -> Fields:
+        """Upcast the fields of this version to the next."""
+        name, upcaster = self.steps[step]
+        try:
+            fields = _call(upcaster, fields)
+        except MemoryError:
+            raise
+        except Exception as error:
+            # The error is the application's, and the first thing to fix.
+            raise UpcastFailed(f"{name}, from version {step}: {describe_error(error)}") from error
+        if type(fields) is not dict:
+            raise UpcastFailed(
+                f"{name}, from version {step}: returned {type(fields).__name__}, not a dict"
+            )
         return fields
 
     def lift_body(self, version: int, body: bytes) -> bytes:

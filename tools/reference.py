@@ -64,13 +64,13 @@ PLUMBING = {
         " decode_whole encode_result decode_effect lift route_for actor_type is_query encode_key"
         " decode_key"
     ),
-    "Folded": "app ask_system slot apply",
+    "Folded": "app apps app_of ask_system slot apply",
     "Retry": "pause_ns",
     "Session": (
         "fix_logon fix_open fix_heartbeat fix_sequence_reset fix_logout fix_reject fix_refuse"
         " fix_resend fix_prompt fix_disconnect fix_abandon fix_flush"
     ),
-    "Scenario": "app_of apply",
+    "Scenario": "apply",
 }
 """Members that only leftfold itself uses, which the reference leaves out."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef

@@ -18,6 +18,8 @@ sweeps.py         removes events and replies that are too old to keep
 change_log.py     which actors recent entries have changed
 creation_log.py   how many actors recent handlers have created, by caller
 build_change.py   migrates the state to another build of the App
+upgrade_checks.py  what another build would break although it can read the state
+lost_writes.py    warns of writes by nested queries and to deleted actors
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read
 handler_times.c   how often each handler ran, and how long

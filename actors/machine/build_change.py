@@ -21,6 +21,8 @@ from ..limits import Limits
 from ..machine_state.state import State
 from ..plain import indexes
 from ..protocol.assigned_ids import assign
+from ..protocol.build_record import BuildRecord
+from ..protocol.rules import Rules
 from ..schema.routes import ActorType
 from ..snapshot import reader, writer
 from ..snapshot.actor_codec import ActorCodec
@@ -42,6 +44,9 @@ def convert(
     ActorsError if that is not possible."""
     ids = ids_with(new, old, state)
     new = new.numbered(ids)
+    build_before = BuildRecord.read(state.build)
+    if build_before is not None and Rules(build_before.rules).functions_removable:
+        state = _without_unused_host(old, new, state)
     reader.check_fits(new, writer.header(old, state, seed))
     moved: dict[int, Table[bytes, Any]] = {}
     for id, instances in state.actors.items():
@@ -78,6 +83,18 @@ def convert(
     for actor in new.actor_types.values():
         indexes.build(actor, converted, checks=True)
     return converted
+
+
+def _without_unused_host(old: App, new: App, state: State) -> State:
+    """The stand-in actor of functions has no fields, so it can go when the last of them does."""
+    unused = [
+        id
+        for id, actor in old.actor_types.items()
+        if actor.is_keyless and id not in new.actor_types
+    ]
+    actors = {id: instances for id, instances in state.actors.items() if id not in unused}
+    count = state.actors_count - sum(len(state.actors.get(id, ())) for id in unused)
+    return attrs.evolve(state, actors=actors, actors_count=count)
 
 
 def ids_with(new: App, old: App, state: State) -> dict[str, int]:

@@ -92,6 +92,7 @@ class Executor(ABC):
         skips: Container[tuple[int, int]],
         checks_calls: bool,
         failures: Failures,
+        drops: Failures,
     ) -> None:
         """`system` answers the commands that are for the machine itself. Of those in `skips`, only
         the application's method is left out: their senders would repeat them forever."""
@@ -108,7 +109,7 @@ class Executor(ABC):
         self._watch = watch
         self.witness = Witness()
         self._rules = rules
-        self._failures = failures
+        self._failures, self._drops = failures, drops
         self.quarantined = state.quarantined
         self._sorts_sets = app.sorts_sets(rules)
         query_mode = _native.PORTABLE_FLOATS if rules.floats_portable else 0
@@ -301,9 +302,11 @@ class Executor(ABC):
             self.park(timer, self._run_without_reply(target, timer.key, timer.body, cause))
 
     def park(self, timer: Timer, failure: Failure | None) -> None:
-        """Keep a timer or an effect whose method has failed, until it is retried or discarded."""
+        """Keep a timer or an effect whose method has failed or rejected it, for a retry."""
         timers = self._state.timers
-        if failure is not None and timer.id in timers.schedules:
+        if failure is not None and failure.code is Code.DROPPED:
+            timers.drop(timer, failure.replicated)
+        elif failure is not None and timer.id in timers.schedules:
             timers.park_run(timer, failure.replicated, self.context.position, self.timers_max)
         elif failure is not None:
             timers.park(timer, failure.replicated)
@@ -334,9 +337,13 @@ class Executor(ABC):
         return failure
 
     def note_orphan(self, actor_type: int, key: bytes, message: object, result: object) -> None:
-        """Tell the witness that a post has returned to an actor that was deleted."""
+        """Report that a post has returned to an actor that was deleted."""
         self.witness.result(self.context.position, actor_type, key, message, result)
         self.note_failure(Status.FAILED, lifetimes.ORPHANED)
+        route = self._app.results[actor_type, self._app.id_of(type(message)) or 0]
+        error = LookupError(lifetimes.ORPHANED.removeprefix(f"{Code.ORPHANED} "))
+        where = self.context.position, Code.ORPHANED, route.method.name, route.actor, key
+        self._failures.add(*where, error, is_parked=True)
 
     def run_query(self, id: int, version: int, key: bytes, body: bytes, caller: str = "") -> Answer:
         """Run a query on the state as it is."""
@@ -423,7 +430,7 @@ class Executor(ABC):
     @abstractmethod
     def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> Failure | None:
         """`message` is a timer's body, or the pair of a message and its result. Returns the failure
-        if that is to be parked."""
+        if that is to be kept."""
 
     @abstractmethod
     def _answer_query(self, target: Target, key: bytes, message: object) -> Answer: ...

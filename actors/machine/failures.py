@@ -11,7 +11,7 @@ from traceback import walk_tb
 
 from attrs import frozen
 
-from ..protocol.failure import Code, describe_error, encoded_text
+from ..protocol.failure import Code, describe_error, encoded_text, reason_of
 from ..protocol.slot_layout import HEADER, REPLY, SlotType, Status, reply_slot
 from ..schema.routes import ActorType, Key, decode_key
 
@@ -32,7 +32,8 @@ def stack_of(error: BaseException) -> tuple[tuple[str, int, str], ...]:
 
 @frozen
 class Failure:
-    """A command, timer or result that was rolled back because of a bug."""
+    """A command, timer or result that was rolled back because of a bug; or a timer or result that
+    was dropped, because its method raised `Rejected`."""
 
     index: int
     ordinal: int
@@ -46,6 +47,7 @@ class Failure:
     stack: tuple[tuple[str, int, str], ...]
     """File, line and function, outermost first."""
     is_parked: bool
+    """Whether it is kept for a retry."""
 
     @property
     def replicated(self) -> str:
@@ -58,7 +60,7 @@ class Failure:
 
 
 class Failures:
-    """The failures of one machine."""
+    """The failures of one machine, or what it has dropped."""
 
     def __init__(self, text_bytes_max: int) -> None:
         self.counts = Counter[str]()
@@ -80,6 +82,8 @@ class Failures:
     ) -> Failure:
         """Record a failure. The exception is not kept, since its frames refer to the state."""
         name, _, message = describe_error(error).partition(": ")
+        if code is Code.DROPPED:
+            message = encoded_text(reason_of(error), self._text_bytes_max).decode()
         failure = Failure(
             *position,
             code,

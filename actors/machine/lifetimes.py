@@ -26,19 +26,20 @@ def apply(state: State, change: Lifetime, position: tuple[int, int]) -> None:
         return
     state.creations.pop(name, None)
     for timer in state.timers.of_actor(*name):
-        if timer.message_id != EFFECT or not _is_returned_post(decode_effect(timer.body)):
+        if timer.message_id != EFFECT or not is_returned_post(decode_effect(timer.body)):
             state.timers.take(timer.id)
 
 
 def is_orphaned(state: State, actor_type: int, key: bytes, effect: PendingEffect) -> bool:
     """Whether this is a returned post whose sender is gone."""
-    if effect.outcome is None or not _is_returned_post(effect):
+    if effect.outcome is None or not is_returned_post(effect):
         return False
     posted = decode_post(effect.outcome.body).posted
     created = state.creations.get((actor_type, key), (0, 0))
     return key not in state.actors[actor_type] or (posted is not UNSET and created > posted)
 
 
-def _is_returned_post(effect: PendingEffect) -> bool:
+def is_returned_post(effect: PendingEffect) -> bool:
+    """Whether it holds a post, and not an effect."""
     outcome = effect.outcome
     return outcome is not None and outcome.message_id == POST and bool(outcome.body)

@@ -10,7 +10,8 @@ A machine that replays the log outputs the same replies again, and the logic pro
 client that got no answer asks again under the same request number, and gets the kept reply.
 
 An entry may activate another build of the application (build_record.py). The machine then continues
-with that code, and with the state as that code reads it (build_change.py).
+with that code, and with the state as that code reads it (build_change.py) and migrates it
+(migration.py).
 
 The logic process reads the log, waits for time, and sends the outputs.
 """
@@ -19,7 +20,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Self, TypeVar
 from zlib import crc32
 
-from attrs import Factory, define
+from attrs import Factory, define, evolve
 
 from .. import _native
 from ..app import App
@@ -40,7 +41,7 @@ from ..protocol.system_requests import SYSTEM
 from ..schema.routes import Key, Route, encode_key
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
-from . import adoption, build_change, quarantines, sweeps
+from . import adoption, build_change, quarantines, sweeps, upgrade_checks
 from .execution import SKIPPED_TEXT, Executor, Watch
 from .failures import Failures
 from .legacy.quarantining import QuarantiningExecutor
@@ -62,6 +63,8 @@ REFUSALS = {
     Status.SKIPPED: SKIPPED_TEXT,
 }
 
+MIGRATION_OUTPUTS_MAX = 20_000_000
+"""A migration may emit an event, or set a timer, for every actor."""
 REFUSAL_MAX = 4_000
 """The maximum stored length of the reason why a build could not load the state."""
 
@@ -113,6 +116,12 @@ class Machine:
         self.dropped_holds: dict[str, str] = {}
         """Why holds were dropped, by name. Each is removed once it is reported."""
         self.failures = Failures(self.limits.reason_bytes_max)
+        self.drops = Failures(self.limits.reason_bytes_max)
+        """The timers, results and returned posts whose methods have raised `Rejected`."""
+        self.migration_error: BaseException | None = None
+        """In strict mode: the exception of a migration that has just failed."""
+        self.migrated: list[str] = []
+        """The migrations that ran when the build last changed."""
         self.has_failed_reply = False
         """Whether the outputs of the last entry need `failures.explain` on their way to clients."""
         self._reads: set[Any] | None = None
@@ -128,9 +137,9 @@ class Machine:
         self._checks_calls: bool | None = None
         self._prepare()
 
-    def _prepare(self) -> None:
+    def _prepare(self, limits: Limits | None = None) -> None:
         """Create the executor for this App, this state and the active rules."""
-        state, limits = self.state, self.limits
+        state, limits = self.state, limits or self.limits
         if state.build and self.app.ids and not self.app.ids.keys() <= state.ids.keys():
             state.ids = assign(state.ids, self.app.claims)
         self.app = self.app.numbered(state.ids)
@@ -156,6 +165,7 @@ class Machine:
             skips=self._skips,
             checks_calls=checks_calls if self._checks_calls is None else self._checks_calls,
             failures=self.failures,
+            drops=self.drops,
         )
         self._executor.observe(self._reads, self._changed)
         self._executor.witness = self._witness
@@ -271,7 +281,7 @@ class Machine:
         If the code cannot load the state, the current build stays active. That happens on all
         replicas, since all have the same code and state.
         """
-        before, former = self.build, self.state
+        before, former, former_app = self.build, self.state, self.app
         self._position[1] = self._position[2] = 0  # No command runs, whatever ends this process.
         if (former.index, 0) in self._skips:
             return
@@ -284,20 +294,22 @@ class Machine:
         if kind == EntryKind.TERM_START and record.is_called(former.withdrawn_build):
             return
         self.refused_name = self.refused_build = ""
+        self.migrated, pending = [], list[str]()
         if self._load is not None:
             app = self._load(record)
             try:
                 check_zones(former, body)
                 if app.written is not self.app.written:
+                    may_refuse = Rules(record.rules).upcasters_tried
+                    numbered = app.numbered(build_change.ids_with(app, self.app, former))
+                    upgrade_checks.check_upcasters(self.app, numbered, may_refuse=may_refuse)
                     self.state = build_change.convert(
                         self.app, app, self.state, self.limits, self.seed, body
                     )
                     self.app = app
+                    pending = app.migrations_after(former.ids) if before else []
             except ActorsError as refused:
-                self.refused_name = record.name
-                self.refused_build = str(refused)[:REFUSAL_MAX]
-                # Handlers import from the modules of the build that was loaded last.
-                self._load(before or BuildRecord("", FIRST))
+                self._refuse(record, str(refused), before)
                 return
         state = self.state
         is_same = before is not None and (
@@ -328,7 +340,33 @@ class Machine:
             adoption.adopt_all(self.app, state)
         elif old.transactions and not new.transactions:
             adoption.release_all(self.app, state)
+        if failure := self.migrate(pending):
+            if not old.transactions:  # The two states share containers.
+                adoption.release_all(self.app, state)
+            self.app, self.state = former_app, former
+            self._refuse(record, failure, before)
+            self._prepare()
+
+    def _refuse(self, record: BuildRecord, reason: str, active: BuildRecord | None) -> None:
+        assert self._load is not None
+        self.refused_name, self.refused_build = record.name, reason[:REFUSAL_MAX]
+        # Handlers import from the modules of the build that was loaded last.
+        self._load(active or BuildRecord("", FIRST))
+
+    def migrate(self, names: list[str]) -> str:
+        """Run these migrations of the App, if any, and prepare for its commands. If one fails,
+        nothing changes, and the reason is returned."""
+        failure, error = "", None
+        if names:
+            self._prepare(evolve(self.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX))
+            if not isinstance(self._executor, TransactionExecutor):
+                failure = f"the migration {names[0]} needs cluster version 6 or later"
+            else:
+                failure = self._executor.migrate([self.app.migrations[name] for name in names])
+                error = self._executor.last_error
+        self.migrated, self.migration_error = [] if failure else names, error
         self._prepare()
+        return failure
 
     def note_sole_writer(self, names: bytes) -> None:
         """The snapshot, whose header has these names, is of a replica without peers. Only such a

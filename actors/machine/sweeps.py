@@ -1,7 +1,7 @@
 """Applies a sweep (machine_state/forgetting.py): removes the state's copies of past data.
 
-Events and stored replies go once they are older than a quarter of the period. The rest of the period
-is for the snapshots and the log that hold them too (runtime/consensus/forgetting_schedule.py).
+Events, stored replies and dropped results go once they are older than a quarter of the period. The
+rest is for the snapshots and the log that hold them too (runtime/consensus/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
 that an exporter still needs stay, and so do parked timers: the state then says which is the oldest.
@@ -30,6 +30,9 @@ def apply(state: State, sweep: Sweep) -> None:
         )
     cutoff_ns = now_ns - sweep.period_ns // KEPT_SHARE
     state.events.expire(cutoff_ns)
+    dropped = state.timers.dropped
+    for id in [id for id, item in dropped.items() if item.timer.deadline_ns <= cutoff_ns]:
+        del dropped[id]
     oldest_ns = _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns)
     mark = forgetting.swept = Mark(state.index, now_ns, state.clock_ns, oldest_ns)
     progress_ns = max(now_ns - marks[-1].time_ns, oldest_ns - marks[-1].oldest_ns)
@@ -83,4 +86,5 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
         _, forgetting.exporter = min(waiting, default=(None, ""))
     elif parked_ns <= cutoff_ns:
         forgetting.parked_timer = timer
-    return min(replies_ns, events_ns, parked_ns)
+    dropped_ns = (item.timer.deadline_ns for item in state.timers.dropped.values())
+    return min(replies_ns, events_ns, parked_ns, *dropped_ns)

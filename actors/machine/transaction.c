@@ -5,7 +5,7 @@
 #include "type_object.h"
 
 enum { ADMIT, CREATE, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
-       REPORT_COPIES, SETTLE, HANDLER_MODE, QUERY_MODE, NAMES };
+       REPORT_COPIES, SETTLE, QUERY_WROTE, CHECK_DELETIONS, HANDLER_MODE, QUERY_MODE, NAMES };
 static PyObject *names[NAMES];
 
 struct transaction *active_transaction(void)
@@ -245,7 +245,9 @@ static int check_state(struct transaction *self)
 
 int prepare_commit(struct transaction *self)
 {
-    return (!self->sends.count || deliver_sends(self)) && check_state(self) && (!self->has_indexes || prepare_indexes(self));
+    return (!self->sends.count || deliver_sends(self)) &&
+           (*context_slot(self, self->has_deleted_at) != Py_True || call_context(self, CHECK_DELETIONS, NULL, NULL, NULL)) &&
+           check_state(self) && (!self->has_indexes || prepare_indexes(self));
 }
 
 static inline void end_transaction(struct transaction *self)
@@ -286,15 +288,30 @@ int commit_transaction(struct transaction *self)
     return done;
 }
 
+/* The objects that were changed from this mark on, with repetitions. */
+static PyObject *list_written(const struct undo_log *log, size_t mark)
+{
+    PyObject *new_list = PyList_New(0), *last = NULL;
+    for (size_t at = mark; new_list && at < log->count; at++) {
+        const struct change *change = &log->changes[at];
+        int is_read = change->kind == &field_read || change->kind == &dict_exposed;
+        if (!is_read && change->owner != last && PyList_Append(new_list, last = change->owner) < 0)
+            Py_CLEAR(new_list);
+    }
+    return new_list;
+}
+
 /* The fields of a subclass of Rejected may refer to what is about to be rolled back. The exception stays set. */
-static void keep_fields(struct transaction *self)
+static void keep_fields(struct transaction *self, size_t mark)
 {
     PyObject *type = PyErr_Occurred();
     if (!type || PyType_GetSlot((PyTypeObject *)type, Py_tp_base) == PyExc_Exception)
         return; /* such as Rejected itself */
     PyObject *new_error = take_raised(), *new_touched = list_touched(&self->touched);
-    if (!new_touched || !call_context(self, KEEP_FIELDS, new_error, new_touched, NULL))
+    PyObject *new_written = !new_touched ? NULL : active_log ? list_written(&self->log, mark) : Py_NewRef(Py_None);
+    if (!new_written || !call_context(self, KEEP_FIELDS, new_error, new_touched, new_written))
         PyErr_Clear();
+    Py_XDECREF(new_written);
     Py_XDECREF(new_touched);
     PyErr_Restore(Py_NewRef((PyObject *)Py_TYPE(new_error)), new_error, PyException_GetTraceback(new_error));
 }
@@ -314,7 +331,7 @@ static int roll_back(struct transaction *self, size_t changes, Py_ssize_t output
 {
     if (self->log.count == changes && Py_SIZE(self->outputs) == outputs)
         return 1;
-    keep_fields(self);
+    keep_fields(self, changes);
     PyObject *new_type, *new_error, *new_traceback;
     PyErr_Fetch(&new_type, &new_error, &new_traceback);
     PyObject *new_dicts = active_log ? dicts_rearranged_since(&self->log, changes) : NULL; /* a caller may be in a loop */
@@ -393,8 +410,26 @@ static PyObject *keep_answer(struct transaction *self, const struct savepoint *s
     return new_copy;
 }
 
+/* Show the context what a query has written to, for a warning. No failure of that may change the result. */
+static void note_query_writes(struct transaction *self, const struct savepoint *savepoint)
+{
+    enum { TOUCHED_MAX = 1024 };
+    PyObject *new_written = list_written(&self->log, savepoint->changes);
+    if (new_written && Py_SIZE(new_written)) {
+        size_t older = self->touched.count > TOUCHED_MAX ? self->touched.count - TOUCHED_MAX : 0;
+        PyObject *new_touched = list_touched(&(struct visits){self->touched.all + older, self->touched.count - older, 0});
+        if (new_touched)
+            call_context(self, QUERY_WROTE, new_written, new_touched, NULL);
+        Py_XDECREF(new_touched);
+    }
+    Py_XDECREF(new_written);
+    PyErr_Clear();
+}
+
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query)
 {
+    if (new_reply && is_query && self->log.count > savepoint->changes)
+        note_query_writes(self, savepoint);
     if (new_reply && is_query)
         new_reply = keep_answer(self, savepoint, new_reply);
     if (!new_reply || is_query) {
@@ -550,7 +585,8 @@ static int find_slots(struct transaction *self, PyTypeObject *base)
     PyTypeObject *own = Py_TYPE(self->context);
     return (self->actor_at = slot_offset(base, "_actor")) && (self->key_at = slot_offset(base, "_key")) &&
            (self->mode_at = slot_offset(base, "_mode")) && (self->asking_at = slot_offset(base, "_asking")) &&
-           (self->reads_at = slot_offset(own, "_reads")) && (self->changes_at = slot_offset(own, "_changes"));
+           (self->reads_at = slot_offset(own, "_reads")) && (self->changes_at = slot_offset(own, "_changes")) &&
+           (self->has_deleted_at = slot_offset(own, "_has_deleted"));
 }
 
 static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
@@ -561,7 +597,8 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
                                  "covers_all_writes", "hook_runs", NULL};
     static const char *strings[NAMES] = {"_admit",       "_create",      "_check_actors", "_wrong_reply", "_too_deep",
                                        "_watch_actor", "_copy_answer", "_keep_fields",
-                                       "_release_locals", "_report_copies", "settle", "handler", "query"};
+                                       "_release_locals", "_report_copies", "settle", "_query_wrote",
+                                       "_check_deletions", "handler", "query"};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return NULL;

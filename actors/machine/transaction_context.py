@@ -7,7 +7,6 @@ or a machine that is replaced would wait for a garbage collection.
 # pyright: reportPrivateUsage=false
 
 from contextlib import suppress
-from copy import Error as CopyError
 from copy import deepcopy
 from functools import partial
 from typing import Any
@@ -43,6 +42,7 @@ from ..transaction.conversion import Creation, warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from . import strict_mode
 from .creation_log import CreationLog
+from .lost_writes import Deletion, QueryWrites, holds_any
 from .second_references import SecondReferences
 
 Touched = list[tuple[ActorType, bytes, Any]]
@@ -66,6 +66,8 @@ class TransactionContext(Context):
     _changes: set[object] | None = field(default=None, init=False)
     """The same for the transactions that change something."""
     _creations: CreationLog = field(factory=CreationLog, init=False)
+    _has_deleted: bool = field(default=False, init=False)
+    _query_writes: QueryWrites = field(factory=QueryWrites, init=False)
     _depths: dict[tuple[int, bytes], int] = field(factory=dict[tuple[int, bytes], int], init=False)
     """For actors of a recursive type: an upper bound on their depth, which saves checks."""
     _before: dict[tuple[ActorType, bytes], bytes] = field(
@@ -107,12 +109,14 @@ class TransactionContext(Context):
         if instance is None:
             return
         started = (output for output in self._outputs if type(output) is SetTimer)
-        if any(
+        if self._starts_position == self.position and any(
             (timer.actor_type, timer.key, timer.message_id) == (actor.id, key, EFFECT)
             for timer in started
         ):
             raise self._effect_would_be_lost()
-        self._put(Lifetime(actor.id, key, begins=False))
+        deletion = Deletion.of(actor, instance, is_strict=bool(self._before))
+        self._put(Lifetime(actor.id, key, begins=False, deletion=deletion))
+        self._has_deleted = True
         if actor.indexes:
             _native.index_actor(instance, False)
         del state.actors[actor.id][key]
@@ -306,14 +310,29 @@ class TransactionContext(Context):
         """A copy in which the actors are still themselves."""
         return deepcopy(answer, {id(instance): instance for _, _, instance in touched})
 
-    def _keep_fields(self, error: BaseException, touched: Touched) -> None:
-        """Copy the fields of a rejection, which may be parts of the state, before the rollback."""
+    def _check_deletions(self) -> None:
+        self._has_deleted = False
+        for output in self._outputs:
+            if type(output) is Lifetime and output.deletion is not None:
+                output.deletion.check()
+
+    def _query_wrote(self, written: list[object], touched: Touched) -> None:
+        actors = (instance for _, _, instance in reversed(touched))
+        self._query_writes.check(written, actors, is_strict=bool(self._before))
+
+    def _keep_fields(
+        self, error: BaseException, touched: Touched, written: list[object] | None = None
+    ) -> None:
+        """Copy the fields of a rejection, which may be parts of the state, before the rollback. If a
+        calling actor may catch it, copy only those that lead to something that was `written`."""
         if not isinstance(error, Rejected) or not self._rules.typed_rejections:
             return
         for name in filter(is_field_name, [*vars(error)]):
             value = vars(error)[name]
-            if type(value) not in UNTOUCHED:
-                with suppress(TypeError, CopyError):  # Then it is not part of the state.
+            if type(value) not in UNTOUCHED and (
+                written is None or holds_any([value], written, if_too_large=True)
+            ):
+                with suppress(Exception):  # What cannot be copied is not part of the state.
                     vars(error)[name] = self._copy_answer(value, touched)
 
     def _release_locals(self, error: BaseException) -> None:

@@ -3,7 +3,7 @@
 - The handler returns. Its sends are delivered, what was written is checked, and then everything takes
   effect: state, events, timers, effects, posts and the reply.
 - Anything raises `Rejected`, or finds no room for a timer or a hold. Nothing takes effect, and the
-  client is told why. A rejected timer or result is discarded.
+  client is told why. A timer or a result is dropped, and that is reported.
 - Anything raises something else. Nothing takes effect, the client gets FAILED, and all actors stay
   in service. A timer or a result is parked.
 - A query's writes are always rolled back.
@@ -17,7 +17,7 @@ a test compares the two.
 import decimal
 import gc
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
@@ -29,20 +29,22 @@ from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..machine_state.state import State
 from ..machine_state.timers import Timers
 from ..message import is_boxed
-from ..protocol.failure import Code, RefusedCall
+from ..protocol.failure import Code, RefusedCall, describe_error
+from ..protocol.file_paths import file_name
 from ..protocol.slot_layout import Status
 from ..rejections import fields_of
-from ..schema.routes import ActorType
+from ..schema.routes import NO_KEY, ActorType, Route
 from ..table import Table
 from ..transaction import shapes
 from ..transaction.hook_runs import HookRuns
 from . import strict_mode
 from .execution import CODES, FATAL, OK, Answer, Executor
-from .failures import Failure
+from .failures import Failure, stack_of
 from .targets import Target
 from .transaction_context import TransactionContext
 
 T = TypeVar("T")
+OWN_FOLDER = __file__.rpartition("machine")[0]
 
 
 class TransactionExecutor(Executor):
@@ -181,15 +183,47 @@ class TransactionExecutor(Executor):
             raise
         except Rejected as rejected:
             self.note_failure(Status.REJECTED, rejected)
+            method, position = target.route.method, self.context.position
+            is_kept = method.kind != "on_timer" and self._rules.dropped_results_kept
+            drop = self._drops.add(
+                position, Code.DROPPED, method.name, target.actor, key, rejected, is_kept
+            )
+            return drop if is_kept else None
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self._record(error, target, key, is_parked=True)
         return None
 
-    def _transact(self, target: Target, key: bytes, message: object) -> tuple[int, bytes]:
-        """Commit a handler's work, and return its reply; or roll it back, and raise."""
+    def migrate(self, routes: Sequence[Route]) -> str:
+        """Run these migrations as one transaction. Returns why it was rolled back, if it was."""
+        *earlier, last = routes
+        self.begin(0, last.message_id)
+        self.context._scan_max = sys.maxsize
+        try:
+            self._transact(self._sends[last.message_id], NO_KEY, last.message(), earlier)
+        except FATAL:
+            raise
+        except BaseException as error:  # noqa: BLE001 (the migration's, whatever it is)
+            self.last_error = error if self._strict else None
+            stack = stack_of(error)
+            called = {function.rpartition(".")[2] for _, _, function in stack}
+            names = [route.method.name for route in routes]
+            name = next((name for name in names if name in called), " or ".join(names))
+            own = [frame for frame in stack if not frame[0].startswith(OWN_FOLDER)]
+            where = f" (at {file_name(own[-1][0])}:{own[-1][1]})" if own else ""
+            return f"the migration {name} failed: {describe_error(error)}{where}"
+        self.witness.migrated(self.context.position, routes)
+        return ""
+
+    def _transact(
+        self, target: Target, key: bytes, message: object, earlier: Sequence[Route] = ()
+    ) -> tuple[int, bytes]:
+        """Commit a handler's work, and return its reply; or roll it back, and raise. `earlier`:
+        migrations to run before it."""
         transaction = self._transaction
         transaction.begin(False)
         try:
+            for route in earlier:
+                transaction.run(self._numbers[route], key, route.message())
             reply = transaction.run(self._numbers[target.route], key, message)
             reply_id = target.replies[type(reply)]
             # Before the sends, which may change what the reply refers to.

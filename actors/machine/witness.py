@@ -5,9 +5,12 @@ terms. A witness only listens: nothing that it does may change the state or the 
 this class, which ignores everything; tools/history/steps.py has the one that takes notes.
 """
 
+from collections.abc import Sequence
+
 from ..machine_state.timers import Timer
 from ..post import EncodedCommand
 from ..protocol.slot_layout import Status
+from ..schema.routes import Route
 
 Position = tuple[int, int]
 
@@ -31,6 +34,9 @@ class Witness:
         self, position: Position, actor_type: int, key: bytes, message: object, result: object
     ) -> None:
         """An actor is about to get the result of an effect, or a returned post."""
+
+    def migrated(self, position: Position, routes: Sequence[Route]) -> None:
+        """These migrations have run, as one transaction."""
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
         """What is at this position did not take effect. Only the first call for it names the

@@ -25,6 +25,8 @@ INDEX_SHIFT = 13 + ORDINAL_SHIFT
 """Enough bits for all the commands in one entry."""
 PARKED_RUNS_MAX = 100
 """Per schedule."""
+DROPPED_MAX = 1_000
+"""Beyond this many dropped results, the oldest is forgotten."""
 
 
 @frozen
@@ -46,6 +48,15 @@ class Parked:
     timer_id: int
     deadline_ns: int
     """When it was due."""
+    failure: str
+
+
+@frozen
+class Dropped:
+    """The result of an effect, or a returned post, whose method has rejected it. It is not among the
+    timers any more, and runs again only if an operator asks for that."""
+
+    timer: Timer
     failure: str
 
 
@@ -82,6 +93,8 @@ class Timers:
     """By timer id."""
     parked: dict[int, Parked] = field(factory=dict[int, Parked], repr=False)
     """By timer id. These timers stay in `by_id`, and are never due."""
+    dropped: dict[int, Dropped] = field(factory=dict[int, Dropped], repr=False, kw_only=True)
+    """By timer id, oldest first."""
     _by_actor: dict[tuple[int, bytes], dict[int, None]] | None = field(
         default=None, init=False, repr=False, eq=False
     )
@@ -129,6 +142,12 @@ class Timers:
             run = evolve(run, id=self.reserve(position))
             self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
         self.park(run, failure)
+
+    def drop(self, timer: Timer, failure: str) -> None:
+        """Remember the timer of a result, which was taken out."""
+        self.dropped[timer.id] = Dropped(timer, failure)
+        if len(self.dropped) > DROPPED_MAX:
+            del self.dropped[next(iter(self.dropped))]
 
     def unpark(self, id: int) -> None:
         """Make a parked timer due again."""

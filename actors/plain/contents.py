@@ -46,6 +46,7 @@ class Contents:
             for value in vars(module).values()
             if _is_function(value)
         ]
+        nearby += (value for value in namespace.values() if _is_migration(value))
         if functions := list(dict.fromkeys((*functions, *nearby))):
             self._add_functions(functions)
         self.messages = list(
@@ -85,6 +86,10 @@ class Contents:
 
 def _is_function(thing: object) -> bool:
     return type(thing) is _native.Method and vars(thing.message)["__is_keyless__"]
+
+
+def _is_migration(thing: Any) -> bool:
+    return _is_function(thing) and "__migration__" in vars(thing.message)
 
 
 def complete_declaration(cls: type) -> Declaration:

@@ -25,6 +25,7 @@ class Code(StrEnum):
     REFUSED_CALL = "A110"  # the handler reached the clock, randomness, I/O or the like
     WRONG_VALUE = "A111"  # it left a value in the state that does not fit the declared type
     ORPHANED = "A112"  # a post has returned to an actor that was deleted
+    DROPPED = "A113"  # Rejected by the method of a timer, a result or a returned post
     # Codes that only quarantines use:
     LOST_STATE = "A106"  # the handler left a value that no snapshot can hold
     DIFFERENT = "A107"  # its results diverged between replicas; all have the leader's state
@@ -66,7 +67,7 @@ def describe_error(error: BaseException) -> str:
     return f"{type(error).__name__}: {ADDRESS.sub('0x', text)}"
 
 
-def reason_of(rejected: Exception) -> object:
+def reason_of(rejected: BaseException) -> object:
     """The reason of a `Rejected`. A subclass with its own `__init__` may not have set one."""
     try:
         return cast(Any, rejected).reason

@@ -140,6 +140,15 @@ class Rules:
     typed_rejections = Rule(7)
     """A rejection's reply names the subclass of `Rejected` and holds its fields, with the values that
     they had before the rollback (rejection.py). Before, it held only the reason."""
+    dropped_results_kept = Rule(7)
+    """An effect's result or a returned post whose method rejects is kept for an operator to retry.
+    Before, it was forgotten."""
+    upcasters_tried = Rule(7)
+    """A build is refused if an upcaster computes with the text of a Decimal (machine/upgrade_checks.py).
+    Before, the result was stored."""
+    functions_removable = Rule(7)
+    """A build without functions or migrations may follow one that has run some. Before, it was
+    refused."""
 
 
 def __getattr__(name: str) -> int:

@@ -148,6 +148,13 @@ class GiveUpEffect(Command[Done]):
     key: str
 
 
+@system_message(66, since=6, role="worker")
+class FindCancelled(Command[Keys]):
+    """A query: which of these effects were cancelled, or wait for no result any more."""
+
+    keys: list[str]
+
+
 @attrs.frozen
 class EffectRow:
     """An effect as an operator sees it."""
@@ -217,6 +224,27 @@ class RetryParked(Command[Affected]):
 @system_message(62, since=6)
 class DiscardParked(Command[Affected]):
     """Remove one of them; with None, all."""
+
+    id: int | None
+
+
+@system_message(63, since=7)
+class ListDropped(Command[ParkedRows]):
+    """A query: a page of the results and returned posts that were rejected, oldest first."""
+
+    skip: Count = 0
+
+
+@system_message(64, since=7)
+class RetryDropped(Command[Affected]):
+    """Deliver one of those again; with None, all that can be."""
+
+    id: int | None
+
+
+@system_message(65, since=7)
+class DiscardDropped(Command[Affected]):
+    """Forget one of those; with None, all."""
 
     id: int | None
 

@@ -42,6 +42,8 @@ def compare(old: Schema, new: Schema) -> list[Incompatibility]:
             was, now = old[table][id], new[table].get(id)
             if "keyless" in was or ("boxed" in was and now is None):
                 continue  # Its functions, or its method, are reported.
+            if "migration" in was:
+                continue  # Nothing that is stored or sent holds its message.
             subject = f"{was['name']} ({kind} {id})"
             if "boxed" in was:
                 subject = f"The reply of {was['name'].removesuffix(':reply')}"
@@ -50,12 +52,18 @@ def compare(old: Schema, new: Schema) -> list[Incompatibility]:
                 subject = was["name"]
             for fault in rules(FieldComparison(old, new), was, now):
                 remedy = f"; {fault.remedy}" if fault.remedy else ""
-                message = f"{subject}: {fault.problem}{remedy}."
-                if "boxed" in was:
-                    message = message.replace(f"{was['name']}.value", "it")
+                problem = _of_reply(fault.problem, was["name"]) if "boxed" in was else fault.problem
+                message = f"{subject}: {problem}{remedy}."
                 problems.append(Incompatibility(kind, int(id), fault.breaks, message))
         problems += _revived(old, new, kind, table)
     return problems
+
+
+def _of_reply(problem: str, box: str) -> str:
+    """The problem without the name of the box in which a reply travels."""
+    field = f"{box}.value"
+    problem = problem.removeprefix(f"{field}: ")
+    return problem.replace(f"{field} ", "it ").replace(field, "reply")
 
 
 def is_named(schema: Schema, kind: str, id: str) -> bool:

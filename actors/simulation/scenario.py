@@ -10,7 +10,7 @@ from attrs import evolve
 
 from ..app import App
 from ..effect import Effect
-from ..errors import ActorsError, Rejected
+from ..errors import Rejected
 from ..invariants import Invariant, Invariants
 from ..limits import Limits
 from ..machine.machine import Machine
@@ -19,30 +19,11 @@ from ..machine_state.timers import Timer
 from ..message import message_version
 from ..post import Post
 from ..protocol import system_requests as requests
-from ..protocol.build_record import BuildRecord
-from ..protocol.rules import NEWEST
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import Key, encode_body, key_and_message
-from ..snapshot.reader import LoadBuild
-from ..testing import START_NS, CommandFailed, Folded
+from ..testing import START_NS, CommandFailed, Folded, UpgradeRefused
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
-
-
-class UpgradeRefused(ActorsError, AssertionError):
-    """The new App cannot read the state that the old one left.
-
-    ```python
-    class Lamp(Actor[str]):
-        @command
-        def switch(self) -> None: ...
-
-    scenario = Scenario(app)
-    scenario.ask("alice", Account.deposit(100))
-    with pytest.raises(UpgradeRefused):
-        scenario.upgrade(App(actors=[Lamp]))  # it has no Account
-    ```
-    """
 
 
 class Scenario(Folded):
@@ -67,8 +48,6 @@ class Scenario(Folded):
         time_ns: int = START_NS,
     ) -> None:
         """`invariants` are checked in addition to the App's own."""
-        self.apps = [app]
-        """The first App, and those that `upgrade` was given."""
         self.refusal: str | None = None
         """Why the last `attempt` was rejected or refused; None if it succeeded."""
         self._invariants: Invariants | None = None
@@ -129,27 +108,16 @@ class Scenario(Folded):
         self.check_invariants()
 
     def upgrade(self, app: App, *, invariants: Iterable[Invariant] = ()) -> None:
-        """Continue with another version of the App, as in a rolling upgrade. Messages of the older
-        version can still be sent."""
-        old, self._invariants = self.machine, None
-        self.apps.append(app)
-        self.machine = Machine(
-            old.app, old.limits, old.seed, strict=True, state=old.state, load=self.app_of
-        )
-        self.apply(EntryKind.UPGRADE, BuildRecord(str(len(self.apps) - 1), NEWEST).encode())
-        if self.machine.refused_build:
-            self.apps.pop()
-            raise UpgradeRefused(f"the upgrade is refused: {self.machine.refused_build}")
-        self.app = self.machine.app
+        """As in `Folded`, and with these invariants. Messages of the older version can still be
+        sent."""
+        before, self._invariants = self._invariants, None
+        try:
+            super().upgrade(app)
+        except UpgradeRefused:
+            self._invariants = before
+            raise
         self._invariants = Invariants(self.app, invariants)
         self.check_invariants()
-
-    def app_of(self, record: BuildRecord) -> App:
-        """The App that a build record of this scenario's log names."""
-        return self.apps[int(record.names or 0)]
-
-    def _builds(self) -> tuple[App, LoadBuild | None]:
-        return (self.apps[0], self.app_of) if len(self.apps) > 1 else super()._builds()
 
     def check_invariants(self) -> None:
         """Raise BrokenInvariant if one does not hold. Every other method calls this

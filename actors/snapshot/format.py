@@ -16,6 +16,7 @@
     TIMERS       a msgpack array of `Timer`, pending effects among them
     PARKED       a msgpack array of `Parked`; from cluster version 6 on
     CREATIONS    a msgpack array of ((actor type, key), (index, ordinal)); from version 6 on
+    DROPPED      a msgpack array of `Dropped`, oldest first; from cluster version 7 on
     SCHEDULES    a msgpack array of `Schedule`; from cluster version 6 on
     RANDOM_KEY   32 bytes; from cluster version 6 on, if the app uses `context.secure_rng`
     STREAMS      a msgpack map: `Streams`; missing if it is empty
@@ -49,7 +50,7 @@ from ..machine_state.forgetting import Forgetting
 from ..machine_state.receipts import Receipt
 from ..machine_state.state import Quarantine
 from ..machine_state.streams import Streams
-from ..machine_state.timers import Parked, Schedule, Timer
+from ..machine_state.timers import Dropped, Parked, Schedule, Timer
 from ..machine_state.wills import WillOwner
 from ..schema.routes import encode_body
 
@@ -94,6 +95,7 @@ class Kind(IntEnum):
     RECEIPTS = 20
     WILLS = 21
     CREATIONS = 17
+    DROPPED = 18
     FORGETTING = 24
 
 
@@ -101,6 +103,7 @@ ORDER: tuple[int, ...] = (
     *range(Kind.EVENTS),
     Kind.PARKED,
     Kind.CREATIONS,
+    Kind.DROPPED,
     Kind.SCHEDULES,
     Kind.RANDOM_KEY,
     Kind.STREAMS,
@@ -181,6 +184,7 @@ decode_sessions = msgspec.msgpack.Decoder(list[SessionFields]).decode
 decode_timers = msgspec.msgpack.Decoder(list[Timer]).decode
 decode_parked = msgspec.msgpack.Decoder(list[Parked]).decode
 decode_creations = msgspec.msgpack.Decoder(list[tuple[tuple[int, bytes], tuple[int, int]]]).decode
+decode_dropped = msgspec.msgpack.Decoder(list[Dropped]).decode
 decode_schedules = msgspec.msgpack.Decoder(list[Schedule]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode
 decode_receipts = msgspec.msgpack.Decoder(list[Receipt]).decode

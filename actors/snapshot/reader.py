@@ -111,6 +111,7 @@ class Reader:
             Kind.TIMERS: self._timers,
             Kind.PARKED: self._parked,
             Kind.CREATIONS: self._creations,
+            Kind.DROPPED: self._dropped,
             Kind.SCHEDULES: self._schedules,
             Kind.RANDOM_KEY: self._random_key,
             Kind.STREAMS: self._streams,
@@ -273,6 +274,11 @@ class Reader:
 
     def _creations(self, payload: memoryview) -> None:
         self.state.creations.update(records.decode_creations(payload))
+
+    def _dropped(self, payload: memoryview) -> None:
+        self.state.timers.dropped |= {
+            item.timer.id: item for item in records.decode_dropped(payload)
+        }
 
     def _schedules(self, payload: memoryview) -> None:
         schedules = records.decode_schedules(payload)

@@ -33,7 +33,7 @@ PyObject *new_set_class(struct shape *shape);
 
 /* tracked_fields.c */
 
-extern const struct change_kind field_written;
+extern const struct change_kind field_written, field_read;
 /* Before a handler may change an object whose class has a hook or a validator. */
 int touch_object(struct undo_log *log, PyObject *object);
 int add_tracked_fields(PyObject *module);

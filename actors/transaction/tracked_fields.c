@@ -69,7 +69,7 @@ static int check_read(struct check *check, struct change *change)
 }
 
 const struct change_kind field_written = {.undo = undo_write, .check = check_field, .adopt = adopt_written};
-static const struct change_kind field_read = {.undo = undo_read, .check = check_read, .adopt = adopt_written};
+const struct change_kind field_read = {.undo = undo_read, .check = check_read, .adopt = adopt_written};
 
 /* NULL in a query, which never runs hooks again, and under older rules. */
 static PyObject *hook_runs_of(const struct undo_log *log)

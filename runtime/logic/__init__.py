@@ -12,6 +12,7 @@ query_guard.py        interrupts a query that takes too long, and refuses one th
 replay_check.py       whether this code can read the commands that an older build wrote
 recent_outputs.py     the last outputs, kept for comparison with other replicas
 culprits.py           finds the actor that caused a difference between replicas
+upgrade_reports.py    what a change of the build has done to the data and to older clients
 failure_reports.py    tells operators which handlers fail
 quarantine_reports.py tells operators which actors are quarantined
 invariant_check.py    checks the app's invariants after a snapshot

@@ -1,5 +1,5 @@
-"""Tells operators which handlers fail, and how many timers and results are parked. It also passes
-on the warnings to the app's author.
+"""Tells operators which handlers fail, and which timers and results are parked or dropped. It also
+passes on the warnings to the app's author.
 
 A broken handler may fail thousands of times a second (I10). So logic reports at most once a second,
 and sends a handler's traceback at most once a minute. The counts are exact. They restart with the
@@ -20,7 +20,7 @@ from ...shm import monotonic_ns
 from ..replica.reporting import reporting
 
 if TYPE_CHECKING:
-    from ...actors.machine.failures import Failure
+    from ...actors.machine.failures import Failure, Failures
     from ...actors.machine.machine import Machine
 
 REPORT_NS = 1_000_000_000
@@ -34,48 +34,91 @@ Fields = dict[str, Any]
 
 
 @define(eq=False)
+class Tally:
+    """Either the failures or the drops, by handler."""
+
+    counts: Counter[str] = field(factory=Counter[str])
+    last: dict[str, Fields] = field(factory=dict[str, Fields])
+    """The most recent one comes last."""
+    unreported: set[str] = field(factory=set[str])
+    _due_ns: dict[str, int] = field(factory=dict[str, int])
+
+    def collect(self, failures: "Failures", machine: "Machine") -> None:
+        """Add what the machine has recorded."""
+        self.counts.update(failures.counts)
+        for failure in sorted(failures.unreported.values(), key=lambda f: (f.index, f.ordinal)):
+            with reporting(f"The report of a failure of {failure.handler}"):
+                fields = _fields_of(failure, machine)
+                self.last.pop(failure.handler, None)
+                self.last[failure.handler] = fields
+                self.unreported.add(failure.handler)
+
+    def summary(self) -> Fields:
+        """The counts, and the newest without their stacks."""
+        newest = [
+            {name: value for name, value in failure.items() if name != "stack"}
+            for failure in [*reversed(self.last.values())][:NAMED_MAX]
+        ]
+        return {"counts": {**self.counts}, "newest": newest}
+
+    def take_due(self, now_ns: int) -> Iterator[Fields]:
+        """The last of each handler whose turn it is to be printed."""
+        due = [
+            handler
+            for handler in self.last
+            if handler in self.unreported and now_ns >= self._due_ns.get(handler, 0)
+        ]
+        self.unreported = set(due[NAMED_MAX:])
+        for handler in due[:NAMED_MAX]:
+            self._due_ns[handler] = now_ns + TRACEBACK_NS
+            yield self.last[handler] | {"count": self.counts[handler]}
+
+
+@define(eq=False)
 class FailureReports:
     """Logic's side of the reports."""
 
     report: Callable[[Fields], None]
     clock_ns: Callable[[], int] = monotonic_ns
-    _counts: Counter[str] = field(factory=Counter[str], init=False)
-    _last: dict[str, Fields] = field(factory=dict[str, Fields], init=False)
-    """By handler, the most recent one last."""
-    _unreported: set[str] = field(factory=set[str], init=False)
-    _traceback_due_ns: dict[str, int] = field(factory=dict[str, int], init=False)
+    _failures: Tally = field(factory=Tally, init=False)
+    _drops: Tally = field(factory=Tally, init=False)
     _has_expired: bool = field(default=False, init=False)
     _parked: int = field(default=0, init=False)
+    _dropped: int = field(default=0, init=False)
     _due_ns: int = field(default=0, init=False)
 
     def is_pending(self, machine: "Machine") -> bool:
         """Whether a report is pending."""
-        has_failed = bool(machine.failures.unreported or self._unreported)
-        return has_failed or self._has_expired or len(machine.state.timers.parked) != self._parked
+        timers = machine.state.timers
+        return bool(
+            machine.failures.unreported
+            or machine.drops.unreported
+            or self._failures.unreported
+            or self._drops.unreported
+            or self._has_expired
+            or len(timers.parked) != self._parked
+            or len(timers.dropped) != self._dropped
+        )
 
     def ignore(self, machine: "Machine") -> None:
-        """Drop the failures of a replayed entry: they were reported when they happened."""
-        if machine.failures.unreported:
-            machine.failures.unreported.clear()
-            machine.failures.counts.clear()
+        """Forget the failures of a replayed entry: they were reported when they happened."""
+        for failures in machine.failures, machine.drops:
+            if failures.unreported:
+                failures.unreported.clear()
+                failures.counts.clear()
 
     def expire(self, index: int) -> None:
         """Forget the keys and messages of the failures up to this entry. The counts stay."""
-        for handler in [name for name, last in self._last.items() if last["index"] <= index]:
-            del self._last[handler]
-            self._unreported.discard(handler)
-            self._has_expired = True
+        for tally in self._failures, self._drops:
+            for handler in [name for name, last in tally.last.items() if last["index"] <= index]:
+                del tally.last[handler]
+                tally.unreported.discard(handler)
+                self._has_expired = True
 
     def collect(self, machine: "Machine") -> None:
         """Take over the machine's failures, which a restore would lose."""
-        failures = machine.failures
-        self._counts.update(failures.counts)
-        for failure in sorted(failures.unreported.values(), key=lambda f: (f.index, f.ordinal)):
-            with reporting(f"The report of a failure of {failure.handler}"):
-                fields = _fields_of(failure, machine)
-                self._last.pop(failure.handler, None)
-                self._last[failure.handler] = fields
-                self._unreported.add(failure.handler)
+        self._failures.collect(machine.failures, machine)
+        self._drops.collect(machine.drops, machine)
         self.ignore(machine)
 
     def poll(self, machine: "Machine") -> None:
@@ -92,25 +135,31 @@ class FailureReports:
 
     def _send(self, machine: "Machine", now_ns: int) -> None:
         self.collect(machine)
-        parked = len(machine.state.timers.parked)
-        if parked > self._parked and not self._unreported:  # After a start or a restore.
+        parked, dropped = len(machine.state.timers.parked), len(machine.state.timers.dropped)
+        # After a start or a restore, there are no failures to explain these.
+        if parked > self._parked and not self._failures.unreported:
             self.report({"warning": f"{parked_line(parked)}."})
-        self._parked, self._has_expired = parked, False
-        last = [*reversed(self._last.values())]
-        newest = [
-            {n: value for n, value in failure.items() if n != "stack"}
-            for failure in last[:NAMED_MAX]
-        ]
-        self.report({"failures": {"counts": {**self._counts}, "newest": newest, "parked": parked}})
-        due = [
-            handler
-            for handler in self._last
-            if handler in self._unreported and now_ns >= self._traceback_due_ns.get(handler, 0)
-        ]
-        self._unreported = set(due[NAMED_MAX:])
-        for handler in due[:NAMED_MAX]:
-            self._traceback_due_ns[handler] = now_ns + TRACEBACK_NS
-            self.report({"handler_failed": self._last[handler] | {"count": self._counts[handler]}})
+        if dropped > self._dropped and not self._drops.unreported:
+            self.report({"warning": f"{dropped_line(dropped)}."})
+        self._parked, self._dropped, self._has_expired = parked, dropped, False
+        summary = self._failures.summary() | {"parked": parked}
+        if dropped or self._drops.counts:
+            summary["dropped"] = self._drops.summary() | {"kept": dropped}
+        self.report({"failures": summary})
+        for failure in self._failures.take_due(now_ns):
+            self.report({"handler_failed": failure})
+        for drop in self._drops.take_due(now_ns):
+            self.report({"warning": _drop_text(drop)})
+
+
+def _drop_text(drop: Fields) -> str:
+    count = f" It has been rejected {drop['count']:,} times." if drop["count"] > 1 else ""
+    remedy = " To retry it, see `leftfold parked`." if drop["is_parked"] else ""
+    return (
+        f"{drop['handler']} was rejected at {drop['index']}.{drop['ordinal']}, for {drop['actor']} "
+        f"{drop['key']!r}, so it was rolled back and dropped: {one_line(drop['error'])} "
+        f"({drop['code']}).{count}{remedy}"
+    )
 
 
 def _fields_of(failure: "Failure", machine: "Machine") -> Fields:
@@ -134,20 +183,34 @@ def parked_line(count: int) -> str:
     return f"{what} parked after a failure: see `leftfold parked`"
 
 
+def dropped_line(count: int) -> str:
+    """How many results and returned posts were dropped and can still be retried."""
+    what = "1 dropped result" if count == 1 else f"{count:,} dropped results"
+    return f"{what} can be retried: see `leftfold parked`"
+
+
 def failure_lines(report: Fields | None) -> Iterator[str]:
     """A report as lines for `status` and `top`, the most recent failure first."""
     if report is None:
         return
-    counts: dict[str, int] = report["counts"]
-    for failure in report["newest"]:
+    yield from _tally_lines(report, "failed", "have failed")
+    if report["parked"]:
+        yield parked_line(report["parked"])
+    if dropped := report.get("dropped"):
+        yield from _tally_lines(dropped, "was rejected and dropped", "were rejected and dropped")
+        if dropped["kept"]:
+            yield dropped_line(dropped["kept"])
+
+
+def _tally_lines(summary: Fields, singular: str, plural: str) -> Iterator[str]:
+    counts: dict[str, int] = summary["counts"]
+    for failure in summary["newest"]:
         count = counts[failure["handler"]]
         times = "once, at" if count == 1 else f"{count:,} times, last at"
         where = f"{failure['index']}.{failure['ordinal']}"
-        yield f"{failure['handler']} failed {times} {where}: {one_line(failure['error'])} ({failure['code']})"
-    if len(counts) > len(report["newest"]):
-        yield f"{len(counts) - len(report['newest'])} more handlers have failed: see --json"
-    if report["parked"]:
-        yield parked_line(report["parked"])
+        yield f"{failure['handler']} {singular} {times} {where}: {one_line(failure['error'])} ({failure['code']})"
+    if len(counts) > len(summary["newest"]):
+        yield f"{len(counts) - len(summary['newest'])} more handlers {plural}: see --json"
 
 
 def traceback_text(failure: Fields, directory: object) -> str:

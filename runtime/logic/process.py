@@ -73,6 +73,7 @@ from .replay_diagnosis import diagnosed
 from .replay_digests import ReplayDigests
 from .reusable_memory import reusable_bytes
 from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
+from .upgrade_reports import report_upgrade
 
 APPLY_RUN_BYTES = 512 * 1024
 COLLECT_EVERY_BYTES = 1024 * 1024
@@ -267,7 +268,7 @@ class Logic:
         is_checked = tag & (slots.REPLAY | slots.CATCH_UP) and not self.build_check.warning
         if is_checked:
             self.replay_digests.before(entry)
-        build = self.machine.state.build
+        build, app = self.machine.state.build, self.machine.app
         words = self.running_command.words
         words[RUNNING] = APPLYING
         if entry.kind == EntryKind.TERM_START and self.machine.build is None:
@@ -293,6 +294,8 @@ class Logic:
             self.acknowledged[0] = Acknowledged.pack(entry.index, self.machine.digest)
         if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._build_changed(build, entry, body, replayed=bool(tag & slots.REPLAY))
+            if self.machine.app is not app and not tag & slots.REPLAY:
+                report_upgrade(app, self.machine, self.report)
         if self.has_peers:
             self._settle(entry, body, tag)
             if not self.digests:

@@ -3,8 +3,8 @@
 from leftfold.actors.app_warnings import AppWarning
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.invariants import BrokenInvariant
-from leftfold.actors.simulation.scenario import Scenario, UpgradeRefused
-from leftfold.actors.testing import CommandFailed, Folded, carry
+from leftfold.actors.simulation.scenario import Scenario
+from leftfold.actors.testing import CommandFailed, Folded, UpgradeRefused, carry
 from leftfold.runtime.fix.testing import FixMember
 from leftfold.tools.simulation.replayers import Nondeterminism, check_determinism
 from leftfold.tools.simulation.simulate import Simulation, SimulationFailed, simulate

@@ -1,6 +1,7 @@
 """The worker: a separate process that runs effects, as a client of the replicas.
 
 process.py          leases effects, calls their functions, and reports how they ended
+cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and hosts
 webhook.py          the function of the effect that comes with leftfold
 webhook_secrets.py  the keys that sign a webhook, by its receiver

@@ -19,7 +19,15 @@ from typing import Any
 from attrs import define, field
 
 from ...actors.app import App
-from ...actors.effect import PermanentError, RetryAfter, concurrency_of, options_of
+from ...actors.effect import (
+    Attempt,
+    PermanentError,
+    RetryAfter,
+    concurrency_of,
+    is_interruptible,
+    options_of,
+    running_attempt,
+)
 from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
 from ...actors.machine_state.pending_effects import Outcome, PendingEffect
@@ -35,6 +43,7 @@ from ..client import tracing
 from ..client.log_ids import LogIds
 from ..client.service_client import Poll, ServiceClient
 from ..redaction import redact
+from .cancellations import Cancellations
 from .slots import Slot, Slots
 
 Function = Callable[[Any, str], Any]
@@ -43,7 +52,6 @@ JITTER = 0.25
 """Backoffs vary by this fraction, so that effects that fail together do not retry together."""
 IDS_S = 1.0
 """How often a worker with newer code than the cluster's checks whether its effects have ids."""
-_in_function = contextvars.ContextVar("in_function", default=False)
 
 
 @define(eq=False)
@@ -62,11 +70,13 @@ class Worker:
     )
     _slots: Slots = field(init=False)
     _ids: LogIds = field(init=False)
+    _cancellations: Cancellations = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
     _unknown: str = field(default="", init=False)
 
     def __attrs_post_init__(self) -> None:
         self._ids = LogIds(self.app)
+        self._cancellations = Cancellations(self.cluster)
         self._by_class = {
             self.app.messages[id]: function for id, function in self.functions.items()
         }
@@ -93,6 +103,7 @@ class Worker:
         """Work until the task is cancelled. Then wait for the attempts that have begun, unless it is
         cancelled again."""
         asyncio.get_running_loop().set_task_factory(_new_task)
+        watching = asyncio.create_task(self._cancellations.watch())
         try:
             await self._lease_effects()
         except asyncio.CancelledError:
@@ -105,6 +116,8 @@ class Worker:
                 lease_s = max(options_of(self.app.messages[id]).lease_s for id in self.functions)
                 await asyncio.wait(self._attempts, timeout=lease_s)
             raise
+        finally:
+            watching.cancel()
 
     async def _lease_effects(self) -> None:
         poll, slots, refresh_s = Poll(), self._slots, time.monotonic()
@@ -151,7 +164,15 @@ class Worker:
 
     async def _run_and_report(self, pending: PendingEffect) -> None:
         # In a task of its own, so that a function which cancels its task does not cancel the report.
-        outcome = await _in_own_task(self._outcome(pending))
+        with self._cancellations.of(pending.key) as attempt:
+            outcome = await _in_own_task(self._outcome(pending, attempt))
+        if isinstance(outcome, BaseException) and attempt.is_cancelled:
+            reason = shortened(redact(describe_error(outcome)))
+            self.cluster.report(
+                "info", f"{self._name(pending)} was cancelled, and has ended: {reason}"
+            )
+            await self.cluster.ask(FailEffect(pending.key, pending.attempts, reason))
+            return
         if isinstance(outcome, BaseException):
             await self._fail(pending, outcome)
             return
@@ -166,10 +187,10 @@ class Worker:
             warning = f"{self._name(pending)} had already ended when its {cls.__name__} arrived."
             self.cluster.report("warning", warning)
 
-    async def _outcome(self, pending: PendingEffect) -> Outcome:
-        _in_function.set(True)
+    async def _outcome(self, pending: PendingEffect, attempt: Attempt) -> Outcome:
+        running_attempt.set(attempt)
         effect = self.app.decode_whole(pending.message_id, pending.body, pending.version)
-        result = await _call(self.functions[pending.message_id], effect, pending.key)
+        result = await _call(self.functions[pending.message_id], effect, attempt)
         await self._ids.refresh(self.cluster)  # The class of the result may be new.
         app = self._ids.app
         try:
@@ -209,15 +230,16 @@ class Worker:
         return ""
 
 
-async def _call(function: Function, effect: object, key: str) -> object:
-    """Call an effect's function. A coroutine is cancelled when its lease expires.
+async def _call(function: Function, effect: object, attempt: Attempt) -> object:
+    """Call an effect's function. A coroutine is cancelled when its lease expires, and if it has
+    opted in, when its effect is cancelled.
 
     A thread cannot be: it keeps its slot, and its result is still used if it is the first.
     """
     if inspect.iscoroutinefunction(function):
-        result = function(effect, key)
+        result = function(effect, attempt.key)
     else:
-        result, error = await asyncio.wrap_future(_in_thread(function, effect, key))
+        result, error = await asyncio.wrap_future(_in_thread(function, effect, attempt.key))
         if isinstance(error, StopIteration):  # No coroutine can raise it.
             raise RuntimeError("the function raised StopIteration") from error
         if error is not None:
@@ -228,11 +250,17 @@ async def _call(function: Function, effect: object, key: str) -> object:
     lease = asyncio.timeout(lease_s)
     try:
         async with lease:
+            if is_interruptible(function, type(effect)):
+                attempt.interrupt = lambda: None if lease.expired() else lease.reschedule(0)
             return await result
     except TimeoutError:
+        if lease.expired() and attempt.interrupt and attempt.is_cancelled:
+            raise InterruptedError("the effect was cancelled") from None
         if lease.expired():
             raise TimeoutError(f"no result within the lease of {lease_s:g} s") from None
         raise
+    finally:
+        attempt.interrupt = None
 
 
 def _in_thread(
@@ -271,7 +299,7 @@ async def _in_own_task(work: Coroutine[Any, Any, Outcome]) -> Outcome | BaseExce
 def _new_task(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asyncio.Task[Any]:
     """SystemExit and KeyboardInterrupt in a task stop the whole event loop. In the tasks that an
     effect's function starts, they become errors of that function."""
-    if not _in_function.get():
+    if running_attempt.get(None) is None:
         return asyncio.Task(work, loop=loop, **options)
 
     async def guarded() -> Any:

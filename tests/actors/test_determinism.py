@@ -28,6 +28,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/testing.py", "datetime"),
     ("plain/indexes.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
+    ("machine/upgrade_checks.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("cards/__init__.py", "datetime"),

@@ -96,3 +96,27 @@ def test_the_constructor_names_a_wrong_field():
         OverBudget(exces=1, lines=[])
     with pytest.raises(TypeError, match="OverBudget needs a value for lines"):
         OverBudget(excess=1)
+
+
+def test_a_calling_actor_gets_the_very_object_unless_the_rollback_changes_it():
+    class Unwanted(Rejected):
+        line: Line
+
+    class Picky(Actor[str]):
+        calls: int = 0
+
+        @command
+        def take(self, line: Line) -> None:
+            self.calls += 1
+            raise Unwanted(line=line)
+
+        @command
+        def offer(self) -> bool:
+            line = Line("tea", Decimal(1))
+            try:
+                self.take(line)
+            except Unwanted as error:
+                return error.line is line
+            return False
+
+    assert Folded(App(actors=[Picky])).at(Picky, "a").offer()

@@ -164,6 +164,7 @@ def test_a_run_can_cancel_its_schedule() -> None:
     assert not fold.machine.state.timers.schedules and not fold.machine.state.timers.by_id
 
 
+@pytest.mark.filterwarnings("ignore:W202")
 def test_a_rejected_run_ends_and_the_schedule_continues() -> None:
     fold = scheduled("rejecting", cron="0 * * * *")
     fold.advance(seconds=86_400)

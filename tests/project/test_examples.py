@@ -28,7 +28,7 @@ from services.s3 import mock_bucket
 from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, command
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.token_file import read_token_file
-from leftfold.testing import Scenario
+from leftfold.testing import AppWarning, Scenario
 from leftfold.tools.cli import cli
 from leftfold.tools.replicas.find_leader import find_leader, statuses
 from leftfold.tools.replicas.local_cluster import Layout, free_ports
@@ -247,8 +247,19 @@ def test_message_classes_and_versions(reader: Reader):
 
     scenario = Scenario(App(actors=[Account]))
     scenario.ask("ann", Account.deposit(2))
-    scenario.upgrade(accounts.app)
+    with pytest.warns(AppWarning, match="W206"):  # The guide's class has no `deposit`.
+        scenario.upgrade(accounts.app)
     assert scenario.at(accounts.Account, "ann").balance() == 200
+
+    class User(Actor[str]):
+        city: str = ""
+
+    import users
+
+    scenario = Scenario(App(actors=[User]))
+    scenario.given("ann", User(city="Oslo"))
+    scenario.upgrade(users.app)
+    assert scenario.at(users.Address, "ann").show() == "Oslo"
 
 
 @follows("simulation")

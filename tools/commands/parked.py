@@ -1,4 +1,5 @@
-"""`leftfold parked`: the timers, results and returned posts whose method has failed."""
+"""`leftfold parked`: the timers, results and returned posts whose method has failed, and the results
+that were dropped."""
 
 import json as json_module
 from typing import Annotated
@@ -9,9 +10,12 @@ from ...actors.limits import SECOND_NS
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.system_requests import (
     NO_KEY,
+    DiscardDropped,
     DiscardParked,
+    ListDropped,
     ListParked,
     ParkedRow,
+    RetryDropped,
     RetryParked,
 )
 from ...runtime.client import BlockingClient, UnknownMessage
@@ -26,12 +30,15 @@ def parked(
     connect: str = DEFAULT_ADDRESS,
     retry: str = "",
     discard: str = "",
+    dropped: bool = False,
     limit: Annotated[int, between(1, 1_000_000)] = 100,
     json: bool = False,
 ) -> int:
     """List the timers, effect results and returned posts whose handler failed, oldest first.
 
     They were rolled back, and block nothing. The next build of the app retries all of them.
+    Results and returned posts whose handler raised `Rejected` are listed as dropped. Only `--retry`
+    runs those again.
 
     Parameters
     ----------
@@ -41,6 +48,8 @@ def parked(
         Retry the item with this id now, or `all`. An item that fails again is parked again.
     discard
         Remove the item with this id, or `all`. Its actor never receives it.
+    dropped
+        With `--retry all` or `--discard all`: act on the dropped items instead of the parked ones.
     limit
         The maximum number to list.
     json
@@ -50,21 +59,39 @@ def parked(
         raise OperatorError("Give either --retry or --discard.")
     id = _parse_id(retry or discard or "all")
     with system_client(connect) as client:
-        rows, total = _list(client, 1 if retry or discard else limit)
+        most = 1 if retry or discard else limit
+        rows, total = _list(client, ListParked, most)
+        dropped_rows, dropped_total = _list(client, ListDropped, most)
         if retry or discard:
-            request = RetryParked(id) if retry else DiscardParked(id)
-            count = client.ask(NO_KEY, request).count if total else 0
+            count = 0
+            if total and not (dropped and id is None):
+                count = client.ask(NO_KEY, (RetryParked if retry else DiscardParked)(id)).count
+            if dropped_total and not count and (dropped or id is not None):
+                count = client.ask(NO_KEY, (RetryDropped if retry else DiscardDropped)(id)).count
             if id is not None and not count:
                 raise OperatorError(f"Nothing with id {id} is parked: see `leftfold parked`.")
             verb = "retried" if retry else "discarded"
             print(json_module.dumps({verb: count}) if json else f"{verb.capitalize()} {count}.")
+            if dropped and retry and id is None and count < dropped_total and not json:
+                print(
+                    f"{dropped_total - count} cannot be delivered: retry one by its id to see why."
+                )
             return 0
     if json:
-        print(json_module.dumps({"total": total, "parked": [*map(attrs.asdict, rows)]}, indent=2))
-    elif not rows:
+        listed = {"total": total, "parked": [*map(attrs.asdict, rows)]}
+        if dropped_total:
+            listed |= {
+                "dropped_total": dropped_total,
+                "dropped": [*map(attrs.asdict, dropped_rows)],
+            }
+        print(json_module.dumps(listed, indent=2))
+        return 0
+    if not rows:
         print("Nothing is parked.")
-    else:
-        _show(rows, total)
+    _show(rows, total, "parked")
+    if dropped_rows:
+        print("Dropped, because their handlers raised Rejected:")
+        _show(dropped_rows, dropped_total, "dropped")
     return 0
 
 
@@ -74,22 +101,24 @@ def _parse_id(text: str) -> int | None:
     return None if text == "all" else int(text)
 
 
-def _list(client: BlockingClient, limit: int) -> tuple[list[ParkedRow], int]:
+def _list(
+    client: BlockingClient, request: type[ListParked | ListDropped], limit: int
+) -> tuple[list[ParkedRow], int]:
     rows: list[ParkedRow] = []
     while True:
         try:
-            page = client.query(NO_KEY, ListParked(len(rows)))
-        except UnknownMessage:  # Before cluster version 6 nothing is parked.
+            page = client.query(NO_KEY, request(len(rows)))
+        except UnknownMessage:  # An older cluster version keeps none.
             return [], 0
         rows += page.rows
         if len(rows) >= min(limit, page.total):
             return rows[:limit], page.total
 
 
-def _show(rows: list[ParkedRow], total: int) -> None:
+def _show(rows: list[ParkedRow], total: int, kind: str) -> None:
     for row in rows:
         due = f", due {time_text(row.due_ns / SECOND_NS)}" if row.due_ns > 0 else ""
         print(f"{row.id}  {row.kind} {row.message} of {one_line(row.actor)}{due}")
         print(f"    {one_line(row.failure)}")
     if total > len(rows):
-        print(f"{total - len(rows)} more are parked: see --limit.")
+        print(f"{total - len(rows)} more are {kind}: see --limit.")

@@ -248,6 +248,8 @@ def _print_check(result: UpgradeCheck) -> None:
         print_different_actors(console, report)
     elif result.upcast.actors:
         console.print("It leaves every actor in the same state as the upcasters do.")
+    elif result.migrated.actors:
+        console.print("It leaves every actor in the same state as the migrations do.")
     else:
         console.print("It leaves every actor in the same state.")
 
@@ -259,13 +261,20 @@ def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
     if count := report["upcast"]["different_actors"]:
         console.print(f"The upcasters change {counted(count, 'actor')}:")
         print_fields(console, report["upcast"], "is now", "after the upgrade")
+    if report["migrations"]:
+        count = report["migrated"]["different_actors"]
+        names, actors = ", ".join(report["migrations"]), counted(count, "actor")
+        console.print(f"The upgrade runs {names}, which changes {actors}{':' if count else '.'}")
+        print_fields(console, report["migrated"], "before", "after")
 
 
 def print_different_actors(console: Console, report: dict[str, Any]) -> None:
     """Print the actors that the new code would have left in another state."""
     actors = counted(report["state"]["different_actors"], "actor")
-    if report["upcast"]["different_actors"]:  # Then the first column is not what is stored today.
-        console.print(f"It leaves {actors} in a different state than the upcasters do:")
+    if report["upcast"]["different_actors"] or report["migrated"]["different_actors"]:
+        # The first column is not what is stored today.
+        others = "upcasters" if report["upcast"]["different_actors"] else "migrations"
+        console.print(f"It leaves {actors} in a different state than the {others} do:")
         print_fields(console, report["state"], "after the upgrade", "had the new code run")
     else:
         console.print(f"It leaves {actors} in a different state:")

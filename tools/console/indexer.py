@@ -19,7 +19,7 @@ import attrs
 from attrs import define, field
 
 from ...actors.machine.change_log import OBSERVED_MAX
-from ...actors.protocol.slot_layout import EntryKind
+from ...actors.protocol.slot_layout import EntryKind, Status
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.identity import FRESH_NAME
@@ -138,9 +138,13 @@ class Indexer:
         self._last_term, self._running = entry.term, -1
         build, first_step = machine.build, self.step
         egress = machine.replay(entry, body)
+        steps, note = self._steps.of(entry, body, egress), ""
+        if steps and steps[0].via == Via.MIGRATION:  # Its changes are those of the upgrade.
+            note = f"ran {steps.pop().name}"
+            self._changed.clear()
         self._record_changed()
         self._changes.reverse()
-        for step in self._steps.of(entry, body, egress):
+        for step in steps:
             self._add_run(entry, step)
         assert not self._changes, f"entry {entry.index} has changed an actor outside of its steps"
         is_quarantine, is_converted = (
@@ -155,7 +159,7 @@ class Indexer:
                 name = machine.build.name if machine.build and machine.build != build else ""
                 kind = "quarantine" if is_quarantine else "upgrade"
                 self._add_step(
-                    entry, 0, (kind, f"{kind} {name}".strip(), "", "", None, OK, b"", "")
+                    entry, 0, (kind, f"{kind} {name}".strip(), "", "", None, OK, b"", note)
                 )
             self._changes.clear()
         self._since_checkpoint += 2 + self.step - first_step
@@ -232,6 +236,8 @@ class Indexer:
         outcome = step.reason if step.reply is None else step.reply[1]
         if step.rejection is not None:
             outcome = f"{step.reason} [{rejection_text(step.rejection)}]"
+        if step.status == Status.REJECTED.name and KINDS.get(step.via) in ("timer", "effect"):
+            outcome = f"dropped: {outcome!s}"
         kind, actor = KINDS.get(step.via, "command"), step.actor or ""
         row = kind, name, actor, step.key_text, step.caller, step.status, step.body, outcome
         result = None if step.result is None else text_of(step.result)

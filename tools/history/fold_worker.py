@@ -22,6 +22,9 @@ python -P -m leftfold.tools.history.fold_worker upgraded DIRECTORY APP SOURCES F
     state before FIRST on; an empty line, and each actor as APP reads it (upgrade_check.py)
 python -P -m leftfold.tools.history.fold_worker upcast DIRECTORY APP SOURCES INDEX
     two JSON lines for each actor that APP upcasts: as it is at INDEX, and as APP reads it
+python -P -m leftfold.tools.history.fold_worker migrated DIRECTORY APP SOURCES INDEX
+    a JSON line with the migrations that APP would run at INDEX; if there are any, each actor
+    before them, an empty line, and each actor after them
 
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
@@ -44,6 +47,7 @@ from ...actors import ActorsError, App
 from ...actors.machine.adoption import adopt_all
 from ...actors.machine.build_change import convert
 from ...actors.machine.machine import Machine, Outputs
+from ...actors.machine.upgrade_checks import check_upcasters
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST, Rules
 from ...actors.protocol.slot_layout import EntryKind
@@ -71,7 +75,7 @@ def main() -> int:
     result = take_stdout()
     try:
         history = open_history(Path(directory))
-        if operation in ("baseline", "upgraded", "upcast"):
+        if operation in ("baseline", "upgraded", "upcast", "migrated"):
             builds = builds_of(history, None, Path(sources), local_name=name)
         else:
             builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
@@ -90,6 +94,7 @@ def main() -> int:
             "baseline": baseline,
             "upgraded": upgraded,
             "upcast": upcast,
+            "migrated": migrated,
         }
         for chunk in operations[operation](history, builds, *numbers):
             result.write(chunk)
@@ -235,7 +240,13 @@ def baseline(history: History, builds: Builds, first: int, last: int) -> Iterato
     else:
         raise OperatorError("no build that the log names can load its state.")
     yield from _continue(machine, record, history, first, last, local)
-    yield from actors_of(_take_over(machine, history, builds.local_app))
+    try:
+        check_upcasters(machine.app, local or machine.app, may_refuse=True)
+    except ActorsError as refused:
+        raise OperatorError(f"{refused}.") from None
+    pending = builds.local_app.migrations_after(machine.state.ids)
+    machine = _take_over(machine, history, builds.local_app)
+    yield from actors_of(_migrate(machine, history, pending)[0])
 
 
 def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
@@ -266,12 +277,15 @@ def _active_first(
 def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`."""
-    machine = _take_over(_with_all_ids(history, builds, first), history, builds.local_app)
+    before = _with_all_ids(history, builds, first)
+    pending = builds.local_app.migrations_after(before.state.ids)
+    machine = _take_over(before, history, builds.local_app)
     active = builds.record_at(history.last)
     if active.sources and active.rules < NEWEST:
         machine = _under_newest_rules(machine, active, history, first, last)
     if not builds.local_record.is_called(active.name):
         machine.check_calls(True)  # As they will be for a new build.
+    machine, _ = _migrate(machine, history, pending)  # Only the current state has to suit them.
     yield from _continue(machine, builds.local_record, history, first, last)
     yield from actors_of(machine)
 
@@ -285,6 +299,31 @@ def upcast(history: History, builds: Builds, index: int) -> Iterator[bytes]:
             for machine in (old, new):
                 key = machine.app.decode_key(type_id, encoded)
                 yield _line(machine.describe(machine.app.actor_types[type_id].cls, key))
+
+
+def migrated(history: History, builds: Builds, index: int) -> Iterator[bytes]:
+    """What the new migrations of the app in `sources` would do. Raises OperatorError if one fails."""
+    old = fold(history, builds.app, index, load=builds.load)
+    pending = builds.local_app.migrations_after(old.state.ids)
+    yield _line({"migrations": pending})
+    if not pending:
+        return
+    machine = _take_over(old, history, builds.local_app)
+    yield from actors_of(machine)
+    yield b"\n"
+    machine, failure = _migrate(machine, history, pending)
+    if failure:
+        raise OperatorError(f"{failure}.")
+    yield from actors_of(machine)
+
+
+def _migrate(machine: Machine, history: History, names: list[str]) -> tuple[Machine, str]:
+    """The machine after these migrations, and why they failed, if they did."""
+    if names and machine.build is not None and not machine.active_rules.transactions:
+        machine = _under_newest_rules(
+            machine, machine.build, history, history.last + 1, history.last
+        )
+    return machine, machine.migrate(names) if names else ""
 
 
 def _under_newest_rules(

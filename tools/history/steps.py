@@ -1,11 +1,11 @@
 """What each position of an entry ran and how that ended, for SQL and the console.
 
-A step is a command, a timer, the result of an effect or a returned post. Its outcome is the one
+A step is a command, a timer, the result of an effect, a returned post or a migration. Its outcome is the one
 that its handler had, also where the reply in the log only says that a message was consumed.
 Whatever can change an actor in an entry of commands or of time is a step.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from enum import StrEnum, auto
 from typing import Any
@@ -66,6 +66,7 @@ class Via(StrEnum):
     SCHEDULE = auto()
     EFFECT = auto()
     RETURNED_POST = auto()
+    MIGRATION = auto()
     INTERNAL = auto()
     """A request that leftfold's own programs sent to the machine, and that reached no handler."""
 
@@ -189,6 +190,12 @@ class Steps(Witness):
             shown = {TAG: type(result).__name__, **shown}
         name, version = route.message.__name__, app.versions.get(id, 0)
         self._see(position, Step(via, route, name, id, version, key, body, result=shown))
+
+    def migrated(self, position: Position, routes: Sequence[Route]) -> None:
+        """They are one step."""
+        last, name = routes[-1], ", ".join(route.method.name for route in routes)
+        body = self.machine.app.encode(last.message())[1]
+        self._see(position, Step(Via.MIGRATION, last, name, last.message_id, body=body))
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
         """The first failure of a position is its cause."""

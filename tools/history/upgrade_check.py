@@ -6,12 +6,15 @@ code reads them; a new field that keeps its default is no difference. Each side 
 process. Both run under this Python and its libraries, so replay_check.py checks those separately.
 
 That comparison hides what upcasters do, so their effect on the current state is listed on its own.
+The same goes for new migrations, which the new code runs before those commands and the active build
+after them.
 """
 
 from collections import deque
 from collections.abc import Iterator
 from itertools import takewhile
 from pathlib import Path
+from tempfile import TemporaryFile
 
 import attrs
 from attrs import define, field
@@ -60,6 +63,10 @@ class UpgradeCheck:
     """Between the result of the active build, as the new code reads it, and that of the new code."""
     upcast: StateDifferences = field(factory=StateDifferences)
     """What the new code's upcasters make of the current state. That is their job, so it passes."""
+    migrations: list[str] = field(factory=list[str])
+    """Those that the upgrade would run."""
+    migrated: StateDifferences = field(factory=StateDifferences)
+    """What they make of the current state, after the upcasters. It passes too."""
     refused: str = ""
     """Why the new code cannot continue from the current state; empty if it can."""
     replay: ReplayCheck = field(factory=ReplayCheck)
@@ -90,6 +97,8 @@ class UpgradeCheck:
             "answers": [attrs.asdict(difference) for difference in self.shown],
             "state": self.state.to_dict(),
             "upcast": self.upcast.to_dict(),
+            "migrations": self.migrations,
+            "migrated": self.migrated.to_dict(),
             "replay": attrs.asdict(self.replay) | {"state": self.replay.state.to_dict()},
         }
 
@@ -144,6 +153,8 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             result.state.add(old_line, new_line)
     if _raises_a_version(active["schema"], schema["schema"]):
         _compare_upcast(side, result)
+    if any("migration" in message for message in schema["schema"]["messages"].values()):
+        _try_migrations(side, result)
 
 
 def _raises_a_version(old: Line, new: Line) -> bool:
@@ -159,6 +170,16 @@ def _compare_upcast(side: Side, result: UpgradeCheck) -> None:
         for before, after in zip(actors, actors, strict=True):
             if any(actor_differences(before, after)):
                 result.upcast.add(before, after)
+
+
+def _try_migrations(side: Side, result: UpgradeCheck) -> None:
+    with side.trace("migrated", result.last) as output, TemporaryFile() as before:
+        lines = output.lines()
+        result.migrations = decode(next(lines, b"{}")).get("migrations", [])
+        before.writelines(takewhile(b"\n".__ne__, lines))
+        before.seek(0)
+        for old_line, new_line in pairs(before, lines):
+            result.migrated.add(old_line, new_line)
 
 
 def _counted(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:

@@ -366,6 +366,20 @@ def _failures(reading: Reading, names: HandlerNames) -> "Iterator[Metric]":
         "Timers, effect results and returned posts that failed and are waiting for a retry.",
         report["parked"],
     )
+    dropped: dict[str, Any] = report.get("dropped") or {"counts": {}, "kept": 0}
+    drops = CounterMetricFamily(
+        "leftfold_handler_drops",
+        "Timers, effect results and returned posts that were dropped, because their method raised Rejected.",
+        labels=["handler"],
+    )
+    for handler, count in (dict.fromkeys(names.writers(), 0) | dropped["counts"]).items():
+        drops.add_metric([handler], count)
+    yield drops
+    yield GaugeMetricFamily(
+        "leftfold_dropped",
+        "Dropped effect results and returned posts that can be retried.",
+        dropped["kept"],
+    )
 
 
 def _histograms(reading: Reading) -> "Iterator[Metric]":

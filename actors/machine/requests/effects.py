@@ -71,6 +71,16 @@ class Effects:
         )
         return requests.Keys([], tuple(groups))
 
+    def find_cancelled(self, request: requests.FindCancelled) -> requests.Keys:
+        """Deleting an actor removes its effects, so one that is gone counts as well."""
+        timers = self.state.timers
+
+        def is_cancelled(key: str) -> bool:
+            id = timers.effects.by_key.get(key)
+            return id is None or decode_effect(timers.by_id[id].body).give_up_ns == CANCELLED_NS
+
+        return requests.Keys([*filter(is_cancelled, request.keys[:KEYS_MAX])])
+
     def lease(self, request: requests.LeaseEffect) -> requests.Lease:
         """Begin an attempt."""
         pending, now_ns = self._find(request.key), self.state.time_ns

@@ -30,7 +30,7 @@ from ...machine_state.state import State
 from ...machine_state.streams import RETRY_MARK, DeadLetter, Source, Tracking
 from ...machine_state.timers import Timer
 from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
-from ...protocol.failure import describe_error, shortened
+from ...protocol.failure import Code, describe_error, shortened
 from ...protocol.plain_text import shown
 from ...protocol.rejection import reason_in
 from ...protocol.slot_layout import Status
@@ -256,7 +256,8 @@ class Imports:
             if failure is None:
                 quarantine = state.quarantined.get(sender)
                 return None if quarantine is None else str(quarantine)
-        if len(state.timers.by_id) >= self.executor.timers_max:
+        is_dropped = failure is not None and failure.code is Code.DROPPED  # That takes no room.
+        if len(state.timers.by_id) >= self.executor.timers_max and not is_dropped:
             if is_orphan:
                 return f"{ORPHANED}, and there is no room to park it"
             if failure is not None:

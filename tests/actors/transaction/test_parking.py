@@ -59,7 +59,8 @@ def test_parked_items_are_listed_and_block_nothing():
     bank.check_replay()
 
 
-def test_a_rejection_discards_the_item():
+@pytest.mark.filterwarnings("ignore:W202")
+def test_a_rejection_drops_the_item():
     bank = failing("reject")
 
     assert not bank.machine.state.timers.by_id and not bank.machine.failures.counts

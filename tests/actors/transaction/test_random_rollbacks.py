@@ -69,6 +69,7 @@ def run_commands(seed, count):
 
 
 @pytest.mark.parametrize("seed", seeds(1, 2))
+@pytest.mark.filterwarnings("ignore:W202", "ignore:W203", "ignore:W204")
 def test_a_failed_command_or_call_leaves_nothing_behind(seed):
     run_commands(seed, int(os.environ.get("LEFTFOLD_COMMANDS", "500")))
 

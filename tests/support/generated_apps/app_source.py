@@ -4,12 +4,13 @@ from itertools import count
 from textwrap import indent
 
 from .cases import CONFIDANT, REASON
-from .routes import ROUTES, command_type, later_type, method_name, reply_type
+from .routes import ROUTES, command_type, later_type, method_name, refusal_type, reply_type
 from .values import source
 
 HEADER = f"""\
 import datetime
 import enum
+from copy import deepcopy
 from dataclasses import dataclass
 from decimal import Decimal
 from math import inf, nan
@@ -18,7 +19,7 @@ from uuid import UUID
 
 import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
-from leftfold import Unbounded
+from leftfold import Unbounded, migration
 from leftfold import actor as actor_class
 from leftfold import command, effect, event, handler, index, invariant, message, on_result
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
@@ -38,10 +39,14 @@ def use_the_whole_stack():
         raise SystemError("this handler has another stack allowance")
 
 
-def finish(self, written, ending):
+class Refusal(Rejected):
+    pass
+
+
+def finish(self, written, ending, refusal):
     self.is_sound = ending != "break the invariant"
     if ending == "reject":
-        raise Rejected({REASON!r})
+        raise refusal({REASON!r}, value=written)
     if ending == "raise":
         raise ValueError(written)
     if ending == "store a wrong value":
@@ -82,7 +87,7 @@ class _Module:
     def define(self, decorator, name, base, fields):
         lines = [f"    {field}: {annotation}" for field, annotation in fields] or ["    pass"]
         head = f"class {name}({base}):" if base else f"class {name}:"
-        self.definitions.append("\n".join([decorator, head, *lines]))
+        self.definitions.append("\n".join([*filter(None, [decorator]), head, *lines]))
 
     def message(self, name, base, fields):
         self.define(f"@message(id={next(self.ids)})", name, base, fields)
@@ -191,6 +196,7 @@ class _Actor:
             module.web.append(field.event)
             self.events.append(field.event)
             module.message(reply_type(actor, field).name, "", _annotated(reply_type(actor, field)))
+        module.define("", refusal_type(field).name, "Refusal", _annotated(refusal_type(field)))
         calls = [call for call in self.calls if call.field == number]
         used = {call.route for call in calls} | {"put"}
         for name in (name for name in ROUTES if name in used):
@@ -219,7 +225,7 @@ class _Actor:
             stored = f"Table({value})" if field.type.kind == "Table" else value
             store = f"self.{field.name} = {stored}"
         to = f", to=[{CONFIDANT!r}]" * field.is_private
-        return f"{store}\ncontext.emit({field.event}({value}){to})\nfinish(self, {value}, {ending})"
+        return f"{store}\ncontext.emit({field.event}({value}){to})\nfinish(self, {value}, {ending}, {refusal_type(field).name})"
 
     def _route(self, field, former, name):
         actor, route = self.actor, ROUTES[name]
@@ -311,20 +317,33 @@ class _Actor:
         if any(call.source == "onLeave" for call in self.calls):
             self._method("command", "left", "self.ticks += 1")
 
+    def _migration(self, field, copied):
+        value = f"dict(one.{copied.name})" if copied.type.kind == "Table" else f"one.{copied.name}"
+        body = f"for one in {self.actor.name}.all():\n    one.{field.name} = [deepcopy({value})]"
+        name = f"migrate_{self.actor.name}_{field.name}"
+        self.module.functions.append(_function("@migration", name, [], "None", body))
+
     def _upcaster(self):
         """Add the upcaster that the changes need, if any; return the class's version."""
         actor, former = self.actor, self.former
-        lines = [
-            f"stored[{field.name!r}] = [stored[{former.fields[number].name!r}]]"
-            for field, number in actor.added
-            if number is not None
-        ]
+        lines, types = [], []
+        for field, number in actor.added:
+            if number is None:
+                continue
+            old = former.fields[number]
+            if field.changes and actor.is_plain:
+                self._migration(field, actor.fields[number])
+                continue
+            lines.append(f"stored[{field.name!r}] = [stored[{old.name!r}]]")
+            if number % 2 == 0:
+                types.append(f"{old.name!r}: {old.type.annotation()}")
         for field, old in zip(actor.fields, former.fields, strict=True):
             if field.name != old.name:
                 lines.append(f"stored[{field.name!r}] = stored.pop({old.name!r})")
         if not lines:
             return 0
-        decorator, body = "@upcast(from_version=0)\n@staticmethod", "\n".join(lines)
+        decorator = f"@upcast(from_version=0, types={{{', '.join(types)}}})\n@staticmethod"
+        body = "\n".join(lines)
         body += "\nreturn stored"
         self.members.append(_function(decorator, "lift", ["stored: Fields"], "Fields", body))
         return 1

@@ -52,8 +52,10 @@ FIELD_CHANGES = {
     "rename the event": lambda field: evolve(field, event=f"{field.event}2"),
     "add a field like it": lambda field: field,
     "copy it into a list": lambda field: field,
+    "copy it in a migration": lambda field: field,
 }
-"""How the upgrade changes a field. Renaming and copying it take an upcaster."""
+"""How the upgrade changes a field. Renaming and copying it take an upcaster, except that
+a migration can copy a field of a plain actor."""
 
 
 @frozen(slots=False)
@@ -86,6 +88,11 @@ class ActorType:
                 added.append((Field(f"{field.name}_too", field.type, field.default), None))
             if "copy it into a list" in field.changes:
                 added.append((Field(f"{field.name}_was", Items("list", field.type), []), number))
+            if "copy it in a migration" in field.changes:
+                copy = Field(
+                    f"{field.name}_kept", Items("list", field.type), [], changes=field.changes
+                )
+                added.append((copy, number))
             for change in field.changes:
                 field = FIELD_CHANGES[change](field)
             fields.append(field)

@@ -1,10 +1,12 @@
 """Runs a case on a `Scenario`, and saves its log as a data directory for the tools."""
 
+import warnings
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 
 from leftfold import ActorFailed, Folded
+from leftfold.actors.protocol.system_requests import RetryDropped
 from leftfold.testing import BrokenInvariant, Scenario, carry
 from leftfold.tools.simulation.replay_worker import AppName, Log, save
 
@@ -29,6 +31,8 @@ class Tolerant(Scenario):
 
 class InProcess(World):
     def start(self):
+        self.enter_context(warnings.catch_warnings())
+        warnings.filterwarnings("ignore", "W202")  # The model knows what is dropped.
         self.load_next_version()
         self.scenario, self.far = Tolerant(self.modules[0].app), None
 
@@ -58,6 +62,11 @@ class InProcess(World):
             with suppress(ActorFailed):
                 return self.scenario.advance(seconds=1)
 
+    def retry_dropped(self, number):
+        id = [*self.scenario.machine.state.timers.dropped][number]
+        expect("retried", self.scenario.ask_system(RetryDropped(id)).count, 1)
+        self.advance()
+
     def index(self):
         return len(self.scenario.log)
 
@@ -66,6 +75,7 @@ class InProcess(World):
         for (number, key), values in model.state.items():
             actor = self.scenario.actor(self.evaluate(model.actors[number].name), key)
             expect("state", source(actor), source(model.record(number, values)[1]))
+        expect("dropped results", len(self.scenario.dropped), len(model.dropped))
         expect("verdict of the invariant", self.scenario.is_sound, model.is_sound(model.state))
 
     def upgrade(self):

@@ -1,5 +1,5 @@
 """What happens between the commands of a history. None of it may change what the model knows,
-except that an upgrade converts the state."""
+except that an upgrade converts the state, and a retry runs a result again."""
 
 from collections.abc import Callable
 from importlib.util import find_spec
@@ -32,6 +32,12 @@ def interruption(name, *, in_process=0.0, replicas=0.0):
 @interruption("restart from a snapshot", in_process=0.6)
 def _restart(world):
     world.scenario.restart()
+
+
+@interruption("retry a dropped result", in_process=0.4)
+def _retry_dropped(world):
+    if (number := world.model.retry_dropped()) is not None:
+        world.retry_dropped(number)
 
 
 @interruption("kill -9", replicas=0.4)

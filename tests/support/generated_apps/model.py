@@ -57,6 +57,8 @@ class Model:
     events: list = field(factory=list)
     parked: list = field(factory=list)
     """Calls whose write has failed in a timer, a result or a returned post."""
+    dropped: list = field(factory=list)
+    """Calls whose write was rejected in a result or a returned post."""
     pending: list = field(factory=list)
     """Calls whose effect no worker runs."""
     last_writes: dict = field(factory=dict)
@@ -96,6 +98,14 @@ class Model:
         parked, self.parked = self.parked, []
         for call in parked:  # The new build tries them again, and they fail as before.
             self._run_later(call)
+
+    def retry_dropped(self):
+        """Retry the oldest dropped result whose actor exists. Return its number, if there is one."""
+        for number, call in enumerate(self.dropped):
+            if call.route == "effect" and (call.actor, call.key) in self.state:
+                self._run_later(self.dropped.pop(number))
+                return number
+        return None
 
     def message(self, call):
         """The type of a call's command, and the command."""
@@ -149,6 +159,8 @@ class Model:
             self._update(call, {len(actor.fields) + 1: self.ticks(call) + 1})
         if status == "FAILED":
             self.parked.append(call)
+        elif status == "REJECTED" and later in ("effect", "returned"):
+            self.dropped.append(call)
         type_ = later_type(actor, actor.fields[call.field], call.route)
         message = type_, type_.of(call.value, call.ending)
         self._log(before, LATER[later], None, (call.actor, call.key), message, status, reason)

@@ -43,7 +43,8 @@ for await (const line of createInterface({ input: process.stdin })) {
     const run = new AsyncFunction("app", "connect", "first", JSON.parse(line));
     console.log(`{"result": ${written(await Promise.race([run(app, connect, first), timeout]))}}`);
   } catch (error) {
-    console.log(JSON.stringify({ error: [error.name, error.message] }));
+    const shown = JSON.stringify([error.name, error.message]);
+    console.log(`{"error": ${shown}, "rejection": ${written(error.rejection ?? null)}}`);
   }
   clearTimeout(timer);
 }

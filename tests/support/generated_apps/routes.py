@@ -101,5 +101,10 @@ def route_reply_type(actor, field, route):
     return reply_type(actor, field) if ROUTES[route].has_reply else NONE
 
 
+def refusal_type(field):
+    """The subclass of `Rejected` that holds the value which was not written."""
+    return Class(f"{field.event}Refusal", (("value", field.type),))
+
+
 def event_type(field):
     return Class(field.event, ((field.argument, field.type),))

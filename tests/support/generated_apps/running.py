@@ -8,6 +8,7 @@ from .in_process import InProcess
 from .interruptions import INTERRUPTIONS
 from .readers import READERS
 from .replicas import Replicas
+from .routes import refusal_type
 from .sources import SOURCES
 
 WORLDS = {"in-process": InProcess, "replicas": Replicas}
@@ -73,3 +74,6 @@ def _send(world, call):
         answer.check(run.reply_type, run.reply)
     elif run.reason is not None:
         expect("reason", answer.reply, run.reason)
+        if answer.rejection is not None:
+            field = world.model.actors[call.actor].fields[call.field]
+            answer.check_rejection(refusal_type(field), call.value)

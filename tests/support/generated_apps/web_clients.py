@@ -12,7 +12,7 @@ from .findings import Refused, Wrong, gist
 from .formats import JAVASCRIPT, MESSAGES, parse_json
 from .programs import DEADLINE_S, Program
 from .values import source
-from .worlds import Answer
+from .worlds import Answer, rejection_of
 
 USER = "bob"
 READY = re.compile(r"Ready on http://127\.0\.0\.1:(\d+)")
@@ -59,7 +59,11 @@ class Web:
         if status == 500 and "ActorFailed" not in text and '"Failed"' not in text:
             raise Wrong("status 500", f"{path} {body}: {text}")
         shown = parse_json(text)
-        return Answer(STATUSES[status], shown if status == 200 else shown["detail"], MESSAGES)
+        if status == 200:
+            return Answer("OK", shown, MESSAGES)
+        return Answer(
+            STATUSES[status], shown["detail"], MESSAGES, rejection_of(shown.get("rejection"))
+        )
 
     def events(self, actor, event, count, user):
         """The first server-sent events of a class, from the start of the log."""
@@ -108,7 +112,7 @@ class Page:
         if name not in ERRORS:
             error = Refused if name in ("TypeError", "BadRequest") else Wrong
             raise error(f"{name}: {gist(message.rpartition(' is ')[2])}", f"{body}: {message}")
-        return Answer(ERRORS[name], message)
+        return Answer(ERRORS[name], message, JAVASCRIPT, rejection_of(outcome["rejection"]))
 
 
 def actor_expression(actor, key, app="app"):

@@ -35,6 +35,13 @@ class Answer:
     """Or the reason of a rejection."""
     format: Format | None = None
     """None if the reply is the app's own object."""
+    rejection: tuple | None = None
+    """The name of a rejection's class and its fields, if the sender is told of such things."""
+
+    def check_rejection(self, type_, value):
+        name, fields = self.rejection
+        expect("class of the rejection", name, type_.name)
+        Answer("OK", fields.get("value"), self.format).check(type_.fields[0][1], value)
 
     def check(self, type_, value):
         expect("status", self.status if self.status == "OK" else (self.status, self.reply), "OK")
@@ -47,7 +54,7 @@ class Answer:
 def answer_of(reply):
     """From a Python client's reply or exception."""
     if isinstance(reply, Rejected):
-        return Answer("REJECTED", reply.reason)
+        return Answer("REJECTED", reply.reason, rejection=(type(reply).__name__, vars(reply)))
     if isinstance(reply, Forbidden):
         return Answer("FORBIDDEN", reply.reason)
     if isinstance(reply, ActorFailed):
@@ -62,6 +69,11 @@ def attempt(send, *arguments, **options):
         return answer_of(send(*arguments, **options))
     except (Rejected, Forbidden, ActorFailed) as error:
         return answer_of(error)
+
+
+def rejection_of(shown):
+    """From the `rejection` that a page or an HTTP client gets."""
+    return (shown["name"], shown["fields"]) if shown else ("Rejected", {})
 
 
 class World(ExitStack):

@@ -15,16 +15,18 @@ def _status(world):
     def is_reported():
         world.near.check()
         report = world.near.status()["failures"] or {"counts": {}, "parked": 0}
-        return sum(report["counts"].values()) >= failed and report["parked"] == len(model.parked)
+        kept = report["parked"], report.get("dropped", {}).get("kept", 0)
+        is_counted = sum(report["counts"].values()) >= failed
+        return is_counted and kept == (len(model.parked), len(model.dropped))
 
     wait_until("the failures are reported", is_reported, world.near.program.text)
     leftfold("status", world.directory, "--verbose")
 
 
-def _check_waiting(world, command, calls, column):
+def _check_waiting(world, command, calls, column, member=None):
     """Both commands name the message and the actor of each."""
     text = world.ask_cluster(command).stdout
-    rows = parse_json(world.ask_cluster(command, "--json").stdout)[command]
+    rows = parse_json(world.ask_cluster(command, "--json").stdout).get(member or command, [])
     rows = [row for row in rows if row.get("phase") != "finished"]
     expected = []
     for call in calls:
@@ -39,6 +41,7 @@ def _check_waiting(world, command, calls, column):
 @reader("parked", "parked", replicas=1)
 def _parked(world):
     _check_waiting(world, "parked", world.model.parked, "message")
+    _check_waiting(world, "parked", world.model.dropped, "message", "dropped")
 
 
 @reader("effects", "effects", replicas=1)

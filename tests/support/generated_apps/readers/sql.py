@@ -198,9 +198,10 @@ def _commands(world):
             run.reply_type.check(run.reply, row["reply"], SQL_MESSAGES)
         elif run.reason is not None:
             expect("reason", row["error"], run.reason)
+            expect("class of the rejection", row["reply"]["$type"].endswith("Refusal"), True)
         expect("via", row.get("via"), run.via)
 
-    rows = _log_table(world, "commands")
+    rows = [row for row in _log_table(world, "commands") if row["via"] != "migration"]
     compare_runs(world, world.runs, rows, lambda row: row["message"], check)
 
 

@@ -1,0 +1,25 @@
+"""Tells operators what a change of the build has done to the data and to older clients."""
+
+from collections.abc import Callable
+from typing import Any
+
+from ...actors.app import App
+from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade_checks import warn_of_broken_methods
+from ..replica.reporting import reporting
+
+
+def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]], None]) -> None:
+    """The machine has just switched from `old` to another App."""
+    with reporting("The report of an upgrade"):
+        warn_of_broken_methods(old, machine.app)
+        for name in machine.migrated:
+            report({"notice": f"The migration {name} has run."})
+        is_rollback = bool(machine.state.withdrawn_build)
+        for name in old.migrations if is_rollback else ():
+            if name not in machine.app.migrations:
+                warning = (
+                    f"The rollback does not undo the migration {name}. If the next build needs it "
+                    "to run again, give it a new name."
+                )
+                report({"warning": warning})

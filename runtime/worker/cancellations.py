@@ -1,0 +1,57 @@
+"""Tells running attempts that their effects were cancelled.
+
+It asks with a query, and only while attempts are running, so it writes nothing to the log.
+"""
+
+import asyncio
+from collections.abc import Generator
+from contextlib import contextmanager
+
+from attrs import define, field
+
+from ...actors.effect import Attempt
+from ...actors.protocol.system_requests import FindCancelled
+from ..client.service_client import ServiceClient
+from ..errors import OperatorError
+
+POLL_S = 0.5
+KEYS_MAX = 500
+"""This many fit in one request."""
+
+
+@define(eq=False)
+class Cancellations:
+    """The attempts of one worker."""
+
+    cluster: ServiceClient
+    _running: set[Attempt] = field(factory=set[Attempt], init=False)
+
+    @contextmanager
+    def of(self, key: str) -> Generator[Attempt]:
+        """An attempt that is kept informed until the block ends."""
+        attempt = Attempt(key)
+        self._running.add(attempt)
+        try:
+            yield attempt
+        finally:
+            self._running.remove(attempt)
+
+    async def watch(self) -> None:
+        """Poll until the task is cancelled."""
+        while True:
+            await asyncio.sleep(POLL_S)
+            waiting = [attempt for attempt in self._running if not attempt.is_cancelled]
+            for start in range(0, len(waiting), KEYS_MAX):
+                await self._update(waiting[start : start + KEYS_MAX])
+
+    async def _update(self, attempts: list[Attempt]) -> None:
+        try:
+            answer = await self.cluster.query(FindCancelled([attempt.key for attempt in attempts]))
+        except OperatorError:
+            # An older release does not know the request. Any other cause also ends the worker.
+            return
+        cancelled = set(answer.keys)
+        for attempt in attempts:
+            attempt.is_cancelled = attempt.key in cancelled
+            if attempt.is_cancelled and attempt.interrupt is not None:
+                attempt.interrupt()

@@ -1,0 +1,191 @@
+"""Rejected timers and results, and writes that a commit does not keep, never go unseen."""
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+import pytest
+from dropping import Charge, Order, Wallet, app
+
+from leftfold import Actor, App, Folded, GaveUp, Rejected, command, query
+from leftfold.actors.machine import sweeps
+from leftfold.actors.machine_state import timers
+from leftfold.actors.machine_state.forgetting import Sweep
+from leftfold.actors.protocol.system_requests import DiscardDropped, RetryDropped
+from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
+from leftfold.testing import AppWarning, Scenario, carry
+
+DROPPED = "W202 Order.charged of Order 'o' was rolled back and dropped.*there is no Wallet 'w'"
+quietly = pytest.mark.filterwarnings("ignore:W202")
+
+
+def paid(fold, key="o", result="receipt"):
+    fold.at(Order, key).pay()
+    fold.finish(Charge(500), result)
+    return fold
+
+
+@pytest.mark.parametrize(("result", "state"), [("receipt", "paid"), (GaveUp(), "unpaid")])
+def test_a_dropped_result_is_reported_and_can_be_retried_after_a_restart(result, state):
+    with pytest.warns(AppWarning, match=DROPPED):
+        fold = paid(Scenario(app), result=result)
+    (row,) = fold.dropped
+    assert (row.kind, row.message, row.actor) == ("result", "Charge", "Order 'o'")
+    assert row.failure.startswith("A113 Order.charged") and "no Wallet 'w'" in row.failure
+    assert (fold.effects, fold.machine.state.timers.by_id) == ([], {})
+
+    fold.restart()
+    with pytest.warns(AppWarning, match=DROPPED):
+        fold.retry_dropped()
+    fold.at(Wallet, "w").open()
+    fold.retry_dropped()
+    assert (fold.actor(Order, "o").state, fold.actor(Wallet, "w").points) == (state, 1)
+    assert fold.dropped == []
+    fold.check_replay()
+
+
+@quietly
+def test_a_returned_post_is_kept_too():
+    shop, bank = Folded(app), Folded(app)
+    shop.at(Order, "o").refund()
+    carry({"shop": shop, "bank": bank})
+    assert [row.kind for row in shop.dropped] == ["returned post"]
+    shop.at(Wallet, "w").open()
+    shop.retry_dropped()
+    assert (shop.actor(Order, "o").state, shop.dropped) == ("not refunded", [])
+
+
+def test_a_timer_and_a_result_of_version_6_are_reported_but_not_kept():
+    with pytest.warns(AppWarning, match=DROPPED):
+        assert paid(Folded(app, rules=6)).machine.state.timers.dropped == {}
+    fold = Folded(app)
+    fold.at(Order, "o").remind_later()
+    with pytest.warns(AppWarning, match="W202 Order.remind of Order 'o'"):
+        fold.advance(timedelta(seconds=1))
+    assert fold.dropped == []
+
+
+@quietly
+def test_only_the_newest_are_kept_and_none_reaches_a_deleted_actor(monkeypatch):
+    monkeypatch.setattr(timers, "DROPPED_MAX", 2)
+    fold = Folded(app)
+    for key in "abc":
+        paid(fold, key)
+    fold.at(Order, "b").cancel()
+    fold.at(Wallet, "w").open()
+    with pytest.raises(Rejected, match="its actor was deleted"):
+        fold.ask_system(RetryDropped(fold.dropped[0].id))
+    fold.retry_dropped()
+    assert [row.actor for row in fold.dropped] == ["Order 'b'"]
+    assert (fold.ask_system(DiscardDropped(None)).count, fold.dropped) == (1, [])
+
+
+@quietly
+def test_a_new_build_neither_retries_them_nor_needs_their_classes():
+    class Order(Actor[str]):
+        state: str = ""
+
+        @command
+        def pay(self) -> None: ...
+
+    fold = paid(Folded(app))
+    with pytest.warns(AppWarning, match="W206"):
+        fold.upgrade(App(actors=[Order, Wallet]))
+    with pytest.raises(Rejected, match="no method that can take it"):
+        fold.ask_system(RetryDropped(fold.dropped[0].id))
+
+
+def test_a_replica_prints_it_and_status_shows_it(monkeypatch):
+    monkeypatch.setattr(Folded, "_warn_of_drops", lambda _: None)
+    reports = []
+    FailureReports(reports.append).poll(paid(Folded(app)).machine)
+    summary, printed = reports
+    assert "Order.charged was rejected at 4.0, for Order 'o'" in printed["warning"]
+    assert [*failure_lines(summary["failures"])] == [
+        "Order.charged was rejected and dropped once, at 4.0: Rejected: there is no Wallet 'w' (A113)",
+        "1 dropped result can be retried: see `leftfold parked`",
+    ]
+
+
+def test_a_post_that_returns_to_a_deleted_actor_is_reported_but_not_raised():
+    shop, reports = Scenario(app), []
+    shop.at(Order, "o").refund()
+    shop.at(Order, "o").cancel()
+    shop.return_post(shop.posts[0])
+    FailureReports(reports.append).poll(shop.machine)
+    assert reports[0]["failures"]["counts"] == {"Order.not_refunded": 1}
+    assert reports[1]["handler_failed"]["code"] == "A112"
+
+
+@quietly
+def test_a_cluster_that_forgets_old_data_forgets_dropped_results():
+    fold = paid(Folded(app))
+    for left in (1, 0):
+        sweeps.apply(fold.machine.state, Sweep(40 * 10**9))
+        assert len(fold.dropped) == left
+        fold.advance(seconds=10)
+
+
+@dataclass
+class Shelf:
+    count: int = 0
+
+
+class Store(Actor[str]):
+    reads: int = 0
+    items: list[int] = []  # noqa: RUF012
+    shelves: dict[str, Shelf] = {}  # noqa: RUF012
+
+    @query
+    def peek(self, how: str) -> int:
+        if how == "field":
+            self.reads += 1
+        elif how == "list":
+            self.items.pop()
+        elif how == "record":
+            self.shelves["top"].count += 1
+        summary = Shelf()
+        summary.count = self.shelves["top"].count
+        return summary.count
+
+    @command
+    def fill(self) -> None:
+        self.items, self.shelves = [1], {"top": Shelf()}
+
+    @command
+    def look(self, other: str, how: str) -> None:
+        Store.at(other).peek(how)
+
+    @command
+    def close(self, how: str) -> int:
+        self.reads, self.items = 1, [*self.items]
+        self.context.delete()
+        if how == "field":
+            self.reads += 1
+        elif how == "list":
+            self.items.pop()
+        elif how == "record":
+            self.shelves["top"].count += 1
+        return self.reads
+
+
+def store(strict):
+    fold = Folded(App(actors=[Store]), strict=strict)
+    fold.at(Store, "a").fill()
+    return fold
+
+
+@pytest.mark.parametrize("strict", [True, False])
+@pytest.mark.parametrize("how", ["field", "list", "record"])
+def test_a_nested_query_that_writes_gets_a_warning_with_the_line_of_the_call(how, strict):
+    fold = store(strict)
+    fold.at(Store, "b").look("a", "only to its own objects")
+    with pytest.warns(AppWarning, match="W203") as caught:
+        fold.at(Store, "b").look("a", how)
+    assert caught[0].lineno == Store.look.function.__code__.co_firstlineno + 2
+
+
+@pytest.mark.parametrize(("how", "strict"), [("field", False), ("list", False), ("record", True)])
+def test_so_does_a_write_to_a_deleted_actor(how, strict):
+    store(strict).at(Store, "a").close("last")
+    with pytest.warns(AppWarning, match=r"W204 Store\.\w+ is changed after the actor was deleted"):
+        store(strict).at(Store, "a").close(how)
