@@ -174,8 +174,9 @@ function write(out, type, value, where, schema) {
       return writeFields(out, [[TAG, "str"], ...schema.classes[classes.get(value[TAG])]], value, where, schema);
     }
     // A float takes every number, so an enum or a literal gets the first choice.
-    const members = of.filter(member => member !== "float" && (classes.size < 2 || parts(member)[0] !== "class"));
-    for (const member of of.includes("float") ? [...members, "float"] : members) {
+    const isConstant = member => ["enum", "literal"].includes(parts(member)[0]);
+    const others = of.filter(member => !isConstant(member) && (classes.size < 2 || parts(member)[0] !== "class"));
+    for (const member of [...of.filter(isConstant), ...others]) {
       try {
         return write(out, member, value, where, schema);
       } catch (error) {

@@ -4,6 +4,7 @@ A source's function sends a call, and returns the `Answer` if the sender gets on
 """
 
 import json
+import re
 from collections.abc import Callable
 
 from attrs import frozen
@@ -100,7 +101,15 @@ def call_expression(model, call, verb, app="app"):
     return f"{to}.{verb}({json.dumps(web_name(type_))}, {type_.to_javascript(message)})"
 
 
-@source("JavaScript", "client", USER, can_carry=_is_admitted)
+def _fits_javascript(call, field):
+    """It has one kind of number, so it cannot say that 1.0 is not the integer beside it."""
+    unions = (type_ for type_ in field.type.walk() if type_.kind == "union")
+    is_mixed = any({"int", "float"} <= {part.family for part in union.parts} for union in unions)
+    is_ambiguous = is_mixed and re.search(r"\.0\b", source_of(call.value))
+    return not is_ambiguous and _is_admitted(call, field)
+
+
+@source("JavaScript", "client", USER, can_carry=_fits_javascript)
 def _javascript(world, call):
     return world.page.run(f"return {call_expression(world.model, call, 'ask')}")
 
@@ -108,7 +117,7 @@ def _javascript(world, call):
 def _can_be_left(call, field):
     """Its timers would run in no particular order with the command that signals the leaving."""
     size = len(source_of((call.key, field.argument, call.value, call.ending)).encode())
-    is_plain = not ROUTES[call.route].later and _is_admitted(call, field)
+    is_plain = not ROUTES[call.route].later and _fits_javascript(call, field)
     return size < ON_LEAVE_BYTES_MAX // 2 and is_plain
 
 
