@@ -188,6 +188,13 @@ class App:
         """Whether a set is declared anywhere. Then all sets are sorted in this App's handlers."""
         return holds_sets([*self.messages.values(), *self._types])
 
+    @cached_property
+    def has_deques(self) -> bool:
+        """Whether a deque is declared anywhere."""
+        return any(
+            vars(cls).get("__holds_deques__") for cls in (*self.messages.values(), *self._types)
+        )
+
     def sorts_sets(self, rules: Rules) -> bool:
         """The same, for the entries of one cluster version."""
         classes = [*self.messages.values(), *self._types]

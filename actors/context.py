@@ -45,8 +45,9 @@ from .post import (
     hold_name,
 )
 from .private_events import AUDIENCE_BYTES_MAX, encode_audience
-from .protocol.failure import Undecodable
+from .protocol.failure import Undecodable, WrongValue
 from .protocol.rules import FIRST, Rules
+from .schema.constraints import checker
 from .schema.routes import ActorType, Key, Route, decode_key, encode_body, encode_key
 
 if TYPE_CHECKING:
@@ -308,6 +309,7 @@ class Context:
                     f"not name it, write `class {actor.name}(Actor[...], emits=[{name}])`"
                 )
             raise ContextMisuse(f"{actor.name} emits {name}: declare it, @actor(emits=({name},))")
+        self._check_constraints(event)
         body = self._encode_body(event)
         self._check_size(event, body)
         self._check_room()
@@ -349,6 +351,7 @@ class Context:
         if self._actor is not None and self._rules.bases_stand_for_subclasses:
             message = as_inherited(message, self._actor.cls)
         route = self._timer_route(message)
+        self._check_constraints(message)
         deadline_ns = at_ns if after_ns is None else self.time_ns + after_ns
         if type(deadline_ns) is not int:
             raise ContextMisuse(WRONG_TIME)
@@ -474,6 +477,7 @@ class Context:
             if kind == "on_result" and issubclass(actor.cls, _native.ActorBase) and not is_effect:
                 raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
             raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
+        self._check_constraints(message)
         body = self._encode_body(message)
         if len(body) > OUTSIDE_BYTES_MAX:
             raise LimitExceeded(f"{name} has {len(body)} bytes, {OUTSIDE_BYTES_MAX} are allowed")
@@ -505,6 +509,11 @@ class Context:
         body = self._encode_body(message)
         self._check_size(message, body)
         return body
+
+    def _check_constraints(self, message: object) -> None:
+        check = checker(type(message))
+        if check and self._rules.constraints_checked and (problem := check(message)):
+            raise WrongValue(f"{type(message).__qualname__}{problem}")
 
     def _check_size(self, message: object, body: bytes) -> None:
         if len(body) > self._limits.message_bytes_max:

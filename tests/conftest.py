@@ -13,6 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from leftfold.actors._native import PYTHON_MINOR_MIN
+from leftfold.actors.codec.containers import Collection
 from leftfold.runtime.start_time import shorten_start
 
 MAY_SKIP_ON_CI = {
@@ -122,6 +123,12 @@ def restored_decimal_context() -> Generator[None]:
     """Restore the thread's decimal context, which some test apps change."""
     with localcontext():
         yield
+
+
+@pytest.fixture(autouse=True)
+def newest_rules() -> None:
+    """A machine leaves its rules behind, and a client in the same process would encode by them."""
+    Collection.are_deques_encoded = True
 
 
 @pytest.hookimpl(wrapper=True)

@@ -7,6 +7,7 @@ msgpack_writer.h   writes msgpack from C
 integers.py        integers of any size
 records.py         attrs classes and dataclasses alike
 subclasses.py      instances of subclasses in messages
+containers.py      deque, defaultdict, Counter, NamedTuple and TypedDict
 set_order.py       sets in sorted order
 unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON

@@ -3,16 +3,18 @@
 How a value is written as JSON is in json_values.py, and docs/reference/field-types.md shows both.
 """
 
-from datetime import date, datetime, timedelta
+from collections import Counter, defaultdict, deque
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from types import NoneType
-from typing import Final, Literal
+from typing import Any, Final, Literal, cast
 from uuid import UUID
 
 import attrs
 from msgspec import inspect
 
-from ..table import Table
+from ..table import Table, table_hint
+from .containers import DequeType, MappingType, NamedTupleType, TypedDictType
 
 
 @attrs.frozen
@@ -20,7 +22,8 @@ class FieldType:
     """A supported type, or a family of them, such as all enums."""
 
     name: str
-    """The word for it in a schema, which describes a Table as a dict."""
+    """The word for it in a schema, which describes a Table and the types of containers.py by
+    their encoding."""
     info: type[inspect.Type]
     """The class of msgspec's description."""
     cls: type | None
@@ -43,6 +46,7 @@ _SCALARS = (
     FieldType("bytes", inspect.BytesType, bytes, "text", can_be_actor_key=True),
     FieldType("date", inspect.DateType, date, "text"),
     FieldType("datetime", inspect.DateTimeType, datetime, "text"),
+    FieldType("time", inspect.TimeType, time, "text"),
     FieldType("timedelta", inspect.TimeDeltaType, timedelta, "text"),
     FieldType("UUID", inspect.UUIDType, UUID, "text", can_be_actor_key=True),
     FieldType("Decimal", inspect.DecimalType, Decimal, "text", can_be_member=False),
@@ -59,6 +63,11 @@ FIELD_TYPES: Final = (
     FieldType("dict", inspect.DictType, dict, "map", can_be_member=False),
     FieldType("Table", inspect.CustomType, Table, "map", can_be_member=False),
     FieldType("class", inspect.DataclassType, None, "map"),
+    FieldType("deque", DequeType, deque, "array", can_be_member=False),
+    FieldType("defaultdict", MappingType, defaultdict, "map", can_be_member=False),
+    FieldType("Counter", MappingType, Counter, "map", can_be_member=False),
+    FieldType("NamedTuple", NamedTupleType, None, "array"),
+    FieldType("TypedDict", TypedDictType, dict, "map", can_be_member=False),
     FieldType("union", inspect.UnionType, None, None),
 )
 BY_NAME: Final = {row.name: row for row in FIELD_TYPES}
@@ -71,3 +80,14 @@ def scalar_class(info: inspect.Type) -> type | None:
     """The class of a scalar type's values; None for any other type."""
     row = SCALARS.get(type(info))
     return None if row is None else row.cls
+
+
+def class_of_values(info: inspect.Type) -> Any:
+    """The class of a type's values, or their classes. It takes no union."""
+    if table_hint(info):
+        return Table
+    if isinstance(info, DequeType | MappingType):
+        return info.collection.cls
+    if isinstance(info, inspect.LiteralType):
+        return tuple(map(type, info.values))
+    return BY_INFO[type(info)].cls or cast(Any, info).cls

@@ -20,6 +20,7 @@ import msgspec
 
 from .. import _native
 from ..table import Table, dict_hint
+from .containers import is_collection, is_encoded_deque
 from .set_order import SetOrder, convert_sorted
 from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 
@@ -33,6 +34,8 @@ NATIVE = (bytes, datetime)
 def _from_table(value: Any) -> object:
     if type(value) is Table:
         return dict(cast("Table[Any, Any]", value).items())  # Quoted, as subscripting is slow.
+    if is_encoded_deque(value.__class__):
+        return list(value)
     if isinstance(value, date) and type(value).__module__ == "freezegun.api":
         return _real_date(value)
     return msgspec.msgpack.encode(value)  # It raises, with the text that replies have always had.
@@ -47,6 +50,8 @@ def _real_date(fake: date) -> date:
 def _decode_custom(hint: Any, items: object) -> object:
     if is_tagged_union(hint):
         return decode_member(hint, items, _convert)
+    if is_collection(hint):
+        return hint.build(_convert(items, hint.plain))
     return Table(_convert(items, dict_hint(hint)))
 
 

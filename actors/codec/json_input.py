@@ -8,13 +8,14 @@ by the declared type, and then validated in the same way.
 import re
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain, count, repeat
 from typing import Any, NamedTuple, TypeVar, cast
 
 import msgspec
 from msgspec import inspect
 
+from .containers import is_collection
 from .field_types import FIELD_TYPES
 from .message_codec import CLASSES_MAX
 from .unions import TAG, decode_member, expanded, tag_of
@@ -37,24 +38,37 @@ _type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
 def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
     """The message in a JSON document. Raises msgspec's errors."""
     try:
-        return msgspec.json.decode(text, type=cls, dec_hook=_decode_union)
+        return _decoder(cls).decode(text)
     except msgspec.ValidationError:
         return from_plain(decode_exactly(text), cls)
+
+
+@lru_cache(CLASSES_MAX)
+def _decoder(cls: type[T]) -> "msgspec.json.Decoder[T]":
+    return msgspec.json.Decoder(cls, dec_hook=_decode_union)
+
+
+def _decode_union(hint: Any, value: object) -> object:
+    if is_collection(hint):  # Its numbers have been read as floats, which would round a Decimal.
+        raise ValueError("it is read in the exact way")
+    return decode_member(hint, value, _convert)
 
 
 def from_plain(data: object, cls: type[T], *, strict: bool = True) -> T:
     """The message in parsed JSON. Unless `strict`, numbers and the like may be strings, as in a
     query string. Raises msgspec's errors."""
-    translated = _translated(data, _type_info(cls))
-    return msgspec.convert(translated, cls, strict=strict, str_keys=True, dec_hook=_decode_union)
+    return _convert(_translated(data, _type_info(cls)), cls, strict)
 
 
-def _decode_union(union: Any, value: object) -> object:
-    return decode_member(union, value, _convert)
+def _decode_custom(hint: Any, value: object, strict: bool = True) -> object:
+    if is_collection(hint):
+        return hint.build(_convert(value, hint.plain, strict))
+    return decode_member(hint, value, _convert)
 
 
-def _convert(value: object, hint: Any) -> object:
-    return msgspec.convert(value, hint, str_keys=True, dec_hook=_decode_union)
+def _convert(value: object, hint: Any, strict: bool = True) -> Any:
+    hook = partial(_decode_custom, strict=strict)
+    return msgspec.convert(value, hint, strict=strict, str_keys=True, dec_hook=hook)
 
 
 def alternatives(info: inspect.Type) -> list[inspect.Type]:

@@ -14,6 +14,7 @@ Nothing is changed, and no code of the application runs. json_input.py reads thi
 import math
 import re
 from base64 import b64encode
+from collections import deque
 from collections.abc import Callable
 from enum import Enum
 from functools import lru_cache
@@ -121,7 +122,7 @@ def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> An
     may_have_tag |= format.is_for_state
     if issubclass(cls, dict | Table):
         return _plain_dict(value, format, may_have_tag, depth)
-    if issubclass(cls, list | tuple | set | frozenset):
+    if issubclass(cls, list | tuple | set | frozenset | deque):
         members = in_order(list(value)) if issubclass(cls, set | frozenset) else value
         items = [_plain(member, format, may_have_tag, depth) for member in members]
         return tuple(items) if issubclass(cls, tuple) and not format.is_for_state else items

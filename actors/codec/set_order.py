@@ -7,6 +7,7 @@ code in the process, are not affected.
 """
 
 import builtins
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from datetime import date, datetime, timedelta
@@ -88,7 +89,7 @@ def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
             return converted
         if issubclass(cls, set | frozenset):
             return [with_sorted_sets(member, convert(member)) for member in in_order(list(part))]
-        if issubclass(cls, list | tuple):
+        if issubclass(cls, list | tuple | deque):
             items = list(map(with_sorted_sets, part, converted))
             return items if isinstance(converted, list) else tuple(items)
         if issubclass(cls, dict | Table):

@@ -11,7 +11,8 @@ from typing import Any, ClassVar, cast
 
 import msgspec.inspect
 
-from ..table import Table
+from ..table import Table, table_hint
+from .containers import described, is_encoded_deque
 from .records import field_names
 
 TAG = "$type"
@@ -47,15 +48,17 @@ def is_tagged_union(hint: object) -> bool:
 
 
 def expanded(info: msgspec.inspect.Type) -> msgspec.inspect.Type:
-    """Describes a union of classes as the union that it is. Other types are returned unchanged,
-    except for dates: msgspec does not recognize their classes while freezegun has replaced the
-    names."""
+    """Describes a union of classes as the union that it is, and the types of containers.py by their
+    encoding. It strips metadata, except a Table's. Dates need it too: msgspec does not recognize
+    their classes while freezegun has replaced the names."""
+    if isinstance(info, msgspec.inspect.Metadata) and not table_hint(info):
+        info = info.type
     if isinstance(info, msgspec.inspect.CustomType) and info.cls in DATES:
         return DATES[info.cls]
     if isinstance(info, msgspec.inspect.CustomType) and is_tagged_union(info.cls):
         alternatives = cast(type[TaggedUnion], info.cls).alternatives
         return msgspec.inspect.UnionType(msgspec.inspect.multi_type_info(alternatives))
-    return info
+    return described(info)
 
 
 def tag_of(cls: type) -> str | None:
@@ -89,7 +92,7 @@ def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
         return value
     above.add(identity)
     result: Any = value
-    if issubclass(cls, list | tuple | set | frozenset):
+    if issubclass(cls, list | tuple | set | frozenset) or is_encoded_deque(cls):
         result = [_tagged(item, above) for item in value]
     elif issubclass(cls, dict | Table):
         result = {key: _tagged(item, above) for key, item in value.items()}

@@ -8,6 +8,7 @@ lifetimes.py      what follows from creating and deleting an actor
 failures.py       the messages and stacks of recent failures, which are not state
 second_references.py  warns of one object in two places
 witness.py        tells tools about timers, results and commands inside system requests
+declaration_warnings.py   declared types that do not mean what they appear to
 adoption.py       converts actors from older cluster versions for transactions
 command_loop.c    the loop over an entry's commands    outputs.c       the outputs of an entry
 entry_loop.c      consecutive entries of commands, from an entry_source.h

@@ -24,6 +24,7 @@ import attrs
 from .. import _native
 from ..access import OWNER, USERS, Guard
 from ..app import App
+from ..codec.containers import Collection
 from ..codec.message_codec import codec_for
 from ..codec.set_order import SetOrder
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
@@ -169,6 +170,8 @@ class Executor(ABC):
         self.holds: dict[str, Hold] | None = None
         """None: execution.c need not care whether there is room for a hold."""
         self.holds_max = HOLDS_MAX
+        self._encodes_deques = rules.deques_encoded or app.has_deques
+        Collection.are_deques_encoded = self._encodes_deques
         self.change_log = ChangeLog()
         self.transaction: _native.Transaction | None = None
         self._prepare()
@@ -184,6 +187,7 @@ class Executor(ABC):
         """The executions that follow belong to this entry."""
         DefaultValue.rules = handler_calls.Checks.rules = self._rules
         SetOrder.is_encoded_sorted = self._sorts_sets
+        Collection.are_deques_encoded = self._encodes_deques
         self.context._index = index
         self.context.time_ns = time_ns
         self._position[0] = index

@@ -42,6 +42,7 @@ from ..schema.routes import Key, Route, encode_key
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
 from . import adoption, build_change, quarantines, sweeps, upgrade_checks
+from .declaration_warnings import warn_about_declarations
 from .execution import SKIPPED_TEXT, Executor, Watch
 from .failures import Failures
 from .legacy.quarantining import QuarantiningExecutor
@@ -146,6 +147,7 @@ class Machine:
         self.build = BuildRecord.read(state.build)
         """The active build, or None if the log has not named one."""
         self.active_rules = rules = Rules(self.rules)
+        warn_about_declarations(self.app, state, rules)
         is_spared = self.build is not None and self.build.is_called(state.unchecked_build)
         checks_calls = rules.calls_checked and not is_spared
         self._executor: Executor = (

@@ -6,6 +6,7 @@ one mutable object in two places. Replies and events are decoded as a client wou
 cost grows with the size of the actor, so production runs without it.
 """
 
+from collections import deque
 from collections.abc import Iterable
 from dataclasses import is_dataclass
 from typing import Any, cast
@@ -89,7 +90,7 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
             f"{where} is {cls.__name__} {live!r} and comes back as "
             f"{type(decoded).__name__} {decoded!r}"
         )
-    if is_record(cls) or issubclass(cls, dict | Table | list | tuple | set | frozenset):
+    if is_record(cls) or issubclass(cls, dict | Table | list | tuple | set | frozenset | deque):
         parts, decoded_parts = _all_parts(live), _all_parts(decoded)
         paths, decoded_paths = ([path for path, _ in side] for side in (parts, decoded_parts))
         if paths != decoded_paths:

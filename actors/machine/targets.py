@@ -12,9 +12,11 @@ import msgspec
 from .. import _native
 from ..app import App
 from ..codec.message_codec import codec_for, state_codec, table_paths
+from ..errors import Rejected
 from ..machine_state.state import State
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import HANDLER_WORDS
+from ..schema.constraints import checker
 from ..schema.hooks import Source, decoding_from
 from ..schema.routes import ActorType, Decode, Route, known_fields_only
 from ..table import Table
@@ -86,7 +88,7 @@ class Targets:
                 if known_fields
                 else decode,
                 self._actors.setdefault(route.actor.id, Table()),
-                nested_values.checked(route.call, route.actor.cls, shapes),
+                nested_values.checked(self._call(route), route.actor.cls, shapes),
                 route.replies,
                 route.actor,
                 route,
@@ -94,6 +96,20 @@ class Targets:
                 self._states[route.actor.id],
             )
         return targets
+
+    def _call(self, route: Route) -> Callable[[Any, Any, Any], Any]:
+        """Timers and results were checked when they were made, and are stored data since."""
+        call, is_request = route.call, route.method.kind in ("handler", "query")
+        check = checker(route.message) if is_request and self._rules.constraints_checked else None
+        if check is None:
+            return call
+
+        def checked(actor: Any, message: Any, context: Any) -> Any:
+            if problem := check(message):
+                raise Rejected(problem.removeprefix("."))
+            return call(actor, message, context)
+
+        return checked
 
 
 def from_clients(route: Route, decode: Decode) -> Decode:

@@ -28,6 +28,7 @@ from ..plain.lookups import SCAN_MAX, CombinedLookup, Lookup
 from ..plain.missing_actor import MissingActor
 from ..protocol.failure import Undecodable, WrongReply, WrongValue
 from ..protocol.plain_text import shown
+from ..schema.constraints import StateCheck
 from ..schema.required_fields import NOT_SET, UNSET
 from ..schema.routes import (
     ActorType,
@@ -284,6 +285,15 @@ class TransactionContext(Context):
     def _check_actors(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
         """Check whole actors: all of them after a wrong write, and otherwise those that may
         have become too deep."""
+        violated, StateCheck.violated = StateCheck.violated, None
+        with StateCheck.searching(lambda constraint: constraint is violated):
+            self._check_whole(touched, growth, has_wrong_write)
+        if has_wrong_write and self._app.shapes.has_constraints:
+            # That write was to an object outside the state, and those after it are unchecked.
+            with StateCheck.searching(lambda _: True):
+                self._check_whole(touched, growth, True)
+
+    def _check_whole(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
         shapes, depths = self._app.shapes, self._depths
         if len(depths) > DEPTHS_KEPT_MAX:
             depths.clear()

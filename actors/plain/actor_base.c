@@ -14,6 +14,8 @@ static PyObject *actor_key(PyObject *self, void *unused)
     (void)unused;
     static PyObject *name;
     PyObject *key = ((struct keyed_actor *)self)->key;
+    if (!key && !active_log) /* in a handler, the text is replicated */
+        return PyErr_Format(PyExc_AttributeError, "this object has no key: it was made by calling its class, or is a copy in a reply");
     if (!key)
         return PyErr_Format(PyExc_AttributeError, "this object has no key: get an actor with `at`, and not by calling its class");
     PyObject *new_type = name || (name = PyUnicode_InternFromString("__key_type__")) ? PyObject_GetAttr(self, name) : NULL;

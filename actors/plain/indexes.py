@@ -6,7 +6,7 @@ machine is created, so snapshots do not contain it. index.c keeps it up to date.
 """
 
 from collections.abc import Callable
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -26,6 +26,7 @@ from ..errors import DefinitionError, IndexViolated, Rejected
 from ..machine_state.state import State
 from ..protocol.failure import WrongValue
 from ..protocol.plain_text import shown
+from ..schema.constraints import members
 from ..schema.routes import ActorType, decode_key
 from ..table import Table
 from ..transaction.shapes import converter, hint_of, slot_owner
@@ -108,8 +109,7 @@ def indexed_fields(cls: type) -> dict[str, IndexedField]:
     for field in cast(inspect.DataclassType, inspect.type_info(cls)).fields:
         if options := declared[field.name]:
             where, info = f"{cls.__qualname__}.{field.name}", field.type
-            members = info.types if isinstance(info, inspect.UnionType) else (info,)
-            kinds = {kind for member in members for kind in _kinds(member)} - {NoneType}
+            kinds = {kind for member in members(info) for kind in _kinds(member.info)} - {NoneType}
             if len(kinds) != 1 or not kinds <= ENCODERS.keys():
                 raise DefinitionError(
                     f"{where}: an index needs a single type that has an order, such as int, str, "
@@ -228,6 +228,12 @@ def _datetime(moment: datetime) -> bytes:
     return _integer((moment - EPOCH) // MICROSECOND)
 
 
+def _time(moment: time) -> bytes:
+    if moment.tzinfo is not None:
+        raise ValueError("a time cannot have a time zone")
+    return _datetime(datetime.combine(EPOCH, moment, UTC))
+
+
 ENCODERS: dict[type, Callable[[Any], bytes]] = {
     bool: _integer,
     int: _integer,
@@ -237,6 +243,7 @@ ENCODERS: dict[type, Callable[[Any], bytes]] = {
     Decimal: _decimal,
     date: lambda day: _integer(day.toordinal()),
     datetime: _datetime,
+    time: _time,
     timedelta: lambda span: _integer(span // MICROSECOND),
     UUID: lambda id: PRESENT + id.bytes,
 }

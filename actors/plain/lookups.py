@@ -6,6 +6,7 @@ Quarantined actors are never found, since replicas may disagree about them.
 """
 
 import operator
+from collections import deque
 from collections.abc import Callable, Iterator
 from enum import Enum
 from itertools import islice
@@ -73,7 +74,7 @@ def _check_has_order(field: str, value: object) -> None:
 
 
 def _is_container(value: object) -> bool:
-    return isinstance(value, list | tuple | set | frozenset | dict)
+    return isinstance(value, list | tuple | set | frozenset | dict | deque)
 
 
 def _is_pair(value: Any) -> bool:

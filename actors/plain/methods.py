@@ -9,9 +9,10 @@ class, the method builds that message. On an actor it is a call, under a savepoi
 
 import inspect
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from copy import deepcopy
 from functools import update_wrapper, wraps
-from types import FunctionType, MethodType
+from types import FunctionType, MethodType, SimpleNamespace
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -30,12 +31,14 @@ from .. import _native
 from ..access import Allow, guard_of
 from ..actor import Mark, Method, check_plain_function
 from ..codec.message_codec import kinds_of
+from ..codec.records import field_names
 from ..context import Context
 from ..determinism.handler_code import check_method
-from ..errors import DefinitionError
+from ..errors import DefinitionError, Rejected
 from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol.failure import WrongReply
 from ..schema.class_scope import signature_of, type_parameters
+from ..schema.constraints import are_enforced, checker
 from ..schema.default_values import can_change
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
@@ -285,7 +288,10 @@ def make_method(
     if mark.kind != "query":
         check_method(cls or object, function, where)
     method: Any = _native.Method(
-        _with_own_defaults(function, signature), message, mark.kind == "query", MethodType
+        _with_constraints(_with_own_defaults(function, signature), signature, message),
+        message,
+        mark.kind == "query",
+        MethodType,
     )
     update_wrapper(method, function, updated=())
     method.__isabstractmethod__ = getattr(function, "__isabstractmethod__", False)
@@ -324,6 +330,30 @@ def _with_own_defaults(function: FunctionType, signature: inspect.Signature) -> 
             {parameter.name: deepcopy(parameter.default) for parameter in missing}
         )
         return function(*bound.args, **bound.kwargs)
+
+    return call
+
+
+def _with_constraints(
+    function: Callable[..., Any], signature: inspect.Signature, message: type
+) -> Callable[..., Any]:
+    """Rejects a call whose arguments violate a constraint, as its message would be."""
+    with suppress(
+        NameError, AttributeError, ImportError
+    ):  # A type that is not defined yet may have some.
+        if checker(message, True) is None:
+            return function
+    skipped = len(signature.parameters) - len(field_names(message))
+
+    @wraps(function)
+    def call(*arguments: Any, **named: Any) -> Any:
+        check = checker(message, True)
+        if check and are_enforced():
+            given = signature.bind(*arguments, **named).arguments
+            values = SimpleNamespace(**dict(list(given.items())[skipped:]))
+            if problem := check(values):
+                raise Rejected(problem.removeprefix("."))
+        return function(*arguments, **named)
 
     return call
 

@@ -149,6 +149,11 @@ class Rules:
     functions_removable = Rule(7)
     """A build without functions or migrations may follow one that has run some. Before, it was
     refused."""
+    constraints_checked = Rule(7)
+    """Arguments, outgoing messages and writes must meet their constraints (schema/constraints.py).
+    Before, only those of `msgspec.Meta` were checked, and not in a call of a method."""
+    deques_encoded = Rule(7)
+    """A deque is encoded as a list. Before, it failed its command."""
 
 
 def __getattr__(name: str) -> int:

@@ -1,6 +1,8 @@
 """Rewrites the annotations of a class, and of the classes inside it, into types that msgspec decodes.
 
-A union of classes becomes a `TaggedUnion` (codec/unions.py), and a `datetime` must have a time zone.
+A union of classes becomes a `TaggedUnion` (codec/unions.py), a deque, a defaultdict or a Counter
+becomes a `Collection` (codec/containers.py), and constraints get a note for msgspec (constraints.py).
+A `datetime` must have a time zone, and a `time` must have none.
 An alias is replaced by what it stands for. Every other annotation is left as it was written. Generic
 classes and recursive aliases are refused here, since msgspec would fail on them without naming the
 field.
@@ -9,16 +11,27 @@ field.
 import re
 import sys
 import typing
+from collections import deque
 from collections.abc import Iterator
-from datetime import datetime
-from functools import cache
+from datetime import datetime, time
+from functools import cache, partial
 from types import GenericAlias, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, cast, get_args, get_origin
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    TypeVar,
+    Union,
+    cast,
+    get_args,
+    get_origin,
+)
 
 import msgspec
 from attrs import Factory, define
 
 from ..codec import set_order
+from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_typed_dict
 from ..codec.records import (
     encode_private_fields,
     field_names,
@@ -30,9 +43,11 @@ from ..errors import DefinitionError
 from ..table import Table, dict_hint
 from .aliases import ALIAS, alias_in, value_of
 from .class_scope import evaluated, hiding_members, own_annotations, type_parameters
+from .collection_hints import Sample, collection_hint, default_of, item_of
+from .constraints import note_for
 from .hooks import divert_hooks
 
-AWARE = msgspec.Meta(tz=True)
+AWARE, NAIVE = msgspec.Meta(tz=True), msgspec.Meta(tz=False)
 DATETIME = (datetime,)
 """In a tuple, because freezegun patches module-level names."""
 GENERIC = "generic classes and methods are not supported; write one for each type"
@@ -46,6 +61,8 @@ class Contents:
     classes: list[type] = Factory(list[type])
     has_union: bool = False
     has_set: bool = False
+    has_deque: bool = False
+    is_state: bool = True
 
 
 def prepare_annotations(root: type) -> None:
@@ -56,14 +73,17 @@ def prepare_annotations(root: type) -> None:
         cls = waiting.pop()
         if cls not in fields:
             fields[cls] = _prepare(cls)
-            store_defaults_in_instances(cls)
-            encode_private_fields(cls)
+            if is_record(cls):
+                store_defaults_in_instances(cls)
+                encode_private_fields(cls)
             waiting += (inner for field in fields[cls].values() for inner in field.classes)
     all_fields = [field for by_name in fields.values() for field in by_name.values()]
     if records := frozenset(cls for cls in fields if cls is not root and is_record(cls)):
         cast(Any, root).__record_types__ = records
     if divert_hooks((root, *records)):
         cast(Any, root).__has_computed__ = True
+    if any(field.has_deque for field in all_fields):
+        cast(Any, root).__holds_deques__ = True
     if any(field.has_set for field in all_fields):
         cast(Any, root).__holds_sets__ = True
         cast(Any, root).__shows_sets__ = _shows_set(root, set())
@@ -106,8 +126,9 @@ def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
 def _prepare(cls: type) -> dict[str, Contents]:
     fields: dict[str, Contents] = {}
     for name, owner, hint in _hints(cls):
-        contents = fields[name] = Contents()
-        rewritten = _rewrite(hint, f"{cls.__qualname__}.{name}", contents, ())
+        contents = fields[name] = Contents(is_state="__message_id__" not in vars(cls))
+        where, sample = f"{cls.__qualname__}.{name}", partial(default_of, cls, name)
+        rewritten = _rewrite(hint, where, contents, (), sample)
         if rewritten is hint:
             continue
         owner.__annotations__ = {**own_annotations(owner), name: rewritten}
@@ -122,7 +143,7 @@ def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
     """Each field, with the class that annotates it and its type. field_rules.py refuses a field
     without an annotation."""
     annotated = {base: own_annotations(base) for base in cls.__mro__}
-    for name in field_names(cls):
+    for name in field_names(cls) if is_record(cls) else getattr(cls, "_fields", annotated[cls]):
         owner = next((base for base, names in annotated.items() if name in names), None)
         if owner is not None:
             yield name, owner, _evaluated(owner, name, annotated[owner][name])
@@ -141,8 +162,16 @@ def _evaluated(owner: type, name: str, written: Any) -> Any:
     return hint
 
 
-def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]) -> Any:
-    """Return the same object if nothing changes. `aliases` are those being expanded."""
+def _rewrite(
+    hint: Any,
+    where: str,
+    contents: Contents,
+    aliases: tuple[Any, ...],
+    sample: Sample = lambda: None,
+    notes: tuple[Any, ...] = (),
+) -> Any:
+    """Return the same object if nothing changes. `aliases` are those being expanded, `sample` gives
+    the default for this part of the field, and `notes` are the metadata around the hint."""
     origin, arguments = get_origin(hint), get_args(hint)
     if (alias := alias_in(hint)) is not None:
         if alias in aliases:
@@ -152,7 +181,7 @@ def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]
             value = value_of(alias, given)
         except DefinitionError as error:
             raise DefinitionError(f"{where}: {error}") from error
-        return _rewrite(value, where, contents, (*aliases, alias))
+        return _rewrite(value, where, contents, (*aliases, alias), sample, notes)
     if isinstance(hint, typing.ForwardRef):
         # get_type_hints resolves every quoted name, except an alias that it is already expanding.
         name = hint.__forward_arg__
@@ -164,26 +193,33 @@ def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]
         return hint
     if hint in DATETIME:
         return Annotated[hint, AWARE]
+    if hint is time:
+        return Annotated[hint, NAIVE]
     if origin is Annotated:
-        inner = arguments[0]
-        if inner in DATETIME and AWARE in arguments:
-            return hint
-        rewritten = _rewrite(inner, where, contents, aliases)
-        if rewritten is inner and aliases and get_origin(inner) is Table:
-            table = cast(Any, Table)[get_args(inner)]
-            if get_args(table)[1] not in arguments:  # Its note still has the alias's parameters.
-                return table
-        if rewritten is inner or (dict_hint(inner) and get_origin(rewritten) is Annotated):
-            return hint if rewritten is inner else rewritten
-        return cast(Any, Annotated)[(rewritten, *arguments[1:])]
-    if isinstance(origin or hint, type) and is_record(origin or hint):
+        rewritten = _rewrite_annotated(hint, where, contents, aliases, sample)
+        note = note_for(arguments[1:])
+        if note is None:
+            return rewritten
+        # Types are looked up in dicts, and some predicates cannot be hashed.
+        inner, *kept = get_args(rewritten) if get_origin(rewritten) is Annotated else (rewritten,)
+        return cast(Any, Annotated)[(inner, *filter(_is_hashable, kept), note)]
+    contents.has_deque |= (hint.cls if is_collection(hint) else origin or hint) is deque
+    if is_collection(hint):
+        _rewrite(hint.plain, where, contents, aliases)
+        return hint
+    if (origin or hint) in COLLECTIONS:
+        inner = partial(item_of, sample)
+        parts = tuple(_rewrite(part, where, contents, aliases, inner) for part in arguments)
+        return collection_hint(origin or hint, parts, notes, sample(), contents.is_state)
+    if _has_fields(origin or hint):
         contents.classes += [] if origin else [hint]
         return hint
     contents.has_set |= (origin or hint) in (set, frozenset)
     if origin is None or origin is Literal:
         return hint
-    parts = tuple(_rewrite(part, where, contents, aliases) for part in arguments)
     is_union = origin in (Union, UnionType)
+    inner = sample if is_union else partial(item_of, sample)
+    parts = tuple(_rewrite(part, where, contents, aliases, inner) for part in arguments)
     if is_union and sum(map(_count_classes, parts)) > 1:
         contents.has_union = True
         return _union(parts, where)
@@ -191,7 +227,41 @@ def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]
         return hint
     if is_union or origin is Table:
         return cast(Any, Union if is_union else Table)[parts]
+    if getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly"):
+        return origin[parts[0]]
     return GenericAlias(cast(type, origin), parts)
+
+
+def _rewrite_annotated(
+    hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...], sample: Sample
+) -> Any:
+    inner, *notes = get_args(hint)
+    if (inner in DATETIME and AWARE in notes) or (inner is time and NAIVE in notes):
+        return hint
+    rewritten = _rewrite(inner, where, contents, aliases, sample, tuple(notes))
+    if rewritten is inner and aliases and get_origin(inner) is Table:
+        table = cast(Any, Table)[get_args(inner)]
+        if get_args(table)[1] not in notes:  # Its note still has the alias's parameters.
+            return table
+    if rewritten is inner:
+        return hint
+    if dict_hint(inner) and get_origin(rewritten) is Annotated:
+        return rewritten
+    if is_collection(rewritten):  # It has taken over the limits, which msgspec would refuse here.
+        notes = [note for note in notes if not isinstance(note, msgspec.Meta)]
+    return cast(Any, Annotated)[(rewritten, *notes)] if notes else rewritten
+
+
+def _is_hashable(note: object) -> bool:
+    try:
+        hash(note)
+    except TypeError:
+        return False
+    return True
+
+
+def _has_fields(cls: Any) -> bool:
+    return isinstance(cls, type) and (is_record(cls) or is_named_tuple(cls) or is_typed_dict(cls))
 
 
 def _count_classes(hint: Any) -> int:
@@ -205,7 +275,11 @@ def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
     classes = list(dict.fromkeys(filter(_count_classes, flat)))
     if len({cls.__name__ for cls in classes}) < len(classes):
         raise DefinitionError(f"{where}: two classes of this union have the same name; rename one")
-    if any(dict_hint(member) or (get_origin(member) or member) is dict for member in flat):
+    if any(map(is_collection, flat)):
+        raise DefinitionError(
+            f"{where}: only None can be an alternative to a deque, a defaultdict or a Counter"
+        )
+    if any(dict_hint(m) or is_typed_dict(m) or (get_origin(m) or m) is dict for m in flat):
         raise DefinitionError(f"{where}: a union cannot hold classes and a dict; wrap the dict")
     return _tagged_union(tuple(dict.fromkeys(flat)))
 
@@ -235,6 +309,6 @@ def generic_field(root: type) -> str | None:
 
 def _is_generic(hint: Any) -> bool:
     origin = get_origin(hint)
-    if isinstance(hint, TypeVar) or (isinstance(origin, type) and is_record(origin)):
+    if isinstance(hint, TypeVar) or (_has_fields(origin)):
         return True
     return any(map(_is_generic, get_args(hint)))

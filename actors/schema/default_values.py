@@ -10,7 +10,7 @@ depend on that. A machine therefore sets the active rules before it creates or d
 """
 
 import dataclasses
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from copy import deepcopy
 from typing import Any, cast
 
@@ -76,7 +76,7 @@ def can_change(value: object) -> bool:
     """Whether this value, or anything inside it, is mutable."""
     if isinstance(value, tuple):
         return any(map(can_change, cast(tuple[object, ...], value)))
-    return isinstance(value, list | dict | set | Table) or is_record(type(value))
+    return isinstance(value, list | dict | set | deque | Table) or is_record(type(value))
 
 
 def defaults_of(cls: Any) -> dict[str, object]:

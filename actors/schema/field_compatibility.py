@@ -163,8 +163,16 @@ class FieldComparison:
                 if not within(limits, wider, other):
                     yield changed
                 yield from self.types(inner, others, where)
-            case "tuple", "tuple" if len(inner) == len(others):
-                for old_part, new_part in zip(inner, others, strict=True):
+            case "tuple", "tuple" if (
+                wider.get("min_length", len(others)) <= len(inner) <= len(others)
+            ):
+                names = wider.get("names", ())
+                if any(
+                    name in names and names.index(name) != at
+                    for at, name in enumerate(limits.get("names", ()))
+                ):
+                    yield changed  # Its items are stored by position.
+                for old_part, new_part in zip(inner, others, strict=False):
                     yield from self.types(old_part, new_part, where)
             case "tuple", "sequence":
                 length = {"min_length": len(inner), "max_length": len(inner)}

@@ -14,6 +14,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 import attrs
 import msgspec.inspect
 
+from ..codec.containers import NamedTupleType, TypedDictType, described
 from ..codec.field_types import FIELD_TYPES, SCALARS
 from ..codec.records import is_frozen
 from ..codec.unions import expanded
@@ -28,18 +29,12 @@ LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
 
 REMEDIES: dict[str, str] = {
     "AnyType": "Any and object lose the type; name the type",
-    "TimeType": "a time loses its zone; use a datetime, or a timedelta since midnight",
     "StructType": "use a dataclass or a @state class instead of a msgspec.Struct",
-    "TypedDictType": "use a dataclass or a @state class instead of a TypedDict",
-    "NamedTupleType": "use a dataclass or a @state class instead of a NamedTuple",
     "ByteArrayType": "use bytes",
     "MemoryViewType": "use bytes",
-    "deque": "use a list",
-    "defaultdict": "use a dict, and its setdefault",
     "frozendict": "use a dict",
     "FrozenDictType": "use a dict",
     "Template": "a t-string holds arbitrary objects; use a str",
-    "Counter": "use dict[T, int]",
     "OrderedDict": "use a dict, which keeps its order",
 }
 ANY_REMEDY = (
@@ -159,7 +154,18 @@ def _culprit(cls: type) -> str:
 
 
 def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
-    if isinstance(expanded(info), LEAVES):
+    is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
+    info = expanded(info)
+    if isinstance(info, LEAVES):
+        return
+    if isinstance(info, NamedTupleType | TypedDictType):
+        if get_origin(info.cls):
+            raise DefinitionError(f"{where}: {GENERIC}")
+        if isinstance(info, NamedTupleType) and _holds(info, info.cls):
+            raise DefinitionError(f"{where}: a NamedTuple cannot hold itself; use a dataclass")
+        for field in () if info.cls in seen else info.fields:
+            seen.add(info.cls)
+            _check_type(field.type, f"{info.cls.__qualname__}.{field.name}", seen)
         return
     if isinstance(info, msgspec.inspect.DataclassType):
         if info.cls in seen:
@@ -179,13 +185,17 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
             _check_type(field.type, f"{info.cls.__qualname__}.{field.name}", seen)
         return
     if isinstance(info, SETS):
+        _check_type(info.item_type, where, seen)
         _check_member(info.item_type, where, ())
+    if isinstance(info, msgspec.inspect.DictType) and isinstance(
+        expanded(info.key_type), NamedTupleType
+    ):
+        _check_type(info.key_type, where, seen)
     if isinstance(info, msgspec.inspect.DictType) and not _is_key(info.key_type):
         raise DefinitionError(
             f"{where}: a key cannot be a union of classes, a dataclass or a set; use a tuple"
         )
-    if expanded(info) is not info:
-        info = expanded(info)
+    if is_custom and not table_hint(info):
         _check_plain_keys(info, where, set())
     if hint := table_hint(info):
         if len(get_args(hint)) != 2 or get_args(hint)[0] not in (str, bytes, int):
@@ -205,10 +215,19 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         _check_type(part, where, seen)
 
 
+def _holds(info: msgspec.inspect.Type, cls: type, above: tuple[object, ...] = ()) -> bool:
+    """Whether this class is inside a type, other than within a record or a TypedDict."""
+    for part in map(expanded, _parts(info)):
+        own = part.cls if isinstance(part, NamedTupleType) else None
+        if own is cls or (own not in above and _holds(part, cls, (*above, own) if own else above)):
+            return True
+    return False
+
+
 def _check_member(info: msgspec.inspect.Type, where: str, ancestors: tuple[type, ...]) -> None:
     """Refuse set members that are mutable or have no order (codec/set_order.py)."""
     info = expanded(info)
-    if isinstance(info, msgspec.inspect.DataclassType):
+    if isinstance(info, msgspec.inspect.DataclassType) and not isinstance(info, TypedDictType):
         cls = get_origin(info.cls) or info.cls
         if not is_frozen(cls) or cls.__eq__ is object.__eq__:
             raise DefinitionError(
@@ -232,20 +251,29 @@ def _is_key(info: msgspec.inspect.Type) -> bool:
     """Upcasters and large integers need the state as plain values, where an object cannot be a key.
     attrs classes are still allowed, because existing applications may use them.
     """
+    is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
+    info = expanded(info)
     if isinstance(info, msgspec.inspect.DataclassType):
         return attrs.has(info.cls)
-    is_plain = expanded(info) is info and not isinstance(info, SETS)
+    is_plain = not (is_custom and any(_parts(info))) and not isinstance(info, SETS)
     return is_plain and all(map(_is_key, _parts(info)))
 
 
 def _has_class(info: msgspec.inspect.Type) -> bool:
+    info = expanded(info)
     return isinstance(info, msgspec.inspect.DataclassType) or any(map(_has_class, _parts(info)))
 
 
 def _check_plain_keys(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
-    """The members of a union are first decoded without types, where an object cannot be a key."""
+    """The members of a union and the items of a `Collection` are first decoded without types, where
+    an object cannot be a key."""
+    info = described(getattr(info, "type", info))
+    if isinstance(info, NamedTupleType) and _holds(info, info.cls):
+        return  # `_check_type` refuses it.
     if isinstance(info, msgspec.inspect.DictType) and _has_class(info.key_type):
-        raise DefinitionError(f"{where}: inside a union of classes, use a tuple as a dict's key")
+        raise DefinitionError(
+            f"{where}: inside a union of classes or a `collections` type, use a tuple as a dict's key"
+        )
     if isinstance(info, msgspec.inspect.DataclassType) and info.cls not in seen:
         seen.add(info.cls)
         for field in info.fields:

@@ -10,6 +10,7 @@ from uuid import UUID
 import attrs
 from msgspec import inspect
 
+from ..codec.containers import DequeType, MappingType, NamedTupleType
 from ..codec.field_types import BY_INFO
 from ..codec.unions import expanded
 from ..errors import DefinitionError
@@ -69,7 +70,9 @@ def _blank(info: inspect.Type) -> Any:
     match info:
         case _ if table_hint(info):
             return Table[Any, Any]()
-        case inspect.DataclassType():
+        case DequeType() | MappingType() if not least:
+            return info.collection.build()
+        case inspect.DataclassType() | NamedTupleType():
             fields = (field for field in info.fields if field.required)
             return info.cls(**{field.name: _blank(field.type) for field in fields})
         case inspect.UnionType():

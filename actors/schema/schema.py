@@ -21,6 +21,7 @@ A type is a word ("int", "str"), or an object with one item: {"list": T}, {"dict
 {"tuple": [T, ...]}, {"sequence": T} for tuple[T, ...], {"set": T}, {"frozenset": T},
 {"union": [T, ...]}, {"literal": [...]}, {"class": name}, {"enum": name}. Limits are further items of
 the object: {"int": null, "ge": 0}. If a union has several classes, their values are tagged.
+A NamedTuple is a tuple with `names`, a TypedDict a class, and a deque or a Counter a list or a dict.
 
 The schema does not depend on where, or in what order, the classes are defined and listed.
 """
@@ -32,6 +33,7 @@ import attrs
 import msgspec.inspect
 from attrs import Factory, define
 
+from ..codec.containers import NamedTupleType
 from ..codec.field_types import SCALARS
 from ..codec.unions import expanded
 from ..message import is_boxed, message_versions
@@ -160,6 +162,12 @@ class Description:
                 return {"frozenset": self.type(info.item_type), **limits}
             case msgspec.inspect.VarTupleType():
                 return {"sequence": self.type(info.item_type), **limits}
+            case NamedTupleType():
+                return {
+                    "tuple": [self.type(item) for item in info.item_types],
+                    "names": [field.name for field in info.fields],
+                    "min_length": sum(field.required for field in info.fields),
+                }
             case msgspec.inspect.TupleType():
                 return {"tuple": [self.type(item) for item in info.item_types]}
             case msgspec.inspect.DictType():
@@ -216,7 +224,7 @@ def split_type(type_: Type) -> tuple[str, Any, dict[str, Any]]:
     """Split a type into its kind, its arguments and its limits."""
     if isinstance(type_, str):
         return type_, None, {}
-    limits = {name: type_[name] for name in LIMITS if name in type_}
+    limits = {name: type_[name] for name in (*LIMITS, "names") if name in type_}
     (kind,) = (name for name in type_ if name not in limits)
     return kind, type_[kind], limits
 
@@ -234,6 +242,9 @@ def text_of(type_: Type) -> str:
             text = f"{kind}[{text_of(inner)}]"
         case "sequence":
             text = f"tuple[{text_of(inner)}, ...]"
+        case "tuple" if "names" in limits:
+            fields = zip(limits["names"], map(text_of, inner), strict=True)
+            return f"tuple[{', '.join(f'{name}: {text}' for name, text in fields)}]"
         case "tuple":
             text = f"tuple[{', '.join(map(text_of, inner)) or '()'}]"
         case "dict":

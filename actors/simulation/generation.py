@@ -12,7 +12,7 @@ guidance.py decides where a history begins.
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
 from itertools import repeat
@@ -22,18 +22,22 @@ from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin, g
 from uuid import UUID
 
 import attrs
+import msgspec
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ..access import OWNER
 from ..app import App
+from ..codec.containers import is_collection, is_named_tuple, is_typed_dict
 from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
 from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
+from ..schema.constraints import KEY
 from ..schema.routes import NO_KEY, Key, Route, decode_key, encode_body, reply_types
 from ..table import dict_hint
 from ..testing import START_NS
+from ..transaction.shapes import hint_of
 from . import steps
 from .guidance import Guide
 from .run import Run
@@ -306,6 +310,10 @@ class Generator:
             return st.one_of(
                 [self._strategy(alternative, outer) for alternative in hint.alternatives]
             )
+        if is_collection(hint):
+            return self._strategy(hint.plain, outer).map(hint.build)
+        if is_named_tuple(hint) or is_typed_dict(hint):
+            return self._structure(hint, outer)
         if (mapping := dict_hint(hint)) is not None:
             return self._strategy(mapping, outer).map(get_origin(hint))
         origin, arguments = get_origin(hint), get_args(hint)
@@ -337,12 +345,27 @@ class Generator:
             )
         return st.from_type(hint)
 
+    def _structure(self, cls: Any, outer: tuple[type, ...]) -> Strategy:
+        """A NamedTuple or a TypedDict."""
+        if outer.count(cls) > 1:
+            return st.nothing()
+        required: dict[str, Strategy] = {}
+        optional: dict[str, Strategy] = {}
+        for field in cast(Any, msgspec.inspect.type_info(cls)).fields:
+            strategy = self._strategy(hint_of(field.type), (*outer, cls))
+            (required if field.required else optional)[field.name] = strategy
+        return st.fixed_dictionaries(required, optional=optional).map(lambda items: cls(**items))
+
     def _constrained(self, hint: Any, outer: tuple[type, ...]) -> Strategy:
         """The machine refuses what violates a constraint, so it is enough to meet bounds often."""
         base, *notes = get_args(hint)
         names = ("ge", "gt", "le", "lt")
         bounds = [at for note in notes for name in names if (at := getattr(note, name, None))]
-        near = [base(bound + offset) for bound in bounds for offset in (-1, 0, 1)]
+        extras = (note.extra or {} for note in notes if isinstance(note, msgspec.Meta))
+        tests = (test for extra in extras if KEY in extra for test in extra[KEY].tests)
+        bounds += [at for name, at in tests if name in names and at not in bounds]
+        numbers = bounds if base in (int, float, Decimal) else ()
+        near = [base(bound + offset) for bound in numbers for offset in (-1, 0, 1)]
         return self._strategy(base, outer) | (st.sampled_from(near) if near else st.nothing())
 
 
@@ -372,6 +395,7 @@ LEAVES: dict[type, tuple[Strategy, ...]] = {
     UUID: (st.sampled_from(KEYS[UUID]),),
     datetime: (st.integers(-24, 72).map(_hours_later),),
     date: (st.integers(-48, 240).map(lambda hours: _hours_later(hours).date()),),
+    time: (st.builds(time, st.integers(0, 23), st.sampled_from((0, 30))),),
     timedelta: (st.sampled_from(PAUSES_S).map(lambda seconds: timedelta(seconds=seconds)),),
 }
 _INVALID = object()

@@ -2,6 +2,7 @@
 
 import dataclasses
 import math
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import date, time, timedelta
 from decimal import Decimal
@@ -12,6 +13,7 @@ from uuid import UUID
 import attrs
 from attrs import define, field
 
+from ..codec.containers import is_named_tuple
 from ..table import Table
 
 PUBLIC = ("Table", "GaveUp", "Cancelled", "Rejected", "ActorFailed")
@@ -63,7 +65,18 @@ class Source:
         if isinstance(value, Mapping):
             pairs = cast(Mapping[Any, Any], value).items()
             text = f"{{{', '.join(f'{self.of(key)}: {self.of(item)}' for key, item in pairs)}}}"
-            return f"{self.name('leftfold', 'Table')}({text})" if cls is Table else text
+            if cls is defaultdict:
+                return f"{self.name('collections', 'defaultdict')}(None, {text})"
+            return (
+                f"{self.name(cls.__module__, cls.__name__)}({text})"
+                if cls in (Table, Counter)
+                else text
+            )
+        if is_named_tuple(cls):
+            items = ", ".join(map(self.of, value))
+            return f"{self.name(cls.__module__, cls.__qualname__)}({items})"
+        if cls is deque:
+            return f"{self.name('collections', 'deque')}({self.of(list(value))})"
         if isinstance(value, list | tuple | set | frozenset):
             return self._collection(cls, [self.of(item) for item in cast(Iterable[Any], value)])
         if cls is float and not math.isfinite(value):

@@ -7,6 +7,7 @@ call for each value. A mutable object with more than one reference is remembered
 again. If something differs, `fault` finds the innermost value that changes.
 """
 
+from collections import deque
 from collections.abc import Iterable, Iterator
 from itertools import chain, cycle, repeat
 from operator import attrgetter, methodcaller
@@ -109,7 +110,7 @@ def _same_types_within(cls: type, live: list[Any], decoded: list[Any], seen: See
             [in_order(list(members)) for members in column] for column in (live, decoded)
         )
         seen = None  # Members cannot change.
-    elif not issubclass(cls, dict | Table | list | tuple):
+    elif not issubclass(cls, dict | Table | list | tuple | deque):
         return True
     flat = chain.from_iterable
     if not same_types(list(flat(live)), list(flat(decoded)), seen):
@@ -125,7 +126,7 @@ def is_mutable(cls: type[Any]) -> bool:
     be."""
     if is_record(cls):
         return "__message_id__" not in vars(cls) and not is_frozen(cls)
-    return issubclass(cls, dict | Table | list | set)
+    return issubclass(cls, dict | Table | list | set | deque)
 
 
 def fault(declared: Any, value: Any, path: str, outer: dict[int, Any] | None = None) -> str | None:
@@ -194,7 +195,7 @@ def parts_of(value: Any) -> Iterator[tuple[str, Any]]:
             text = shown(key)
             yield f": the key {text}", key
             yield f"[{text}]", item
-    elif isinstance(value, list | tuple):
+    elif isinstance(value, list | tuple | deque):
         for number, item in enumerate(cast(list[Any], value)):
             yield f"[{number}]", item
 
@@ -212,5 +213,7 @@ def _part_types(declared: Any, value: Any) -> Iterable[Any]:
     inner = next((get_args(option) for option in options if get_origin(option) is cls), ())
     if issubclass(cls, dict | Table):
         return cycle(inner if len(inner) == 2 else [Any])
-    is_fixed = issubclass(cls, list | tuple) and len(inner) == len(value) and Ellipsis not in inner
+    is_fixed = (
+        issubclass(cls, list | tuple | deque) and len(inner) == len(value) and Ellipsis not in inner
+    )
     return inner if is_fixed else repeat(inner[0] if inner else Any)

@@ -3,6 +3,7 @@
 undo_log.c         the changes of the running transaction; start at undo_log.h
 tracked_fields.c   fields of actors and of nested state objects
 tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in the state
+tracked_deque.c, tracked_collections.py   a deque, a defaultdict and a Counter
 tracked.py         their less common methods, heapq, and `decimal`
 instance_dicts.c   the __dict__ of such an object, and attributes that are not fields
 finalizers.py      runs the finalizers of a failed handler before its rollback

@@ -105,7 +105,7 @@ static int adopt_keys(const struct shape *shape, PyObject *container, size_t dep
     for (Py_ssize_t at = 0; done && at < Py_SIZE(new_keys); at++) {
         PyObject *key = PyList_GetItem(new_keys, at);
         differs |= key != PyList_GetItem(new_adopted, at);
-        done = shape->kind == SET || adopt_entry(shape->parts[1].shape, container, key, depth);
+        done = shape->kind == SET || adopt_entry(value_place(shape, key), container, key, depth);
     }
     for (Py_ssize_t at = 0; done && differs && at < Py_SIZE(new_keys); at++) {
         PyObject *key = PyList_GetItem(new_keys, at), *adopted = PyList_GetItem(new_adopted, at);
@@ -134,7 +134,9 @@ static PyObject *copy_of(const struct shape *shape, PyObject *value)
     case LIST:
         return PyList_GetSlice(value, 0, PY_SSIZE_T_MAX);
     case DICT:
-        return PyDict_Copy(value);
+        return shape->type == &PyDict_Type ? PyDict_Copy(value) : PyObject_CallMethod(value, "copy", NULL);
+    case DEQUE:
+        return PyObject_CallMethod(value, "copy", NULL);
     case SET:
         return PySet_New(value);
     case TABLE:
@@ -173,6 +175,11 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
             PyTuple_SetItem(*new_value, filled, Py_NewRef(filled == at && new_item ? new_item : PyTuple_GetItem(tuple, filled)));
         Py_XDECREF(new_item);
     }
+    if (done && *new_value && shape->type != &PyTuple_Type) { /* a NamedTuple */
+        PyObject *new_items = *new_value;
+        done = (*new_value = PyObject_CallMethod((PyObject *)&PyTuple_Type, "__new__", "OO", shape->type, new_items)) != NULL;
+        Py_DECREF(new_items);
+    }
     if (!done)
         Py_CLEAR(*new_value);
     return done;
@@ -200,6 +207,8 @@ static int adopt_inside(const struct shape *shape, PyObject *value, size_t depth
     set_tracked(shape, value, 0);
     if (shape->kind == LIST)
         done = adopt_items(shape->parts[0].shape, value, 0, PY_SSIZE_T_MAX, depth);
+    else if (shape->kind == DEQUE)
+        done = adopt_deque_items(shape->parts[0].shape, value, 0, PY_SSIZE_T_MAX, depth);
     else if (!has_only_settled_entries(shape, value))
         done = adopt_keys(shape, value, depth);
     set_tracked(shape, value, 1);
@@ -278,12 +287,18 @@ int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t 
     } else if (shape->kind == TUPLE) {
         for (Py_ssize_t at = 0; done && at < shape->count && at < Py_SIZE(value); at++)
             done = track_value(shape->parts[at].shape, PyTuple_GetItem(value, at), tracks, depth);
-    } else if (!shape->count || !(shape->parts[shape->count - 1].shape->flags & HAS_CONTAINERS)) {
+    } else if (!shape->count || (shape->count <= 2 && !(shape->parts[shape->count - 1].shape->flags & HAS_CONTAINERS))) {
         return 1;
     } else if (shape->kind == DICT) {
         PyObject *key, *item;
         for (Py_ssize_t at = 0; done && PyDict_Next(value, &at, &key, &item);)
-            done = track_value(shape->parts[1].shape, item, tracks, depth);
+            done = track_value(value_place(shape, key), item, tracks, depth);
+    } else if (shape->kind == DEQUE) {
+        PyObject *new_items = PySequence_List(value);
+        done = new_items != NULL;
+        for (Py_ssize_t at = 0; done && at < Py_SIZE(new_items); at++)
+            done = track_value(shape->parts[0].shape, PyList_GetItem(new_items, at), tracks, depth);
+        Py_XDECREF(new_items);
     } else if (shape->kind == TABLE) {
         const struct hash_table *items = items_of(value);
         for (uint32_t at = items->first; done && at < items->end; at++)

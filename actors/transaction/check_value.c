@@ -7,6 +7,8 @@
 
 PyObject *convert_value(const struct shape *declared, PyObject *value)
 {
+    if (declared->constraint && kind_of(value) & declared->holds && (!PyUnicode_CheckExact(value) || is_utf8(value)))
+        return Py_NewRef(value);
     if (PyLong_CheckExact(value) && declared->holds & HOLDS_FLOAT && !(declared->holds & HOLDS_INT)) {
         double number = PyLong_AsDouble(value);
         return number == -1 && PyErr_Occurred() ? NULL : PyFloat_FromDouble(number);
@@ -14,8 +16,26 @@ PyObject *convert_value(const struct shape *declared, PyObject *value)
     return PyObject_Vectorcall(declared->function, &value, 1, NULL);
 }
 
-int check_length(const struct shape *shape, PyObject *container)
+static int meets_constraint(const struct check *check, const struct shape *shape, PyObject *value)
 {
+    if (!shape->constraint)
+        return 1;
+    PyObject *new_none = PyObject_CallFunctionObjArgs(shape->constraint, value, check->is_whole ? Py_True : Py_False, NULL);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+int check_container(const struct check *check, const struct shape *shape, PyObject *container)
+{
+    /* Only a TypedDict can come to fail its validation while it is in the state. */
+    if (shape->function && (Py_TYPE(container) != shape->tracked || shape->count > 2)) {
+        PyObject *new_none = PyObject_Vectorcall(shape->function, &container, 1, NULL);
+        if (!new_none)
+            return 0;
+        Py_DECREF(new_none);
+    }
+    if (!meets_constraint(check, shape, container))
+        return 0;
     if (!shape->length_min && shape->length_max == PY_SSIZE_T_MAX)
         return 1;
     Py_ssize_t length = PyObject_Size(container);
@@ -80,7 +100,7 @@ static int check_items(struct check *check, const struct shape *shape, PyObject 
         is_valid = check_value(check, declared, new_item, depth);
         if (is_valid && is_mapping) {
             PyObject *new_value = PyObject_GetItem(container, new_item);
-            is_valid = new_value && check_value(check, shape->parts[1].shape, new_value, depth);
+            is_valid = new_value && check_value(check, value_place(shape, new_item), new_value, depth);
             Py_XDECREF(new_value);
         }
         if (!is_valid && is_mapping)
@@ -112,7 +132,7 @@ static int check_inside(struct check *check, const struct shape *shape, PyObject
         return check_object(check, shape, value, depth);
     if (!check->is_whole && !(shape->flags & IS_RECURSIVE) && is_in_state(shape, value))
         return 1;
-    return check_length(shape, value) && check_items(check, shape, value, depth);
+    return check_container(check, shape, value) && check_items(check, shape, value, depth);
 }
 
 int check_value(struct check *check, const struct shape *declared, PyObject *value, size_t depth)
@@ -126,7 +146,7 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
         return 0;
     if (!shape)
         shape = shape_for(declared, new_value);
-    int is_valid = !shape || check_inside(check, shape, new_value, depth);
+    int is_valid = (!shape || check_inside(check, shape, new_value, depth)) && meets_constraint(check, declared, new_value);
     Py_DECREF(new_value);
     return is_valid;
 }

@@ -7,7 +7,7 @@ Smaller differences get a warning.
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, time
 from enum import Enum
 from functools import cache
 from typing import Any, ClassVar, Union, cast, get_args, get_origin
@@ -50,6 +50,8 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
         except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
             kind = type(value).__name__
             raise TypeError(f"{shown(value)}, of type {kind}, does not fit: {error}") from None
+        if type(decoded) is time and (getattr(value, "tzinfo", None) or decoded.tzinfo):
+            raise TypeError(f"{shown(value)} has a time zone: keep its name in another field")
         if type(decoded) is moment:
             if decoded.tzinfo is None:
                 raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")

@@ -11,7 +11,17 @@
 
 enum { SMALL_MAX = 1024 };
 
-static struct shape *provisional[TABLE + 1]; /* by kind; shapes.py sets them */
+/* Their shapes by class; shapes.py sets them. Each class has one, and a Table's is apart since it has subclasses. */
+enum { PROVISIONAL_MAX = 6 };
+static struct shape *provisional[PROVISIONAL_MAX + 1], *provisional_table;
+
+static struct shape *provisional_shape(PyObject *value)
+{
+    for (struct shape **shape = provisional; *shape; shape++)
+        if (Py_TYPE(value) == (*shape)->type)
+            return *shape;
+    return NULL;
+}
 
 static int stop_tracking(struct change *change)
 {
@@ -34,6 +44,10 @@ static int track_all(struct undo_log *log, PyObject *items, size_t depth)
     } else if (PyList_Check(items) || PyTuple_Check(items)) {
         for (Py_ssize_t at = 0; done && at < Py_SIZE(items); at++)
             done = track(log, PyList_Check(items) ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at), depth);
+    } else if (is_tracked(items) && shape_of(items)->kind == DEQUE) {
+        PyObject *new_items = PySequence_List(items);
+        done = new_items && track_all(log, new_items, depth);
+        Py_XDECREF(new_items);
     } else if (!PyAnySet_Check(items)) {
         const struct hash_table *table = items_of(items);
         for (uint32_t at = table->first; done && at < table->end; at++)
@@ -61,11 +75,7 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
     if (PyTuple_Check(value))
         return track_all(log, value, depth);
     int is_table = PyObject_TypeCheck(value, table_type) && !((struct table *)value)->shape;
-    struct shape *shape = provisional[PyList_CheckExact(value)   ? LIST
-                                      : PyDict_CheckExact(value) ? DICT
-                                      : PySet_CheckExact(value)  ? SET
-                                      : is_table                 ? TABLE
-                                                                 : ANYTHING];
+    struct shape *shape = is_table ? provisional_table : provisional_shape(value);
     if (shape) {
         if (!log_change(log, &tracked, value))
             return 0;
@@ -126,10 +136,12 @@ int track_new_containers(struct undo_log *log)
 static PyObject *set_provisional_shape(PyObject *module, PyObject *shape)
 {
     (void)module;
-    enum shape_kind kind = Py_TYPE(shape) == shape_type ? ((struct shape *)shape)->kind : ANYTHING;
-    if (kind != LIST && kind != DICT && kind != SET && kind != TABLE)
+    struct shape *given = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL, **place = provisional;
+    while (given && *place && (*place)->type != given->type)
+        place++;
+    if (!given || (given->kind != TABLE && (!given->tracked || place == provisional + PROVISIONAL_MAX)))
         return PyErr_Format(PyExc_TypeError, "it takes the shape of a mutable container");
-    provisional[kind] = (struct shape *)Py_NewRef(shape);
+    *(given->kind == TABLE ? &provisional_table : place) = (struct shape *)Py_NewRef(shape);
     Py_RETURN_NONE;
 }
 
@@ -138,14 +150,14 @@ static PyObject *track_table(PyObject *module, PyObject *table)
     (void)module;
     if (!PyObject_TypeCheck(table, table_type))
         return PyErr_Format(PyExc_TypeError, "it takes a Table");
-    set_table_shape(table, provisional[TABLE]);
+    set_table_shape(table, provisional_table);
     Py_RETURN_NONE;
 }
 
 int add_savepoint_functions(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"set_provisional_shape", set_provisional_shape, METH_O, "The shape of new containers of its kind."},
+        {"set_provisional_shape", set_provisional_shape, METH_O, "The shape of new containers of its class."},
         {"track_table", track_table, METH_O, "Log the writes to a Table of the machine's own, and check none."},
         {NULL, NULL, 0, NULL},
     };

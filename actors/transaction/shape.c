@@ -51,7 +51,7 @@ void set_class(PyObject *container, PyTypeObject *type)
     PyTypeObject *before = Py_TYPE(container);
     if (PyType_GetFlags(type) & Py_TPFLAGS_HEAPTYPE)
         Py_INCREF((PyObject *)type);
-    else if (type == &PyDict_Type)
+    if (PyDict_Check(container) && is_tracked(container))
         forget_key_order(container);
     Py_SET_TYPE(container, type);
     if (PyType_GetFlags(before) & Py_TPFLAGS_HEAPTYPE)
@@ -143,11 +143,12 @@ static PyObject *shape_define(PyObject *object, PyObject *arguments)
     for (; self->count < PyTuple_Size(parts); self->count++)
         if (!read_part(&self->parts[self->count], PyTuple_GetItem(parts, self->count)))
             return NULL;
-    if (self->kind != LIST && self->kind != DICT && self->kind != SET)
+    if (self->kind != LIST && self->kind != DICT && self->kind != SET && self->kind != DEQUE)
         Py_RETURN_NONE;
     self->tracked = (PyTypeObject *)(self->kind == LIST   ? new_list_class(self)
                                      : self->kind == DICT ? new_dict_class(self)
-                                                          : new_set_class(self));
+                                     : self->kind == SET  ? new_set_class(self)
+                                                          : new_deque_class(self));
     return Py_XNewRef((PyObject *)self->tracked);
 }
 
@@ -155,6 +156,15 @@ static PyObject *shape_set_flags(PyObject *self, PyObject *flags)
 {
     ((struct shape *)self)->flags = (unsigned int)PyLong_AsUnsignedLong(flags);
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+}
+
+static PyObject *shape_constrain(PyObject *object, PyObject *constraint)
+{
+    struct shape *self = (struct shape *)object;
+    if (self->constraint)
+        return PyErr_Format(PyExc_ValueError, "the shape is constrained already");
+    self->constraint = Py_NewRef(constraint);
+    Py_RETURN_NONE;
 }
 
 static int is_instance(const struct shape *self, PyObject *object)
@@ -234,6 +244,7 @@ static int shape_traverse(PyObject *object, visitproc visit, void *arg)
     struct shape *self = (struct shape *)object;
     Py_VISIT(Py_TYPE(object));
     Py_VISIT(self->owned);
+    Py_VISIT(self->constraint);
     Py_VISIT((PyObject *)self->tracked);
     return 0;
 }
@@ -246,6 +257,7 @@ static void shape_end(PyObject *object)
     PyObject_GC_UnTrack(object);
     free(self->parts);
     Py_XDECREF(self->owned);
+    Py_XDECREF(self->constraint);
     Py_XDECREF((PyObject *)self->tracked);
     end_instance(object);
 }
@@ -255,6 +267,7 @@ static PyMethodDef methods[] = {
      "(kind, holds, class, function, least length, greatest length, ((shape, name, class with its slot), ...)): the "
      "tracked class, if it has one."},
     {"set_flags", shape_set_flags, METH_O, "What is known of everything inside."},
+    {"constrain", shape_constrain, METH_O, "(function of a value and of whether a whole actor is checked): it may raise."},
     {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},
     {"adopt", shape_adopt, METH_O, "Adopt the fields of an actor."},
     {"adopt_all", shape_adopt_all, METH_O, "(actors by key): check and adopt each; the keys of the wrong ones."},

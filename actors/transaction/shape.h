@@ -20,7 +20,7 @@ enum { DEPTH_MAX = 1600 };
 enum { TRACKED_METHODS_MAX = 12 };
 
 /* A PLACE is a field, an item or a key: its parts are the kinds of values that it may hold. */
-enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT };
+enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT, DEQUE };
 
 enum {
     IS_MUTABLE = 1,     /* it or something inside can change */
@@ -35,7 +35,8 @@ struct shape {
     unsigned int holds;    /* of a PLACE: the plain values that need no further check (message_codec.h) */
     PyTypeObject *type;    /* the class of the values, as a snapshot gives them back */
     PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
-    PyObject *function;    /* PLACE: converts a value, or raises. OBJECT: validates one. LEAF: the allowed values */
+    PyObject *function;    /* PLACE: converts a value, or raises. LEAF: the allowed values. Others: validates one */
+    PyObject *constraint;  /* of a PLACE or a container: a StateCheck (schema/constraints.py), or NULL */
     Py_ssize_t length_min, length_max, count;
     struct part {
         struct shape *shape;
@@ -73,7 +74,22 @@ static inline int is_utf8(PyObject *text)
 static inline int is_settled(const struct shape *declared, PyObject *value)
 {
     unsigned int kind = kind_of(value) & declared->holds;
-    return kind && (kind != HOLDS_STR || is_utf8(value));
+    return kind && !declared->constraint && (kind != HOLDS_STR || is_utf8(value));
+}
+
+/* Whether a change to a container has to be checked, even if it writes no value that does. */
+static inline int is_limited(const struct shape *shape)
+{
+    return shape->length_min || shape->length_max != PY_SSIZE_T_MAX || shape->constraint;
+}
+
+/* The place of the value under this key. A TypedDict has a named part for each key, after the two of every dict. */
+static inline const struct shape *value_place(const struct shape *shape, PyObject *key)
+{
+    for (Py_ssize_t at = 2; at < shape->count && PyUnicode_Check(key); at++)
+        if (PyUnicode_Compare(shape->parts[at].name, key) == 0)
+            return shape->parts[at].shape;
+    return shape->parts[1].shape;
 }
 
 /* NULL: the class is not part of the state. */
@@ -95,7 +111,8 @@ int set_field(PyObject *object, const struct part *field, PyObject *new_value);
 /* check_value.c */
 
 int check_value(struct check *check, const struct shape *declared, PyObject *value, size_t depth);
-int check_length(const struct shape *shape, PyObject *container);
+/* What concerns a container as a whole, such as its length. */
+int check_container(const struct check *check, const struct shape *shape, PyObject *container);
 /* The fields of an object, and its validators. */
 int check_object(struct check *check, const struct shape *shape, PyObject *object, size_t depth);
 int validate_object(struct check *check, const struct shape *shape, PyObject *object);

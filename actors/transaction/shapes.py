@@ -4,6 +4,7 @@ msgspec defines what a snapshot can hold. A shape lists the values that are know
 unchanged. Any other value is encoded and decoded, which converts it or says what is wrong with it.
 """
 
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable
 from decimal import Decimal
 from enum import IntEnum
@@ -20,11 +21,14 @@ from msgspec import inspect
 from .. import _native
 from .._native import Shape
 from ..app_warnings import warn
-from ..codec.field_types import scalar_class
+from ..codec.containers import DequeType, MappingType, NamedTupleType, TypedDictType, described
+from ..codec.field_types import class_of_values, scalar_class
 from ..codec.message_codec import KINDS
 from ..codec.records import field_names, is_frozen
-from ..codec.unions import DATES, expanded, is_tagged_union
+from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
+from ..protocol.plain_text import shown
+from ..schema.constraints import KEY, Member, StateCheck, members
 from ..schema.default_values import DefaultValue, defaults_of
 from ..schema.hooks import hook_of
 from ..table import Table, table_hint
@@ -33,10 +37,18 @@ from .conversion import converter, has_own_behavior
 from .hook_runs import is_validated, validator
 
 Kind = IntEnum(
-    "Kind", "ANYTHING PLACE LEAF LIST DICT SET FROZENSET TABLE TUPLE SEQUENCE OBJECT", start=0
+    "Kind", "ANYTHING PLACE LEAF LIST DICT SET FROZENSET TABLE TUPLE SEQUENCE OBJECT DEQUE", start=0
 )
 IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE = 1, 2, 4
-CONTAINERS: dict[type, Kind] = {list: Kind.LIST, dict: Kind.DICT, set: Kind.SET, Table: Kind.TABLE}
+CONTAINERS: dict[type, Kind] = {
+    list: Kind.LIST,
+    dict: Kind.DICT,
+    set: Kind.SET,
+    Table: Kind.TABLE,
+    deque: Kind.DEQUE,
+    defaultdict: Kind.DICT,
+    Counter: Kind.DICT,
+}
 LIMITS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
 
 Part = tuple[Shape, str, type | None]
@@ -49,7 +61,10 @@ class Shapes:
 
     def __init__(self, classes: Iterable[type]) -> None:
         self.classes: dict[type, Shape] = {}
+        self.has_constraints = False
         self._known: dict[object, Shape] = {}
+        self._converted: set[Shape] = set()
+        """Those for which a default such as `[]` or `(0, 0)` needs conversion."""
         self._inside: dict[Shape, list[Shape]] = {}
         self._flags: dict[Shape, int] = {}
         self._fields: dict[type, list[Part]] = {}
@@ -69,7 +84,7 @@ class Shapes:
     def may_decode_inexactly(self, actor: type) -> bool:
         """Whether a hook or a default may leave a value of another type in a decoded actor."""
         inside = {self.classes[actor], *self._below(self.classes[actor])}
-        return any(
+        return not inside.isdisjoint(self._converted) or any(
             hook_of(cls) or any(map(has_own_behavior, defaults_of(cls).values()))
             for cls, shape in self.classes.items()
             if shape in inside
@@ -123,10 +138,14 @@ class Shapes:
             return self._known[Kind.PLACE, hint]
         declared = self._known[Kind.PLACE, hint] = Shape()
         holds, values = 0, list[Shape]()
-        info = expanded(info)
-        for member in map(expanded, info.types) if isinstance(info, inspect.UnionType) else (info,):
-            cls = scalar_class(member)
-            if isinstance(member, inspect.DateTimeType) or (cls is not None and _limits(member)):
+        choices = members(info)
+        if any(constraints.tests for choice in choices for constraints in choice.constraints):
+            declared.constrain(StateCheck(choices))
+            self.has_constraints = True
+        for choice in choices:
+            member, cls = choice.info, scalar_class(choice.info)
+            has_zone = isinstance(member, inspect.DateTimeType | inspect.TimeType)
+            if has_zone or (cls is not None and _limits(member)):
                 continue  # Each value is converted, which checks it.
             if cls in KINDS:
                 holds |= KINDS[cls]
@@ -135,17 +154,23 @@ class Shapes:
                     allowed = frozenset(value for value in member.values if type(value) is kind)
                     values.append(self._define(Shape(), Kind.LEAF, kind, holds=1, function=allowed))
             else:
-                values.append(self._value(member))
+                values.append(self._value(member, choice))
         parts: list[Part] = [(value, "", None) for value in values]
         return self._define(
             declared, Kind.PLACE, None, parts, holds, converter(hint, self._is_state)
         )
 
-    def _value(self, info: inspect.Type) -> Shape:
-        hint = hint_of(info)
-        if hint in self._known:
-            return self._known[hint]
-        shape = self._known[hint] = Shape()
+    def _value(self, info: inspect.Type, choice: Member | None = None) -> Shape:
+        is_container = class_of_values(info) in CONTAINERS
+        constraints = choice.constraints if choice and is_container else ()
+        key = hint_of(info), constraints
+        if key in self._known:
+            return self._known[key]
+        shape = self._known[key] = Shape()
+        if choice and any(each.tests for each in constraints):  # It may change in place.
+            shape.constrain(StateCheck([choice]))
+        if isinstance(info, TypedDictType):
+            return self._typed_dict(shape, info)
         if isinstance(info, inspect.DataclassType):
             cls = get_origin(info.cls) or info.cls
             self.classes[cls] = shape
@@ -162,7 +187,31 @@ class Shapes:
         lengths = getattr(info, "min_length", None) or 0, getattr(info, "max_length", None)
         if kind is Kind.TUPLE:
             lengths = len(parts), len(parts)
-        return self._define(shape, kind, cls, parts, lengths=lengths)
+        if isinstance(info, DequeType | MappingType | NamedTupleType):
+            self._converted.add(shape)
+        collection = info.collection if isinstance(info, DequeType | MappingType) else None
+        check = collection.check if collection and collection.is_state else None
+        return self._define(shape, kind, cls, parts, function=check, lengths=lengths)
+
+    def _typed_dict(self, shape: Shape, info: TypedDictType) -> Shape:
+        """See `value_place` in shape.h."""
+        names = tuple(field.name for field in info.fields)
+        required = [field.name for field in info.fields if field.required]
+
+        def check_keys(value: dict[Any, Any]) -> None:
+            for name in (name for name in required if name not in value):
+                raise TypeError(f"the key {name!r} of {info.cls.__qualname__} is missing")
+            for name in (name for name in value if name not in names):
+                raise TypeError(f"{info.cls.__qualname__} has no key {shown(name)}")
+
+        key, other = (
+            self._declared(inspect.LiteralType(names)),
+            self._define(Shape(), Kind.ANYTHING, None),
+        )
+        parts: list[Part] = [(key, "", None), (other, "", None)]
+        parts += [(self._declared(field.type), field.name, None) for field in info.fields]
+        lengths = len(required), None
+        return self._define(shape, Kind.DICT, dict, parts, function=check_keys, lengths=lengths)
 
     def _define(
         self,
@@ -234,6 +283,12 @@ def _container(info: inspect.Type) -> tuple[Kind, type, tuple[inspect.Type, ...]
     if hint := table_hint(info):
         return Kind.TABLE, Table, inspect.multi_type_info(list(get_args(hint)))
     match info:
+        case DequeType():
+            return Kind.DEQUE, deque, (info.item_type,)
+        case MappingType():
+            return Kind.DICT, info.collection.cls, (info.key_type, info.value_type)
+        case NamedTupleType():
+            return Kind.TUPLE, info.cls, info.item_types
         case inspect.ListType():
             return Kind.LIST, list, (info.item_type,)
         case inspect.SetType():
@@ -258,6 +313,15 @@ def hint_of(info: inspect.Type) -> Any:
     """The type hint that msgspec describes in this way."""
     if isinstance(info, inspect.CustomType) and info.cls in DATES:
         return info.cls
+    if isinstance(info, inspect.Metadata) and (own := (info.extra or {}).get(KEY)):
+        rest = {name: note for name, note in (info.extra or {}).items() if name != KEY}
+        inner = hint_of(inspect.Metadata(info.type, extra=rest))
+        return Annotated[inner, msgspec.Meta(extra={KEY: own})]
+    if isinstance(info, inspect.Metadata) and not table_hint(info):
+        return hint_of(info.type)
+    info = described(info)
+    if isinstance(info, DequeType | MappingType):
+        return info.collection
     if items := table_hint(info):
         return cast(Any, Table)[get_args(items)]
     if isinstance(info, inspect.UnionType):
@@ -266,7 +330,7 @@ def hint_of(info: inspect.Type) -> Any:
         return info.cls
     if isinstance(info, inspect.LiteralType):
         return cast(Any, Literal)[info.values]
-    if isinstance(info, inspect.DataclassType | inspect.EnumType):
+    if isinstance(info, inspect.DataclassType | inspect.EnumType | NamedTupleType):
         return info.cls
     hint: Any = scalar_class(info)
     if hint is None:

@@ -31,6 +31,13 @@ int resume_dict_iterators(PyObject *dicts);
 
 PyObject *new_set_class(struct shape *shape);
 
+/* tracked_deque.c */
+
+PyObject *new_deque_class(struct shape *shape);
+/* Like a list's, the range of a pending change follows the shifts of its items. */
+extern const struct change_kind deque_range;
+int adopt_deque_items(const struct shape *declared, PyObject *deque, Py_ssize_t at, Py_ssize_t count, size_t depth);
+
 /* tracked_fields.c */
 
 extern const struct change_kind field_written, field_read;

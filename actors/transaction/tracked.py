@@ -3,6 +3,7 @@ that C logs. Also replaces the standard library functions that would bypass the 
 
 import decimal
 import heapq
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
 from functools import cache
 from types import BuiltinFunctionType
@@ -10,6 +11,7 @@ from typing import Any, Self, cast
 
 from .. import _native
 from ..codec import set_order
+from .tracked_collections import Counts, DefaultDict, Deque, reduced
 
 HEAP_FUNCTIONS = ("heappush", "heappop", "heapreplace", "heappushpop", "heapify")
 
@@ -97,7 +99,11 @@ def _in_place(method: Callable[[Any, Any], None]) -> Callable[[Any, Any], Any]:
     return operator
 
 
+_COLLECTION = {**vars(_Any), "__reduce_ex__": reduced}
 METHODS: dict[type, dict[str, Any]] = {
+    deque: {**_COLLECTION, **vars(Deque)},
+    defaultdict: {**vars(_Dict), **_COLLECTION, **vars(DefaultDict)},
+    Counter: {**_COLLECTION, **vars(Counts)},
     list: {**vars(_Any), **vars(_List)},
     dict: {**vars(_Any), **vars(_Dict)},
     set: {

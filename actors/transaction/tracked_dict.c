@@ -142,10 +142,10 @@ static int check_entry(struct check *check, struct change *change)
 {
     const struct shape *shape = shape_of(change->owner);
     PyObject *value = change->key ? PyDict_GetItemWithError(change->owner, change->key) : NULL;
-    if (value && !(check_value(check, shape->parts[1].shape, value, 0) &&
+    if (value && !(check_value(check, value_place(shape, change->key), value, 0) &&
                    (!change->added || check_value(check, shape->parts[0].shape, change->key, 0))))
         return 0;
-    return !PyErr_Occurred() && check_length(shape, change->owner);
+    return !PyErr_Occurred() && check_container(check, shape, change->owner);
 }
 
 /* Give a key its declared type. The keys after it, which are also new, move to the end again. */
@@ -176,7 +176,7 @@ static int adopt_written(struct undo_log *log, struct change *change)
         return 1;
     const struct shape *shape = shape_of(change->owner);
     PyObject *new_key = NULL;
-    int done = adopt_entry(shape->parts[1].shape, change->owner, change->key, 0) &&
+    int done = adopt_entry(value_place(shape, change->key), change->owner, change->key, 0) &&
                (!change->added || adopt_value(shape->parts[0].shape, change->key, 0, &new_key));
     if (done && new_key && PyDict_Contains(change->owner, change->key) == 1)
         done = replace_key(change->owner, change->key, new_key);
@@ -249,8 +249,8 @@ static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *v
     change->key = Py_NewRef(key);
     change->old = Py_XNewRef(old);
     change->added = !old;
-    if (!is_settled(shape->parts[1].shape, value) ||
-        (!old && (!is_settled(shape->parts[0].shape, key) || shape->length_max != PY_SSIZE_T_MAX)))
+    if (!is_settled(value_place(shape, key), value) || shape->constraint ||
+        (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape))))
         set_pending(change, value);
     PyObject *keys = old ? NULL : key_order_of(dict);
     return PyDict_SetItem(dict, key, value) == 0 && (!keys || PyList_Append(keys, key) == 0);
@@ -264,7 +264,7 @@ static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyO
         change->old = Py_NewRef(value);
         change->at = rank;
         change->removed = (Py_ssize_t)log;
-        change->is_pending = shape_of(dict)->length_min != 0;
+        change->is_pending = is_limited(shape_of(dict));
     }
     return change != NULL;
 }
@@ -299,8 +299,11 @@ static int dict_assign(PyObject *self, PyObject *key, PyObject *value)
     PyObject *old = PyDict_GetItemWithError(self, key);
     if (!old && PyErr_Occurred())
         return -1;
-    if (!old && !value)
-        return PyDict_DelItem(self, key); /* for its KeyError */
+    if (!old && !value) { /* a KeyError, except in a Counter */
+        PyObject *new_none = PyObject_CallMethod((PyObject *)shape_of(self)->type, "__delitem__", "OO", self, key);
+        Py_XDECREF(new_none);
+        return new_none ? 0 : -1;
+    }
     return (value ? write_entry(self, key, old, value) : delete_entry(self, key, old)) ? 0 : -1;
 }
 
@@ -356,7 +359,7 @@ static PyObject *dict_clear(PyObject *self, PyObject *unused)
             return NULL;
         }
         change->old = new_copy;
-        change->is_pending = shape_of(self)->length_min != 0;
+        change->is_pending = is_limited(shape_of(self));
     }
     PyDict_Clear(self);
     Py_RETURN_NONE;
@@ -364,11 +367,10 @@ static PyObject *dict_clear(PyObject *self, PyObject *unused)
 
 static void dict_end(PyObject *self)
 {
-    PyTypeObject *type = Py_TYPE(self);
+    PyTypeObject *plain = shape_of(self)->type;
     PyObject_GC_UnTrack(self);
-    forget_key_order(self);
-    ((destructor)PyType_GetSlot(&PyDict_Type, Py_tp_dealloc))(self);
-    Py_DECREF((PyObject *)type);
+    set_class(self, plain);
+    ((destructor)PyType_GetSlot(plain, Py_tp_dealloc))(self);
 }
 
 PyObject *new_dict_class(struct shape *shape)

@@ -29,7 +29,7 @@ static int check_range(struct check *check, struct change *change)
     for (Py_ssize_t at = change->at; at < change->at + change->added && at < Py_SIZE(change->owner); at++)
         if (!check_value(check, shape->parts[0].shape, PyList_GetItem(change->owner, at), 0))
             return 0;
-    return check_length(shape, change->owner);
+    return check_container(check, shape, change->owner);
 }
 
 static int adopt_range(struct undo_log *log, struct change *change)
@@ -58,7 +58,7 @@ static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssiz
                         : removed == 1 ? Py_NewRef(PyList_GetItem(list, at))
                                        : NULL;
     const struct shape *shape = shape_of(list);
-    int is_pending = removed != added && (shape->length_min || shape->length_max != PY_SSIZE_T_MAX);
+    int is_pending = (removed != added || shape->constraint) && is_limited(shape);
     for (Py_ssize_t item = 0; written && !is_pending && item < added; item++)
         is_pending = !is_settled(shape->parts[0].shape, is_single ? written : PyList_GetItem(written, item));
     /* The range comes first, so that a failure to log it leaves no splice that was not made. */
@@ -81,6 +81,8 @@ static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssiz
     log->has_shifts |= change->shifts;
     return 1;
 }
+
+static int is_range(const struct change *change) { return change->kind == &range || change->kind == &deque_range; }
 
 static int by_list_and_age(const void *a, const void *b)
 {
@@ -110,7 +112,7 @@ int follow_shifts(struct undo_log *log)
     log->has_shifts = 0;
     size_t count = 0, ranges = 0;
     for (size_t at = 0; at < log->count; at++)
-        ranges += log->changes[at].kind == &range;
+        ranges += is_range(&log->changes[at]);
     if (!ranges)
         return 1;
     struct change **changes = malloc(log->count * sizeof *changes);
@@ -119,7 +121,7 @@ int follow_shifts(struct undo_log *log)
         return 0;
     }
     for (size_t at = 0; at < log->count; at++)
-        if (log->changes[at].kind == &range || log->changes[at].shifts)
+        if (is_range(&log->changes[at]) || log->changes[at].shifts)
             changes[count++] = &log->changes[at];
     qsort(changes, count, sizeof *changes, by_list_and_age);
     /* The ranges of the current list gather at the front. */
@@ -129,7 +131,7 @@ int follow_shifts(struct undo_log *log)
         if (change->owner != list)
             ranges = 0;
         list = change->owner;
-        if (change->kind == &range)
+        if (is_range(change))
             changes[ranges++] = change;
         for (size_t earlier = 0; change->shifts && earlier < ranges; earlier++)
             if (changes[earlier] + 1 != change) /* not by its own splice */

@@ -9,7 +9,7 @@ static int check_member(struct check *check, struct change *change)
     const struct shape *shape = shape_of(change->owner);
     int is_present = change->added ? PySet_Contains(change->owner, change->key) : 0;
     return is_present >= 0 && (!is_present || check_value(check, shape->parts[0].shape, change->key, 0)) &&
-           check_length(shape, change->owner);
+           check_container(check, shape, change->owner);
 }
 
 static int adopt_member(struct undo_log *log, struct change *change)
@@ -36,7 +36,7 @@ static PyObject *set_add(PyObject *self, PyObject *member)
             return NULL;
         change->key = Py_NewRef(member);
         change->added = 1;
-        change->is_pending = !is_settled(shape->parts[0].shape, member) || shape->length_max != PY_SSIZE_T_MAX;
+        change->is_pending = !is_settled(shape->parts[0].shape, member) || is_limited(shape);
     }
     return is_present >= 0 && PySet_Add(self, member) == 0 ? Py_NewRef(Py_None) : NULL;
 }
@@ -84,7 +84,7 @@ static PyObject *set_discard(PyObject *self, PyObject *value)
             return NULL;
         }
         change->key = new_member;
-        change->is_pending = shape_of(self)->length_min != 0;
+        change->is_pending = is_limited(shape_of(self));
     }
     return is_present >= 0 && PySet_Discard(self, value) >= 0 ? Py_NewRef(Py_None) : NULL;
 }

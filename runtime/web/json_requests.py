@@ -13,6 +13,7 @@ import msgspec
 from aiohttp import web
 from msgspec import inspect
 
+from ...actors.codec.containers import described
 from ...actors.codec.json_input import (
     alternatives,
     decode_exactly,
@@ -185,5 +186,8 @@ def _is_optional(kind: inspect.Type) -> bool:
 
 def _main_type(kind: inspect.Type) -> inspect.Type:
     """The first type of a union besides None. A union of classes is its own main type."""
-    members = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
-    return next((member for member in members if not isinstance(member, inspect.NoneType)), kind)
+    if isinstance(kind, inspect.Metadata):
+        return _main_type(kind.type)
+    if isinstance(kind, inspect.UnionType):
+        return _main_type(next(m for m in kind.types if not isinstance(m, inspect.NoneType)))
+    return described(kind)

@@ -94,7 +94,7 @@ export class Writer {
   done() { return this.bytes.slice(0, this.length); }
 }
 
-const TEXTS = new Set(["str", "date", "datetime", "timedelta", "UUID", "Decimal"]);
+const TEXTS = new Set(["str", "date", "datetime", "time", "timedelta", "UUID", "Decimal"]);
 const parts = type => (Array.isArray(type) ? type : [type]);
 const LISTS = ["list", "sequence", "tuple", "set", "frozenset"];
 const isSet = kind => kind === "set" || kind === "frozenset";

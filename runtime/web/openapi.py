@@ -8,6 +8,7 @@ import msgspec
 from attrs import Factory, define
 from msgspec import inspect
 
+from ...actors.codec.containers import Collection
 from ...actors.codec.json_input import alternatives, may_be_pairs
 from ...actors.codec.unions import TAG, TaggedUnion
 from ...actors.message import is_boxed
@@ -202,6 +203,8 @@ def _schema_components(classes: list[Any]) -> tuple[tuple[Any, ...], dict[str, A
         return dict(zip(listed, references, strict=False)).get(hint, {})
 
     def union_schema(union: type) -> dict[str, Any]:
+        if issubclass(union, Collection):
+            return schema_of(union.plain) or {"not": {}}  # Until the next pass.
         assert issubclass(union, TaggedUnion)
         tags = {cls: tag for tag, cls in union.classes.items()}
         return {

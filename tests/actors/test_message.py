@@ -77,8 +77,6 @@ REFUSED = {
     "set of floats": ("class M:\n    x: set[float]", "M.x: sets are kept sorted, and a Float"),
     "set of sets": ("class M:\n    x: dict[int, set[frozenset[str]]]", "no reliable order"),
     "set of mutables": ("class M:\n    x: set[Plain]", r"make Plain a @dataclass\(frozen=True\)"),
-    "time": ("class M:\n    x: datetime.time", "use a datetime"),
-    "deque": ("class M:\n    x: typing.Deque[int]", "M.x: deque is refused: use a list"),
     "union of arrays": ("class M:\n    x: list[int] | set[int]", "M.x: .*of which one is None"),
     "union with a dict": ("class M:\n    x: One | Two | dict[str, int]", "M.x: .*wrap the dict"),
     "union as a key": ("class M:\n    x: dict[One | Two, int]", "M.x: a key cannot be a union"),

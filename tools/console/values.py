@@ -6,6 +6,7 @@ not in the browser, whose numbers have only 53 bits.
 
 import json
 import re
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, islice
@@ -39,7 +40,9 @@ def label_of(key: object) -> str:
 
 def is_container(value: object) -> bool:
     """Whether paths continue below this value."""
-    return isinstance(value, Mapping | list | tuple | set | frozenset) or is_record(value.__class__)
+    return isinstance(value, Mapping | list | tuple | set | frozenset | deque) or is_record(
+        value.__class__
+    )
 
 
 def children(value: Any) -> Iterator[tuple[str, Any]]:

@@ -7,6 +7,7 @@ reported.
 """
 
 import math
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
@@ -20,6 +21,7 @@ from uuid import UUID
 from attrs import define, evolve, field
 from msgspec import inspect as info
 
+from ...actors.codec.containers import described, is_collection
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.codec.set_order import in_order
@@ -40,6 +42,10 @@ def simplified(kind: info.Type) -> info.Type:
     match kind:
         case info.Metadata():
             return simplified(kind.type)
+        case info.CustomType() if is_collection(kind.cls):
+            return described(kind)
+        case info.NamedTupleType():
+            return info.DataclassType(kind.cls, kind.fields)
         case info.UnionType():
             members = [member for member in kind.types if not isinstance(member, info.NoneType)]
             return simplified(members[0]) if len(members) == 1 else info.UnionType(tuple(members))
@@ -113,6 +119,7 @@ CONVERTERS: dict[str, Callable[[Sequence[Any]], Array]] = {
     "bytes": _plain(pa.large_binary()),
     "date": _plain(pa.date32()),
     "datetime": _datetimes,
+    "time": _plain(pa.time64("us")),
     "timedelta": _timedeltas,
     "UUID": _uuids,
 }
@@ -160,7 +167,7 @@ class Converter:
                 ordered = [None if value is None else in_order(list(value)) for value in sets]
                 return self.array(info.ListType(kind.item_type), ordered, label, outer)
             case info.ListType() | info.VarTupleType():
-                lists = self.checked(values, (list, tuple), label)
+                lists = self.checked(values, (list, tuple, deque), label)
                 flat = list(chain.from_iterable(filter(None, lists)))
                 items = self.array(kind.item_type, flat, label, outer)
                 return pa.ListArray.from_arrays(_offsets(lists), items, mask=_nulls(lists))

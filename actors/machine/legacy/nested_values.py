@@ -47,6 +47,8 @@ def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:
             Table: tuple(_shape(inspect.type_info(argument), parts) for argument in get_args(hint))
         }
     match info:
+        case inspect.Metadata():
+            return _shape(info.type, parts)
         case inspect.UnionType():
             shapes = [_shape(member, parts) for member in info.types]
             merged = {cls: inside for shape in shapes if shape for cls, inside in shape.items()}

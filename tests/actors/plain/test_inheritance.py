@@ -25,7 +25,7 @@ from leftfold import (
     timer,
 )
 from leftfold.actors.codec.integers import decode_untyped, encode
-from leftfold.testing import Scenario
+from leftfold.testing import AppWarning, Scenario
 
 
 class HasGold:
@@ -273,3 +273,15 @@ def test_an_actor_whose_state_is_lost_has_a_stand_in_that_a_snapshot_can_hold():
 
     actor = App(actors=[Wide]).actor_type(Wide)
     assert actor.decode(encode(actor.blank())).pair == (5, "x", Card(0), None)
+
+
+class Booking(Actor[str]):
+    @query
+    def others(self) -> "list[Booking]":
+        return Booking.all()
+
+
+def test_an_actor_in_a_reply_gets_a_warning():
+    with pytest.warns(AppWarning, match=r"W301 Booking\.others: .* without its key") as warned:
+        Folded(App(actors=[Booking]))
+    assert warned[0].message.line == Booking.others.function.__code__.co_firstlineno

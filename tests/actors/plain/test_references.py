@@ -33,6 +33,7 @@ class Report(Actor[str]):
 
 
 @pytest.mark.parametrize("by_message", [False, True])
+@pytest.mark.filterwarnings("ignore:W301")
 def test_the_answer_of_a_nested_query_is_not_rolled_back(by_message):
     fold = Folded(App(actors=[Report]))
     assert fold.at(Report, "r").store(by_message) == Totals(5, [5])

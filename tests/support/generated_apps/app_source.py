@@ -10,6 +10,8 @@ from .values import source
 HEADER = f"""\
 import datetime
 import enum
+import typing
+from collections import Counter, defaultdict, deque
 from copy import deepcopy
 from dataclasses import dataclass
 from decimal import Decimal
@@ -17,6 +19,7 @@ from math import inf, nan
 from typing import Annotated, Literal
 from uuid import UUID
 
+import annotated_types
 import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
 from leftfold import Unbounded, migration
@@ -25,6 +28,7 @@ from leftfold import command, effect, event, handler, index, invariant, message,
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
 
 FAR = "far%d"
+ANY_VALUE = annotated_types.Predicate(lambda value: True)
 
 
 def room(calls):
@@ -54,7 +58,14 @@ def finish(self, written, ending, refusal):
 """
 ECHOING_READER = "HTTP parameters"
 """It needs queries that return their argument."""
-MERGES = {"list": "extend", "set": "update", "dict": "update", "Table": "update"}
+MERGES = {
+    "list": "extend",
+    "deque": "extend",
+    "defaultdict": "update",
+    "set": "update",
+    "dict": "update",
+    "Table": "update",
+}
 INDEXES = {"plain": "", "ordered": ", ordered=True", "unique": ", unique=True"}
 
 
@@ -153,6 +164,9 @@ class _Actor:
             options = f"id={id}, key={actor.key.kind}, emits=[{', '.join(self.events)}]"
             head = f"@actor_class({options}, version={version})\nclass {actor.name}:"
         fields = "\n".join(map(_declaration, actor.all_fields))
+        if actor.has_mixin:
+            module.definitions.append(f"class FieldsOf{actor.name}:\n" + indent(fields, "    "))
+            head, fields = head.replace("(Actor[", f"(FieldsOf{actor.name}, Actor["), ""
         module.definitions.append(
             f"{head}\n" + indent("\n\n".join([fields, *self.members]), "    ")
         )
@@ -187,7 +201,10 @@ class _Actor:
 
     def _field(self, field, former, number):
         actor, module = self.actor, self.module
-        fields = [(field.argument, field.type.annotation())]
+        hint = field.type.annotation()
+        fields = [
+            (field.argument, f"Annotated[{hint}, ANY_VALUE]" if field.is_constrained else hint)
+        ]
         if actor.is_plain:
             was = former.event * (former.event != field.event)
             module.define(f"@event{_options(web=True, was=was)}", field.event, "", fields)
@@ -353,6 +370,8 @@ def _declaration(field):
     annotation, default = field.type.annotation(), source(field.default)
     if field.type.kind == "Table":
         annotation, default = "Table" + annotation.removeprefix("dict"), f"Table({default})"
+    if field.is_constrained:
+        annotation = f"Annotated[{annotation}, ANY_VALUE]"
     if field.index:
         default = f"index({default}{INDEXES[field.index]})"
     return f"{field.name}: {annotation} = {default}"

@@ -29,6 +29,8 @@ class Field:
     """One of `GUARDS`, for the methods that write it."""
     is_unbounded: bool = False
     """Whether the web server lets NaN and the like into its arguments."""
+    is_constrained: bool = False
+    """Whether its type has a constraint, which every value meets."""
 
 
 CONFIDANT = "ann"
@@ -69,6 +71,8 @@ class ActorType:
     """By the upgrade."""
     added: tuple = ()
     """The fields that the upgrade has added, each with the number of the field that it copies."""
+    has_mixin: bool = False
+    """Whether it inherits its fields from an ordinary class."""
 
     @property
     def all_fields(self):

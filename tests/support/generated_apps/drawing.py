@@ -7,14 +7,17 @@ from attrs import evolve
 from .cases import FIELD_CHANGES, GUARDS, ActorType, Call, Case, Field
 from .field_types import (
     FLAVORS,
+    INT,
     NONE,
     Choice,
     Class,
     Enumeration,
     Items,
     Mapping,
+    NamedTuple,
     Scalar,
     Tuple,
+    TypedDict,
     Union,
     draw_comparable,
     without_none,
@@ -29,6 +32,8 @@ from .sources import SOURCES
 FIELD, NESTED, KEY, MEMBER = "a field", "a nested value", "a dict's key", "a set's member"
 """The places in which a type may stand."""
 ACTOR_KEYS = ("str", "int", "bytes", "UUID")
+COLLECTIONS = ("deque", "defaultdict", "Counter")
+"""In a union, their only alternative is None."""
 SIZES = {"in-process": (3, 12), "replicas": (5, 30)}
 """At most so many fields in an actor, and steps in a history. A replica is costly to start."""
 
@@ -62,6 +67,11 @@ class TypeDrawer:
         fields = tuple((self.names.of_member(scope), type_) for type_ in types)
         return Class(self.names.of_class(), fields, flavor)
 
+    def structure(self, cls, place, depth):
+        scope, types = [], [self.draw(place, depth) for _ in range(self.rng.randint(1, 3))]
+        fields = tuple((self.names.of_member(scope), type_) for type_ in types)
+        return cls(self.names.of_class(), fields)
+
     def union(self, place, depth):
         wanted = self.rng.choice([1, 1, 2, 3])
         if place != KEY and self.rng.random() < 0.3:
@@ -72,6 +82,8 @@ class TypeDrawer:
             part = self.draw(place, depth)
             if place in (KEY, MEMBER) and part.kind == "enum" and part.base == "IntEnum":
                 part = evolve(part, base="Enum")  # Its 1 would be the same key as True or 1.0.
+            if part.kind in COLLECTIONS:
+                return Union((part, NONE))
             taken = {other.family for other in parts} | {"union", "None"}
             if part.family not in taken and not {"class", "object"} <= {*taken, part.family}:
                 parts.append(part)
@@ -82,8 +94,16 @@ def _items(kind, place=None):
     return lambda drawer, outer, depth: Items(kind, drawer.draw(place or outer, depth))
 
 
-def _dict(drawer, place, depth):
-    return Mapping("dict", drawer.draw(KEY, min(depth + 1, 1)), drawer.draw(place, depth))
+def _mapping(kind):
+    def draw(drawer, place, depth):
+        key = drawer.draw(KEY, min(depth + 1, 1))
+        return Mapping(kind, key, INT if kind == "Counter" else drawer.draw(place, depth))
+
+    return draw
+
+
+def _structure(cls):
+    return lambda drawer, place, depth: drawer.structure(cls, place, depth)
 
 
 def _table(drawer, place, depth):
@@ -107,7 +127,10 @@ KINDS = {
     "set": (VALUES, _items("set", MEMBER)),
     "frozenset": (VALUES, _items("frozenset", MEMBER)),
     "tuple": (EVERYWHERE, TypeDrawer.tuple),
-    "dict": (VALUES, _dict),
+    "deque": (VALUES, _items("deque")),
+    **{kind: (VALUES, _mapping(kind)) for kind in ("dict", "defaultdict", "Counter")},
+    "NamedTuple": (EVERYWHERE, _structure(NamedTuple)),
+    "TypedDict": (VALUES, _structure(TypedDict)),
     "Table": ((FIELD,), _table),
     "class": ((*VALUES, MEMBER), TypeDrawer.record),
     "union": (EVERYWHERE, TypeDrawer.union),
@@ -138,7 +161,8 @@ def _draw_actor(rng, names, fields_max):
     name, is_plain, scope = names.of_class(), rng.random() < 0.65, []
     count = rng.randint(1, fields_max)
     fields = tuple(_draw_field(rng, names, scope, is_plain) for _ in range(count))
-    return ActorType(name, Scalar(rng.choice(ACTOR_KEYS)), is_plain, fields, rng.random() < 0.3)
+    actor = ActorType(name, Scalar(rng.choice(ACTOR_KEYS)), is_plain, fields, rng.random() < 0.3)
+    return evolve(actor, has_mixin=is_plain and rng.random() < 0.3)
 
 
 def _draw_field(rng, names, scope, is_plain):
@@ -152,11 +176,14 @@ def _draw_field(rng, names, scope, is_plain):
     if type_.kind == "Table":  # Only a field can be one.
         changes = [change for change in changes if change != "copy it into a list"]
     name, method = (names.of_member(scope, ACTOR_BASE * is_plain) for _ in range(2))
+    name = "_" * (rng.random() < 0.1) + name
     argument, event = names.of_member([]), names.of_class()
     is_private = rng.random() < 0.2
     field = Field(name, type_, default, method, argument, event, index, is_private, tuple(changes))
     allow = rng.choice(list(GUARDS)) if rng.random() < 0.4 else ""
-    return evolve(field, allow=allow, is_unbounded=rng.random() < 0.5)
+    return evolve(
+        field, is_constrained=rng.random() < 0.2, allow=allow, is_unbounded=rng.random() < 0.5
+    )
 
 
 def can_be_indexed(type_):

@@ -80,6 +80,8 @@ def _check_all(children, shown, format):
 
 
 def _has_nan(value):
+    if isinstance(value, Record):
+        return _has_nan(value.fields)
     return any(map(_has_nan, value)) if isinstance(value, tuple) else repr(value) in NANS
 
 
@@ -187,7 +189,8 @@ class Enumeration(Type):
 
 @frozen
 class Items(Type):
-    """Any number of one type: a list, a set, a frozenset, or a `sequence`, which is a tuple."""
+    """Any number of one type: a list, a deque, a set, a frozenset, or a `sequence`, which is a
+    tuple. The model holds a deque as a list."""
 
     kind: str
     item: Type
@@ -199,14 +202,17 @@ class Items(Type):
 
     @property
     def cls(self):
-        return {"list": list, "sequence": tuple, "set": set, "frozenset": frozenset}[self.kind]
+        return {"list": list, "deque": list, "sequence": tuple, "set": set, "frozenset": frozenset}[
+            self.kind
+        ]
 
     @property
     def is_set(self):
         return self.cls in (set, frozenset)
 
     def annotation(self):
-        return f"{self.cls.__name__}[{self.item.annotation()}{', ...' * (self.cls is tuple)}]"
+        name = "deque" if self.kind == "deque" else self.cls.__name__
+        return f"{name}[{self.item.annotation()}{', ...' * (self.cls is tuple)}]"
 
     def draw(self, rng):
         return self.cls(self.item.draw(rng) for _ in range(rng.randint(0, ITEMS_MAX)))
@@ -277,7 +283,7 @@ class Tuple(Type):
 
 @frozen
 class Mapping(Type):
-    """A `dict`, or a `Table`, which is a dict in messages."""
+    """A `dict`, a `defaultdict`, a `Counter`, or a `Table`, which is a dict in messages."""
 
     kind: str
     key: Type
@@ -289,7 +295,10 @@ class Mapping(Type):
         return self.key, self.item
 
     def annotation(self):
-        return f"dict[{self.key.annotation()}, {self.item.annotation()}]"
+        if self.kind == "Counter":
+            return f"Counter[{self.key.annotation()}]"
+        name = "dict" if self.kind == "Table" else self.kind
+        return f"{name}[{self.key.annotation()}, {self.item.annotation()}]"
 
     def draw(self, rng):
         count = rng.randint(0, ITEMS_MAX)
@@ -389,7 +398,7 @@ class Class(Type):
         return [(type_, values[name]) for name, type_ in self.fields]
 
     def smaller(self, value):
-        values = [item for _, item in value.fields]
+        values = [item for _, item in self.children(value)]
         for at, (type_, item) in enumerate(self.children(value)):
             for less in (type_.plainest(), *type_.smaller(item)):
                 yield self.of(*values[:at], less, *values[at + 1 :])
@@ -412,6 +421,45 @@ class Class(Type):
         pairs = zip(dict(self.fields), self.children(value), strict=True)
         fields = (f"{name}: {type_.to_javascript(item)}" for name, (type_, item) in pairs)
         return "{" + ", ".join(fields) + "}"
+
+
+@frozen
+class NamedTuple(Class):
+    """An array everywhere but in SQL, where it is like a class."""
+
+    kind = "NamedTuple"
+    family = "array"
+
+    def definition(self):
+        lines = [f"    {name}: {type_.annotation()}" for name, type_ in self.fields]
+        return "\n".join([f"class {self.name}(typing.{self.kind}):", *lines])
+
+    def is_shown(self, value, shown, format):
+        if format.is_sql and isinstance(shown, dict):
+            return super().is_shown(value, shown, format)
+        return _check_all(self.children(value), shown, format)
+
+    def to_json(self, value):
+        return [*super().to_json(value).values()]
+
+    def to_javascript(self, value):
+        return Tuple(self.parts).to_javascript([item for _, item in value.fields])
+
+
+@frozen
+class TypedDict(Class):
+    kind = "TypedDict"
+    family = "object"
+    definition = NamedTuple.definition
+
+    def of(self, *values):
+        return dict(zip(dict(self.fields), values, strict=True))
+
+    def holds(self, value):
+        return type(value) is dict
+
+    def children(self, value):
+        return [(type_, value[name]) for name, type_ in self.fields]
 
 
 @frozen
@@ -442,7 +490,8 @@ class Union(Type):
         return self.member(value).smaller(value)
 
     def _is_tagged(self, value):
-        return isinstance(value, Record) and sum(part.kind == "class" for part in self.parts) > 1
+        kinds = [part.kind for part in self.parts]
+        return self.member(value).kind == "class" and kinds.count("class") > 1
 
     def is_shown(self, value, shown, format):
         self.member(value).check(value, shown, format)

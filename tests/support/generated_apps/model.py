@@ -194,9 +194,14 @@ class Model:
         declared, name = actor.fields[call.field], (call.actor, call.key)
         if ENDINGS[call.ending] != "OK":
             return ENDINGS[call.ending], REASON if call.ending == "reject" else None
-        if call.route == "merge" and declared.type.kind == "list":
+        if call.route == "merge" and declared.type.kind in ("list", "deque"):
             value = self._values(call)[call.field] + value
-        elif call.route == "merge" and declared.type.kind in ("set", "dict", "Table"):
+        elif call.route == "merge" and declared.type.kind in (
+            "set",
+            "dict",
+            "defaultdict",
+            "Table",
+        ):
             value = self._values(call)[call.field] | value
         if call.route == "delete":
             self.state = {other: values for other, values in self.state.items() if other != name}

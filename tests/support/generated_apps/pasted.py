@@ -12,7 +12,18 @@ from uuid import UUID
 from paths import SUPPORT
 
 from .cases import ActorType, Call, Case, Field
-from .field_types import Choice, Class, Enumeration, Items, Mapping, Scalar, Tuple, Union
+from .field_types import (
+    Choice,
+    Class,
+    Enumeration,
+    Items,
+    Mapping,
+    NamedTuple,
+    Scalar,
+    Tuple,
+    TypedDict,
+    Union,
+)
 from .values import Member, Record
 
 __all__ = [
@@ -28,9 +39,11 @@ __all__ = [
     "Items",
     "Mapping",
     "Member",
+    "NamedTuple",
     "Record",
     "Scalar",
     "Tuple",
+    "TypedDict",
     "Union",
     "datetime",
     "findings_of",

@@ -8,7 +8,7 @@ import json
 import math
 import re
 from collections.abc import Callable
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from uuid import UUID
 
@@ -90,8 +90,8 @@ def _duration(text):
     if text and (match := SQL_INTERVAL.fullmatch(text)):
         days, sign, hours, minutes, seconds = (part or 0 for part in match.groups())
         micros = int(Decimal(seconds) * 10**6)
-        time = timedelta(hours=int(hours), minutes=int(minutes), microseconds=micros)
-        return timedelta(int(days)) + (-time if sign else time)
+        clock = timedelta(hours=int(hours), minutes=int(minutes), microseconds=micros)
+        return timedelta(int(days)) + (-clock if sign else clock)
     raise ValueError(text)
 
 
@@ -187,6 +187,15 @@ SCALARS = {
         lambda rng: datetime.fromtimestamp(rng.uniform(0, 2**34), UTC),
         _parsed_by(datetime.fromisoformat),
         to_json=datetime.isoformat,
+    ),
+    "time": ScalarKind(
+        "datetime.time",
+        time,
+        "text",
+        (time(9, 30), time.min, time.max),
+        lambda rng: time(rng.randrange(24), rng.randrange(60), 1, rng.randrange(10**6)),
+        _parsed_by(time.fromisoformat),
+        to_json=time.isoformat,
     ),
     "timedelta": ScalarKind(
         "datetime.timedelta",

@@ -2,6 +2,7 @@
 model cannot import: those are a `Record` or a `Member`."""
 
 import dataclasses
+from collections import deque
 from enum import Enum
 
 import attrs
@@ -40,9 +41,11 @@ def source(value):
         list_fields = attrs.fields if attrs.has(type(value)) else dataclasses.fields
         names = [field.name for field in list_fields(type(value))]
         return _call(type(value).__name__, [(name, getattr(value, name)) for name in names])
+    if hasattr(value, "_fields"):
+        return _call(type(value).__name__, value._asdict().items())
     if hasattr(value, "items"):
         return "{" + ", ".join(f"{source(k)}: {source(v)}" for k, v in value.items()) + "}"
-    if isinstance(value, list):
+    if isinstance(value, list | deque):
         return f"[{', '.join(map(source, value))}]"
     if isinstance(value, tuple):
         return f"({', '.join(map(source, value))}{',' * (len(value) == 1)})"

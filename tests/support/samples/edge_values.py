@@ -2,12 +2,13 @@
 
 import dataclasses
 import math
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from types import NoneType
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
 
 import attrs
@@ -44,6 +45,16 @@ class Voucher:
     issued: date
 
 
+class Pair(NamedTuple):
+    name: bytes
+    count: int = 0
+
+
+class Entry(TypedDict):
+    data: bytes
+    day: NotRequired[date]
+
+
 class Sample(NamedTuple):
     """A type, the name of its row in the table of types, and values of it."""
 
@@ -70,6 +81,7 @@ SAMPLES = [
     sample("bytes", bytes, [b"", b"\xff\xfe\0"]),
     sample("date", date, [date.min, date.max]),
     sample("datetime", datetime, MOMENTS),
+    sample("time", time, [time.min, time.max]),
     sample("timedelta", timedelta, [timedelta.min, timedelta.max, -timedelta.resolution]),
     sample("UUID", UUID, [UUID(int=0), UUID(int=2**128 - 1)]),
     sample("Decimal", Decimal, [*map(Decimal, ("1.50", "1E+400", "-1E-400", "NaN", "-Infinity"))]),
@@ -82,6 +94,18 @@ SAMPLES = [
     sample("set", set[str], [set(), {"b", "a"}], can_be_key=False),
     sample("frozenset", frozenset[int], [frozenset({64, 8, -3})], can_be_key=False),
     sample("dict", dict[tuple[int, int], str], [{}, {(1, 2): "X"}], can_be_key=False),
+    sample("deque", deque[bytes], [deque(), deque([b"\xff", b""])], can_be_key=False),
+    sample(
+        "defaultdict",
+        defaultdict[tuple[int], float],
+        [defaultdict(float, {(1,): 0.5})],
+        can_be_key=False,
+    ),
+    sample("Counter", Counter[int], [Counter(), Counter({2**70: 1, 1: 2**70})], can_be_key=False),
+    sample("NamedTuple", Pair, [Pair(b"\xff"), Pair(b"", 2**70)]),
+    sample(
+        "TypedDict", Entry, [{"data": b"\xff"}, {"data": b"", "day": date.max}], can_be_key=False
+    ),
     sample("class", Point, [Point(1, b"\xff"), Point(-1, b"")]),
     sample("class", Cash, [Cash(1)], can_be_key=False),
     sample("union", int | str | None, [1, "1", None]),

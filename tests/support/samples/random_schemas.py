@@ -27,6 +27,7 @@ PLAIN: dict[str, tuple[Any, list[Any]]] = {
     "str": (str, ["", "a", "abc", "2020-01-01", "1.5", "abcdefgh"]),
     "bytes": (bytes, [b"", b"abc", b"abcdefgh"]),
     "date": (datetime.date, [datetime.date(2020, 1, 2)]),
+    "time": (datetime.time, [datetime.time(9, 30)]),
     "timedelta": (datetime.timedelta, [datetime.timedelta(seconds=5)]),
     "UUID": (uuid.UUID, [uuid.UUID(int=5)]),
     "Decimal": (decimal.Decimal, [decimal.Decimal("1.50")]),

@@ -6,13 +6,14 @@ from decimal import Decimal
 import pyarrow.parquet
 from attrs import evolve, frozen
 
-from ..field_types import NONE, Class, Union, without_none
+from ..field_types import NONE, Union, without_none
 from ..findings import Wrong, expect, pair_in_any_order
 from ..formats import SQL, SQL_MESSAGES, parse_json
 from ..programs import leftfold
 from ..web_clients import key_text
 from .registry import compare_runs, expected_events, reader, some_step
 
+DICTS, RECORDS = ("dict", "defaultdict", "Counter", "Table"), ("class", "NamedTuple")
 CSV_CELL = re.compile(r'(?:"((?:[^"]|"")*)"|([^,"\r\n]*))(,|\r?\n)')
 FORMULA = re.compile(r"'(?=[\t\r\n]|\s*[=+\-@])")
 
@@ -27,9 +28,9 @@ class Table:
 def _without_dicts(type_):
     """The type of a column, whose dicts have tables of their own; None if nothing else is left."""
     inner = without_none(type_)
-    if inner.kind in ("dict", "Table"):
+    if inner.kind in DICTS:
         return None
-    if inner.kind != "class":
+    if inner.kind not in RECORDS:
         return type_
     fields = ((name, _without_dicts(part)) for name, part in inner.fields)
     rest = evolve(inner, fields=tuple((name, part) for name, part in fields if part))
@@ -39,16 +40,16 @@ def _without_dicts(type_):
 def _dicts(cls, path=()):
     for name, type_ in cls.fields:
         inner = without_none(type_)
-        if inner.kind in ("dict", "Table"):
+        if inner.kind in DICTS:
             yield (*path, name), inner
-        elif inner.kind == "class":
+        elif inner.kind in RECORDS:
             yield from _dicts(inner, (*path, name))
 
 
 def _cells(type_, value):
     """A record has a column for each field."""
     inner = without_none(type_)
-    if not (isinstance(inner, Class) and inner.fields):
+    if not (inner.kind in RECORDS and inner.fields):
         return [(type_, value)]
     return [(NONE, None)] * len(inner.fields) if value is None else inner.children(value)
 

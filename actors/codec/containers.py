@@ -1,0 +1,129 @@
+"""`deque`, `defaultdict`, `Counter`, `NamedTuple` and `TypedDict`: types that are encoded as a list, a
+dict, a tuple or a class.
+
+msgspec does not know the first three. To it each is a custom type, a subclass of `Collection`, which
+schema/annotations.py puts in the place of the annotation. A deque's `maxlen` and a defaultdict's
+factory are not encoded: they belong to the field, and `Collection.check` refuses a value with others.
+
+`described` gives all five a description that derives from that of their encoding, so whatever reads
+types needs a case for one only where it differs.
+"""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable
+from typing import Any, ClassVar, cast
+
+from msgspec import inspect
+
+COLLECTIONS = (deque, defaultdict, Counter)
+
+
+class _AcceptsValues(type):
+    def __instancecheck__(cls, instance: object) -> bool:
+        return True  # msgspec checks this on the result of `build`.
+
+
+class Collection(metaclass=_AcceptsValues):
+    """Stands for one declared deque, defaultdict or Counter. It has no instances."""
+
+    cls: ClassVar[type]
+    plain: ClassVar[Any]
+    """The list or dict type as which it is encoded."""
+    maxlen: ClassVar[int | None] = None
+    factory: ClassVar[Callable[[], object] | None] = None
+    is_state: ClassVar[bool] = True
+    """A message holds only the items, so it takes any `maxlen` and any factory."""
+
+    are_deques_encoded: ClassVar[bool] = True
+    """Under older rules, a deque where none is declared fails its command. One thread runs all
+    handlers of a process, so its machine records here whether that applies."""
+
+    @classmethod
+    def build(cls, items: Any = ()) -> Any:
+        """The value with the items of this list or dict."""
+        if cls.cls is deque:
+            return deque[Any](items, cls.maxlen)
+        return Counter[Any](items) if cls.cls is Counter else defaultdict(cls.factory, items)
+
+    @classmethod
+    def check(cls, value: Any) -> None:
+        """Raise TypeError if a restore would give this value another behavior."""
+        if cls.cls is deque and value.maxlen != cls.maxlen:
+            raise TypeError(
+                f"its maxlen is {value.maxlen}, and its field's is {cls.maxlen}: use the same maxlen "
+                "in the field's default, or declare it as Annotated[deque[T], MaxLen(n)]"
+            )
+        if cls.cls is defaultdict and not _is_alike(value.default_factory, cls.factory):
+            raise TypeError(
+                "its default_factory is not that of its field: use the same one in the field's "
+                "default, and no local variables in it"
+            )
+
+
+def _is_alike(given: Any, declared: Any) -> bool:
+    if given is declared or given is None or declared is None:
+        return given is declared
+    if getattr(given, "__closure__", None):
+        return given.__code__ is getattr(declared, "__code__", None)
+    made, expected = given(), declared()
+    return type(made) is type(expected) and repr(made) == repr(expected)
+
+
+def is_collection(hint: object) -> bool:
+    """Whether a type hint stands for a deque, a defaultdict or a Counter."""
+    return type(hint) is _AcceptsValues
+
+
+def is_encoded_deque(cls: type) -> bool:
+    """Whether values of this class are deques, and may be encoded."""
+    return issubclass(cls, deque) and Collection.are_deques_encoded
+
+
+def is_named_tuple(cls: Any) -> bool:
+    """Whether this is a NamedTuple class."""
+    return hasattr(cls, "_fields") and tuple in getattr(cls, "__mro__", ())
+
+
+def is_typed_dict(cls: Any) -> bool:
+    """Whether this is a TypedDict, from `typing` or from `typing_extensions`."""
+    return hasattr(cls, "__required_keys__") and dict in getattr(cls, "__mro__", ())
+
+
+class DequeType(inspect.ListType):
+    """A deque."""
+
+    collection: type[Collection] = Collection
+
+
+class MappingType(inspect.DictType):
+    """A defaultdict or a Counter."""
+
+    collection: type[Collection] = Collection
+
+
+class NamedTupleType(inspect.TupleType):
+    """A NamedTuple."""
+
+    cls: type
+    fields: tuple[inspect.Field, ...]
+
+
+class TypedDictType(inspect.DataclassType):
+    """A TypedDict. Its values are dicts, which may lack the fields that are not required."""
+
+
+def described(info: inspect.Type) -> inspect.Type:
+    """One of the descriptions above, if msgspec's is of such a type; otherwise msgspec's."""
+    if isinstance(info, inspect.NamedTupleType):
+        return NamedTupleType(tuple(field.type for field in info.fields), info.cls, info.fields)
+    if isinstance(info, inspect.TypedDictType):
+        return TypedDictType(info.cls, info.fields)
+    if not (isinstance(info, inspect.CustomType) and is_collection(info.cls)):
+        return info
+    collection = cast(type[Collection], info.cls)
+    if "_described" not in vars(collection):
+        plain: Any = inspect.type_info(collection.plain)
+        parts = {name: getattr(plain, name) for name in plain.__struct_fields__}
+        kind = DequeType if collection.cls is deque else MappingType
+        cast(Any, collection)._described = kind(**parts, collection=collection)
+    return vars(collection)["_described"]

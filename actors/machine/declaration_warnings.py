@@ -1,0 +1,67 @@
+"""Warns about declared types that do not mean what they appear to, whenever a build takes over."""
+
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Any
+
+from msgspec import inspect
+
+from .. import _native
+from ..app import App
+from ..app_warnings import Listener, warn
+from ..codec.message_codec import CLASSES_MAX
+from ..machine_state.state import State
+from ..protocol.rules import Rules
+from ..schema.constraints import all_members, checker
+from ..schema.routes import decode_key
+
+
+def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
+    """It reads the actors of a class only if that has constraints."""
+    if Listener.current is None or not rules.transactions:
+        return
+    written: dict[type, object] = {actor.cls: actor.cls for actor in app.actor_types.values()}
+    written |= {cls: cls for cls in app.messages.values()}
+    for route in (app.commands | app.queries | app.timers).values():
+        if route.method.as_handler:
+            written |= dict.fromkeys((route.message, *route.replies), route.method.function)
+    for cls, at in written.items():
+        for code, problem, remedy in _findings(cls):
+            warn(code, problem, remedy, at=at, about=problem)
+    for actor in app.actor_types.values() if rules.constraints_checked else ():
+        check = checker(actor.cls)
+        for key, instance in state.actors.get(actor.id, {}).items() if check else ():
+            if check and (problem := check(instance)):
+                name = f"{actor.name} {decode_key(actor.key, key)!r}"
+                remedy = "Correct the stored data, or widen the constraint"
+                warn("W303", f"{name}{problem}", remedy, at=actor.cls)
+                break
+
+
+@lru_cache(CLASSES_MAX)
+def _findings(cls: type) -> list[tuple[str, str, str]]:
+    fields: Any = getattr(inspect.type_info(cls), "fields", ())
+    method = cls.__qualname__.removesuffix(":reply")
+    return [
+        finding
+        for field in fields
+        for finding in _in_field(
+            f"{method}.{field.name}" if method == cls.__qualname__ else method, field.type
+        )
+    ]
+
+
+def _in_field(where: str, info: inspect.Type) -> Iterator[tuple[str, str, str]]:
+    for member in all_members(info):
+        cls = getattr(member.info, "cls", None)
+        if _native.ActorBase in getattr(cls, "__mro__", ()):
+            name = getattr(cls, "__qualname__", "")
+            remedy = f"Use a dataclass that has the key, or a dict of {name}'s fields by key"
+            yield (
+                "W301",
+                f"{where}: a {name} arrives as a copy of its fields, without its key",
+                remedy,
+            )
+        for name in (name for each in member.constraints for name in each.ignored):
+            remedy = "Check or convert the value in the handler, or use a Predicate"
+            yield "W302", f"{where}: leftfold does not apply {name}", remedy

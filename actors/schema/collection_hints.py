@@ -1,0 +1,114 @@
+"""Makes the `Collection` (codec/containers.py) for a declared deque, defaultdict or Counter.
+
+A `maxlen` and a factory come from the field's default, or from the corresponding part of it. Where
+there is none, a deque has its declared maximum length, and a defaultdict makes the empty value of its
+value type.
+"""
+
+import dataclasses
+import inspect
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Iterable
+from datetime import timedelta
+from decimal import Decimal
+from types import GenericAlias, NoneType
+from typing import Annotated, Any, cast, get_args, get_origin
+
+import attrs
+import msgspec
+
+from ..codec.containers import Collection, is_collection
+from ..codec.records import is_record
+from ..table import Table
+
+Sample = Callable[[], Any]
+"""Returns a default value, or None. Making one runs the app's code, so it is done only on demand."""
+WITH_EMPTY_VALUE = (
+    bool,
+    int,
+    float,
+    str,
+    bytes,
+    Decimal,
+    timedelta,
+    list,
+    tuple,
+    dict,
+    set,
+    frozenset,
+    Table,
+)
+
+
+def default_of(cls: Any, name: str) -> Any:
+    """The default of a field; None if it has none that can be made outside of a command."""
+    if attrs.has(cls):
+        default = attrs.fields_dict(cls)[name].default
+        factory = getattr(default, "factory", None)
+    elif dataclasses.is_dataclass(cls):
+        field = cls.__dataclass_fields__[name]
+        default, factory = field.default, field.default_factory
+    else:
+        default, factory = getattr(cls, "_field_defaults", {}).get(name), None
+    return _made_by(factory) if callable(factory) else default
+
+
+def _made_by(factory: Callable[[], object]) -> Any:
+    try:
+        return factory()
+    except NameError:  # The class is checked again when its module is complete.
+        raise
+    except Exception:  # noqa: BLE001 (the command that needs the value will report it)
+        return None
+
+
+def item_of(sample: Sample) -> Any:
+    """A value that the default holds or makes."""
+    value = sample()
+    if factory := getattr(value, "default_factory", None):
+        return _made_by(factory)
+    if value.__class__ in (dict, list, deque):
+        return next(iter(value.values() if value.__class__ is dict else value), None)
+    return None
+
+
+def collection_hint(
+    cls: type, parts: tuple[Any, ...], notes: Iterable[Any], default: Any, is_state: bool
+) -> type[Collection]:
+    """`parts`: the rewritten arguments of the type. `notes`: its `Annotated` metadata."""
+    limits = {
+        name: limit
+        for note in notes
+        for name in ("min_length", "max_length")
+        if isinstance(note, msgspec.Meta) and (limit := getattr(note, name)) is not None
+    }
+    body: dict[str, Any] = {"cls": cls, "is_state": is_state}
+    if cls is deque:
+        declared = (getattr(note, "max_length", None) for note in notes)
+        maxlen = next((most for most in declared if most is not None), None)
+        body["maxlen"] = maxlen = default.maxlen if default.__class__ is deque else maxlen
+        if maxlen is not None:
+            limits.setdefault("max_length", maxlen)
+        plain: Any = GenericAlias(list, parts or (Any,))
+    else:
+        key, value = (*parts, Any, Any)[:2]
+        plain = GenericAlias(dict, (key, int if cls is Counter else value))
+        if cls is defaultdict:
+            factory = getattr(default, "default_factory", None) or _empty_value_maker(value)
+            body["factory"] = factory and staticmethod(factory)
+    body["plain"] = Annotated[plain, msgspec.Meta(**limits)] if limits else plain
+    return cast(Any, type(Collection))(cls.__name__, (Collection,), body)
+
+
+def _empty_value_maker(hint: Any) -> Callable[[], object] | None:
+    while get_origin(hint) is Annotated:
+        hint = get_args(hint)[0]
+    cls = get_origin(hint) or hint
+    if is_collection(cls):
+        return cls.build
+    if NoneType in get_args(hint) and cls not in WITH_EMPTY_VALUE:
+        return NoneType
+    if is_record(cls):
+        parameters = inspect.signature(cls).parameters.values()
+        return cls if all(each.default is not each.empty for each in parameters) else None
+    return cls if cls in WITH_EMPTY_VALUE else None

@@ -1,0 +1,135 @@
+"""The methods that a deque, a defaultdict and a Counter need in the state, because their own would
+write past the undo log. tracked_deque.c and tracked_dict.c log what these do."""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable
+from itertools import islice
+from operator import index
+from typing import TYPE_CHECKING, Any, Self, SupportsIndex, cast
+
+from .. import _native
+
+
+def reduced(self: Any, protocol: int) -> Any:
+    """`__reduce_ex__`: a copy is not tracked, and keeps the maxlen or the factory."""
+    return self.copy().__reduce_ex__(protocol)
+
+
+class Deque(deque[Any]):
+    """Each method makes at most two splices."""
+
+    if TYPE_CHECKING:
+
+        def _splice(self, at: int, removed: int, items: list[Any], /) -> None: ...
+
+    def _position(self, at: SupportsIndex) -> int:
+        self[at]  # It raises what a deque raises.
+        return index(at) % len(self)
+
+    def _excess(self, added: int) -> int:
+        return 0 if self.maxlen is None else max(0, len(self) + added - self.maxlen)
+
+    def append(self, item: Any, /) -> None:
+        self.extend((item,))
+
+    def appendleft(self, item: Any, /) -> None:
+        self.extendleft((item,))
+
+    def extend(self, items: Iterable[Any], /) -> None:
+        added = list(deque(items, self.maxlen))
+        self._splice(0, self._excess(len(added)), [])
+        self._splice(len(self), 0, added)
+
+    def extendleft(self, items: Iterable[Any], /) -> None:
+        added = list(reversed(deque(items, self.maxlen)))
+        excess = self._excess(len(added))
+        self._splice(len(self) - excess, excess, [])
+        self._splice(0, 0, added)
+
+    def insert(self, at: int, item: Any, /) -> None:
+        if self._excess(1):
+            raise IndexError("deque already at its maximum size")
+        self._splice(slice(index(at), None).indices(len(self))[0], 0, [item])
+
+    def pop(self) -> Any:  # type: ignore[override]
+        item = self[-1] if self else deque[Any]().pop()
+        self._splice(len(self) - 1, 1, [])
+        return item
+
+    def popleft(self) -> Any:
+        item = self[0] if self else deque[Any]().popleft()
+        self._splice(0, 1, [])
+        return item
+
+    def remove(self, value: Any, /) -> None:
+        try:
+            at = self.index(value)
+        except ValueError:  # Its text depends on the version of Python.
+            raise ValueError("deque.remove(x): x not in deque") from None
+        self._splice(at, 1, [])
+
+    def clear(self) -> None:
+        self._splice(0, len(self), [])
+
+    def reverse(self) -> None:
+        self._splice(0, len(self), list(reversed(self)))
+
+    def rotate(self, steps: int = 1, /) -> None:
+        length = len(self)
+        right = index(steps) % (length or 1)
+        if 2 * right <= length:
+            moved = list(islice(reversed(self), right))[::-1]
+            self._splice(length - right, right, [])
+            self._splice(0, 0, moved)
+        else:
+            moved = list(islice(self, length - right))
+            self._splice(0, len(moved), [])
+            self._splice(right, 0, moved)
+
+    def __setitem__(self, at: SupportsIndex, item: Any, /) -> None:  # type: ignore[override]
+        self._splice(self._position(at), 1, [item])
+
+    def __delitem__(self, at: SupportsIndex, /) -> None:  # type: ignore[override]
+        self._splice(self._position(at), 1, [])
+
+    def __iadd__(self, items: Iterable[Any], /) -> Self:
+        self.extend(items)
+        return self
+
+    def __imul__(self, times: int, /) -> Self:
+        self._splice(0, len(self), list(self * times))
+        return self
+
+
+def _refuse_attribute(self: Any, name: str, _value: object) -> None:
+    raise AttributeError(f"{name} cannot be set on a {self.__class__.__name__} in the state")
+
+
+class DefaultDict(defaultdict[Any, Any]):
+    """From Python 3.13 on, the original `__missing__` may write to the dict directly."""
+
+    __setattr__ = _refuse_attribute
+
+    def __missing__(self, key: Any, /) -> Any:
+        if self.default_factory is None:
+            raise KeyError(key)
+        value = self.default_factory()
+        return value if _is_in_query() else self.setdefault(key, value)
+
+
+def _is_in_query() -> bool:
+    """There, reading a missing key is not a write to warn about."""
+    try:
+        return cast(Any, _native.active_context())._mode == "query"
+    except RuntimeError:  # No transaction is running.
+        return False
+
+
+class Counts(Counter[Any]):
+    """The original `update` writes to an empty Counter directly."""
+
+    __setattr__ = _refuse_attribute
+
+    def update(self, items: Any = None, /, **named: Any) -> None:
+        for key, count in Counter[Any](items, **named).items():
+            self[key] = count + self[key]

@@ -1,0 +1,148 @@
+/* A deque in the state. As for a list, every change is a splice, and tracked_collections.py builds the methods from that.
+ *
+ * A splice at either end costs what it adds and removes. It never exceeds the deque's maxlen: the methods evict first.
+ */
+#include "tracked.h"
+
+enum { INDEXED_MAX = 64 };
+
+static int call_plain(PyObject *deque, const char *method, PyObject *argument)
+{
+    PyObject *class = (PyObject *)(is_tracked(deque) ? shape_of(deque)->type : Py_TYPE(deque));
+    PyObject *new_result = PyObject_CallMethod(class, method, argument ? "OO" : "(O)", deque, argument);
+    Py_XDECREF(new_result);
+    return new_result != NULL;
+}
+
+static int rotate(PyObject *deque, Py_ssize_t steps)
+{
+    PyObject *new_steps = steps ? PyLong_FromSsize_t(steps) : NULL;
+    int done = !steps || (new_steps && call_plain(deque, "rotate", new_steps));
+    Py_XDECREF(new_steps);
+    return done;
+}
+
+/* Without logging. `items` is a list. */
+static int replace(PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
+{
+    if (removed == 1 && Py_SIZE(items) == 1) { /* a loop over the deque may go on */
+        PyTypeObject *class = is_tracked(deque) ? shape_of(deque)->type : Py_TYPE(deque);
+        return ((ssizeobjargproc)PyType_GetSlot(class, Py_sq_ass_item))(deque, at, PyList_GetItem(items, 0)) == 0;
+    }
+    Py_ssize_t after = Py_SIZE(deque) - at - removed;
+    int done = rotate(deque, after);
+    for (Py_ssize_t count = 0; done && count < removed; count++)
+        done = call_plain(deque, "pop", NULL);
+    return done && (!Py_SIZE(items) || call_plain(deque, "extend", items)) && rotate(deque, -after);
+}
+
+/* As a new list. Indexing takes longer toward the middle, so many items are copied in one pass. */
+static PyObject *slice_of(PyObject *deque, Py_ssize_t at, Py_ssize_t count)
+{
+    count = at >= Py_SIZE(deque) ? 0 : count < Py_SIZE(deque) - at ? count : Py_SIZE(deque) - at;
+    PyObject *new_items = count > INDEXED_MAX && count > Py_SIZE(deque) / INDEXED_MAX ? PySequence_List(deque) : NULL;
+    if (new_items || PyErr_Occurred()) {
+        PyObject *new_slice = new_items ? PyList_GetSlice(new_items, at, at + count) : NULL;
+        Py_XDECREF(new_items);
+        return new_slice;
+    }
+    new_items = PyList_New(count);
+    for (Py_ssize_t item = 0; new_items && item < count; item++) {
+        PyObject *new_item = PySequence_GetItem(deque, at + item);
+        if (!new_item || PyList_SetItem(new_items, item, new_item) < 0)
+            Py_CLEAR(new_items);
+    }
+    return new_items;
+}
+
+/* The items leave the deque for a while, so that a list holds their only reference. */
+int adopt_deque_items(const struct shape *declared, PyObject *deque, Py_ssize_t at, Py_ssize_t count, size_t depth)
+{
+    PyObject *new_items = slice_of(deque, at, count), *new_none = PyList_New(0);
+    int done = new_items && new_none &&
+               (!Py_SIZE(new_items) || (replace(deque, at, Py_SIZE(new_items), new_none) &&
+                                        adopt_items(declared, new_items, 0, PY_SSIZE_T_MAX, depth) && replace(deque, at, 0, new_items)));
+    Py_XDECREF(new_items);
+    Py_XDECREF(new_none);
+    return done;
+}
+
+static int undo_splice(struct change *change) { return replace(change->owner, change->at, change->added, change->old); }
+
+static int undo_range(struct change *change)
+{
+    (void)change;
+    return 1;
+}
+
+static int check_range(struct check *check, struct change *change)
+{
+    const struct shape *shape = shape_of(change->owner);
+    PyObject *new_items = slice_of(change->owner, change->at, change->added);
+    int is_valid = new_items != NULL;
+    for (Py_ssize_t at = 0; is_valid && at < Py_SIZE(new_items); at++)
+        is_valid = check_value(check, shape->parts[0].shape, PyList_GetItem(new_items, at), 0);
+    Py_XDECREF(new_items);
+    return is_valid && check_container(check, shape, change->owner);
+}
+
+static int adopt_range(struct undo_log *log, struct change *change)
+{
+    (void)log;
+    return !is_tracked(change->owner) ||
+           adopt_deque_items(shape_of(change->owner)->parts[0].shape, change->owner, change->at, change->added, 0);
+}
+
+static const struct change_kind splice = {.undo = undo_splice};
+const struct change_kind deque_range = {.undo = undo_range, .check = check_range, .adopt = adopt_range};
+
+static int log_splice(struct undo_log *log, PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
+{
+    const struct shape *shape = shape_of(deque);
+    Py_ssize_t added = Py_SIZE(items);
+    int is_pending = is_limited(shape);
+    for (Py_ssize_t item = 0; !is_pending && item < added; item++)
+        is_pending = !is_settled(shape->parts[0].shape, PyList_GetItem(items, item));
+    PyObject *new_old = slice_of(deque, at, removed);
+    struct change *change = new_old ? log_change(log, is_pending ? &deque_range : &splice, deque) : NULL;
+    if (change && is_pending) {
+        change->at = at;
+        change->added = added;
+        set_pending(change, items);
+        change = log_change(log, &splice, deque);
+    }
+    if (!change) {
+        Py_XDECREF(new_old);
+        return 0;
+    }
+    change->old = new_old;
+    change->at = at;
+    change->added = added;
+    change->removed = removed;
+    change->shifts = removed == added ? added > 1 : at + removed < Py_SIZE(deque);
+    log->has_shifts |= change->shifts;
+    return 1;
+}
+
+static PyObject *deque_splice(PyObject *self, PyObject *arguments)
+{
+    Py_ssize_t at, removed;
+    PyObject *items;
+    if (!PyArg_ParseTuple(arguments, "nnO!", &at, &removed, &PyList_Type, &items))
+        return NULL;
+    if (at < 0 || removed < 0 || removed > Py_SIZE(self) - at)
+        return PyErr_Format(PyExc_IndexError, "deque index out of range");
+    int done = (!removed && !Py_SIZE(items)) ||
+               ((!active_log || log_splice(active_log, self, at, removed, items)) && replace(self, at, removed, items));
+    return done ? Py_NewRef(Py_None) : NULL;
+}
+
+PyObject *new_deque_class(struct shape *shape)
+{
+    static const PyMethodDef methods[] = {
+        {"_splice", deque_splice, METH_VARARGS, "(index, how many items to remove, list of items to insert)"},
+        {NULL, NULL, 0, NULL},
+    };
+    PyType_Slot slots[4] = {{0, NULL}};
+    return new_tracked_class(shape, slots, 0, methods);
+}

@@ -1,0 +1,167 @@
+"""The constraints of annotated_types and pydantic hold for new values, as they do in pydantic."""
+
+import math
+from dataclasses import dataclass, field
+from datetime import date
+from decimal import Decimal
+from typing import Annotated
+from uuid import UUID
+
+import annotated_types as at
+import msgspec
+import pydantic
+import pytest
+from annotated_types import Ge, Gt, MaxLen
+from pydantic import Field, PositiveInt
+
+from leftfold import Actor, ActorFailed, App, Folded, Rejected, Table, command, event, index, query
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.testing import AppWarning
+
+NUMBERS = [-500, -1, 0, 1, 2, 3, 10, 11, 1 << 70]
+FLOATS = [-0.5, 0.0, 0.3, 0.35, 1.0, math.inf, math.nan]
+TEXTS = ["", "a", "A", "12", "12\n", "abcd", "é😀"]
+DECIMALS = [*map(Decimal, ["-1", "0.01", "0.001", "1.50", "1.500", "123.4", "1234"])]
+CASES = [
+    (PositiveInt, NUMBERS),
+    (pydantic.NonNegativeInt, NUMBERS),
+    (pydantic.conint(gt=1, le=10), NUMBERS),
+    (Annotated[int, Field(lt=3, ge=-1, description="small")], NUMBERS),
+    (Annotated[int, at.Interval(gt=0, lt=11), at.MultipleOf(2)], NUMBERS),
+    (Annotated[PositiveInt, at.Le(2)] | None, [*NUMBERS, None]),
+    (Annotated[int | None, Gt(0)], [*NUMBERS, None]),
+    (PositiveInt | Annotated[str, at.MinLen(2)], NUMBERS + TEXTS),
+    (pydantic.PositiveFloat, FLOATS),
+    (pydantic.FiniteFloat, FLOATS),
+    (Annotated[float, at.MultipleOf(0.1)], FLOATS[:-2]),
+    (at.IsNotNan[float], FLOATS),
+    (Annotated[str, at.Len(1, 2)], TEXTS),
+    (at.LowerCase[str], TEXTS),
+    (pydantic.constr(pattern=r"^\d+$"), TEXTS),
+    (Annotated[bytes, MaxLen(1)], [b"", b"a", b"ab"]),
+    (Annotated[Decimal, Gt(0), at.MultipleOf(Decimal("0.01"))], DECIMALS),
+    (pydantic.condecimal(max_digits=3), DECIMALS),
+    (pydantic.condecimal(decimal_places=2), DECIMALS),
+    (Annotated[date, Ge(date(2026, 1, 1))], [date(2025, 12, 31), date(2026, 1, 1)]),
+    (pydantic.UUID4, [UUID(int=1, version=4), UUID(int=1, version=1)]),
+    (pydantic.conlist(PositiveInt, min_length=1, max_length=2), [[], [1], [1, 0], [1, 2, 3]]),
+    (dict[Annotated[str, MaxLen(1)], PositiveInt], [{"a": 1}, {"ab": 1}, {"a": 0}]),
+    (tuple[int, PositiveInt], [(0, 1), (1, 0)]),
+]
+
+
+def passes(function, value):
+    try:
+        function(value)
+    except (pydantic.ValidationError, Rejected):
+        return False
+    except ActorFailed as error:
+        assert "must" in str(error)
+        return False
+    return True
+
+
+@pytest.mark.parametrize(("hint", "values"), CASES)
+def test_arguments_calls_and_writes_agree_with_pydantic(hint, values):
+    class Box(Actor[str]):
+        content: list[hint] = field(default_factory=list)
+
+        @command
+        def take(self, value: hint) -> None: ...
+
+        @command
+        def call(self, number: int) -> None:
+            type(self).at("other").take(value=values[number])
+
+        @command
+        def write(self, number: int) -> None:
+            self.content[:] = [values[number]]
+
+    box = Folded(App(actors=[Box]), strict=False).at(Box, "b")
+    expected = [passes(pydantic.TypeAdapter(hint).validate_python, value) for value in values]
+    assert len(set(expected)) == 2
+    assert [passes(box.take, value) for value in values] == expected
+    for method in box.call, box.write:
+        assert [passes(method, number) for number in range(len(values))] == expected
+
+
+@dataclass
+class Line:
+    quantity: PositiveInt
+    parts: "list[Line]" = field(default_factory=list)
+
+
+@event
+class Paid:
+    cents: PositiveInt
+
+
+class Account(Actor[str], emits=[Paid]):
+    unset: PositiveInt = 0
+    cents: Annotated[int, Ge(0)] = index(0, ordered=True)
+    names: Annotated[list[str], MaxLen(1)] = field(default_factory=list)
+    stock: Table[str, PositiveInt] = field(default_factory=Table)
+    lines: list[Line] = field(default_factory=list)
+
+    @command
+    def do(self, statement: str) -> None:
+        exec(statement, globals(), {"self": self})  # noqa: S102
+
+    @command
+    def order(self, lines: list[Line], count: Annotated[int, msgspec.Meta(gt=0)] = 1) -> None: ...
+
+    @query
+    def balance(self) -> int:
+        return self.cents
+
+
+@pytest.mark.parametrize(
+    ("statement", "problem"),
+    [
+        ("self.cents -= 1", r"'a'\.cents: it must be at least 0, and is -1"),
+        (
+            "self.names.append('a'); self.names.append('b')",
+            "names: it must have a length of at most 1",
+        ),
+        ("self.stock['a'] = 0", r"stock\['a'\]: it must be greater than 0"),
+        ("self.lines[0].quantity = 0", r"lines\[0\]\.quantity: it must be greater"),
+        ("self.context.emit(Paid(0))", r"Paid\.cents must be greater than 0"),
+    ],
+)
+def test_a_violation_fails_its_command_and_names_the_new_value(statement, problem):
+    account = Folded(App(actors=[Account])).at(Account, "a")
+    account.do("self.lines.append(Line(1)); self.cents -= 5; self.cents += 5")
+    with pytest.raises(ActorFailed, match=problem):
+        account.do(statement)
+
+
+def test_an_argument_is_rejected_with_its_path():
+    account = Folded(App(actors=[Account])).at(Account, "a")
+    with pytest.raises(Rejected, match=r"lines\[0\]\.parts\[0\]\.quantity must be greater than 0"):
+        account.order([Line(1, [Line(0)])])
+    with pytest.raises(Rejected, match="count must be greater than 0, and is 0"):
+        account.do("self.order([], 0)")
+
+
+def test_older_logs_replay_without_constraints_and_their_data_is_reported():
+    app = App(actors=[Account])
+    fold = Folded(app, rules=6, strict=False)
+    fold.at(Account, "a").do("self.unset = 1; self.cents = -5; self.order([Line(0)], 0)")
+    with pytest.warns(AppWarning, match=r"W303 Account 'a'\.cents must be at least 0"):
+        fold.apply(EntryKind.UPGRADE, BuildRecord("", NEWEST).encode())
+    fold.at(Account, "a").do("self.names.append('fine')")
+    assert fold.at(Account, "a").balance() == -5
+    with pytest.raises(ActorFailed, match="at least 0"):
+        fold.at(Account, "a").do("self.cents -= 1")
+
+
+def test_metadata_that_is_not_enforced_gets_a_warning():
+    class Tidy(Actor[str]):
+        @command
+        def rename(self, name: pydantic.constr(strip_whitespace=True, strict=True)) -> None: ...
+
+    with pytest.warns(AppWarning, match=r"W302 Tidy\.rename\.name: .*strip_whitespace") as warned:
+        Folded(App(actors=[Tidy])).at(Tidy, "a").rename(" a")
+    assert warned[0].message.file == __file__
