@@ -40,6 +40,7 @@ from .schema.aliases import without_alias
 from .schema.class_scope import referent, signature_of
 from .schema.default_values import with_own_defaults
 from .schema.field_rules import check_body, check_fields, check_types
+from .schema.refusals import all_at_once, going_on
 from .versions import Versions, check_version, upcasters, versions_of
 
 C = TypeVar("C", bound=type)
@@ -247,6 +248,11 @@ def state(cls: C, /) -> C:
         cents: int = 0
     ```
     """
+    return _define_state(cls)
+
+
+@all_at_once()
+def _define_state(cls: C) -> C:
     check_body(cls, "state")
     for name, _, _ in upcasters(cls):
         raise DefinitionError(
@@ -309,6 +315,7 @@ def actor(
         raise DefinitionError(f"@actor(key={key!r}): {KEY_RULE}")
     check_version(version, oldest, f"@actor(id={id}, ")
 
+    @all_at_once()
     def decorate(cls: C) -> C:
         defined: Any = define_actor(cls, key, emits, eq=True, transform=_with_required_defaults)
         set_class_guard(defined, allow, key)
@@ -337,7 +344,8 @@ def define_actor(
     owner = defined.__qualname__
     check_fields(defined, owner)
     check_types(defined)
-    check_factories(defined)
+    with going_on():
+        check_factories(defined)
     for event in emits:
         if not is_message(event):
             raise DefinitionError(f"{owner}: emits {event!r}, which is not a @message class")

@@ -35,6 +35,7 @@ from .protocol.rules import Definitions, Rules
 from .rejections import name_of
 from .schema.field_rules import check_types
 from .schema.hooks import state_decoder
+from .schema.refusals import all_at_once, stop_if_refused
 from .schema.required_fields import check_fields_get_values
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
@@ -44,7 +45,6 @@ from .schema.routes import (
     Route,
     decode_key,
     encode_body,
-    encode_key,
     known_fields_only,
     reply_types,
 )
@@ -101,6 +101,12 @@ class App:
         self.web = tuple(dict.fromkeys((*listed, *marked)))
         self.imports = tuple(map(message_class, imports))
         self._written: App | None = None
+        with all_at_once():
+            for cls in (*(cls for cls, _ in self._contents.actors), *self._contents.messages):
+                check_types(cls, is_last_try=True)
+            for cls, declared in self._contents.actors:
+                check_fields_get_values(cls, any(method.creates for method in declared.methods))
+            stop_if_refused()
         self._connect(assign({}, self.claims))
         if Definitions.are_checked:
             self.shapes.check_holds_no_actors()
@@ -312,7 +318,7 @@ class App:
     def encode_key(self, target: type, key: Key) -> bytes:
         """Encode a key for an actor class, or for the actor that handles a message class."""
         actor = self._types.get(target) or self.route_for(target).actor
-        return encode_key(actor.key, key)
+        return actor.encode_key(key)
 
     def decode_key(self, actor_type_id: int, encoded: bytes) -> Key:
         """The key of an actor of this type."""
@@ -340,7 +346,6 @@ class App:
         other = self.actor_types.get(id)
         if other is not None:
             raise DefinitionError(f"actors {other.name} and {cls.__qualname__} share id {other.id}")
-        check_types(cls, is_last_try=True)
         emits = {event: self._add_message(event) for event in declared.emits}
         actor = ActorType(
             id,
@@ -354,7 +359,6 @@ class App:
             cls is self._contents.keyless,
             any(method.creates for method in declared.methods),
         )
-        check_fields_get_values(cls, actor.is_created_explicitly)
         self.actor_types[id] = actor
         self._types[cls] = actor
         for method in declared.methods:

@@ -48,7 +48,8 @@ from .private_events import AUDIENCE_BYTES_MAX, encode_audience
 from .protocol.failure import Undecodable, WrongValue
 from .protocol.rules import FIRST, Rules
 from .schema.constraints import checker
-from .schema.routes import ActorType, Key, Route, decode_key, encode_body, encode_key
+from .schema.routes import ActorType, Key, Route, encode_body, encode_key
+from .schema.text_keys import key_as_sent
 
 if TYPE_CHECKING:
     from .app import App
@@ -207,7 +208,7 @@ class Context:
     def key(self) -> Key:
         """The key of this actor."""
         assert self._actor is not None
-        return decode_key(self._actor.key, self._key)
+        return self._actor.decode_key(self._key)
 
     @property
     def caller(self) -> str | None:
@@ -448,6 +449,7 @@ class Context:
         route, body = self._encode_outgoing(command, "on_returned")
         if not CLUSTER_NAME.fullmatch(cluster):
             raise ContextMisuse(f"post to {cluster!r}: {CLUSTER_NAME_RULE}")
+        key = key_as_sent(route.message, key) if self._rules.enums_as_keys else key
         if type(key) not in KEY_TYPES.values() or (type(key) is UUID and not self._rules.uuid_keys):
             raise ContextMisuse(f"a key is str, int or bytes, not {type(key).__name__}")
         if not self._state.streams.has_room_for(hold_name(cluster), with_reserve=self._has_reserve):

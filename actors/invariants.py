@@ -21,7 +21,7 @@ from attrs import frozen
 from . import _native
 from .errors import ActorsError, DefinitionError
 from .protocol.plain_text import str_of
-from .schema.routes import ActorType, Key, decode_key, encode_key
+from .schema.routes import ActorType, Key
 
 if TYPE_CHECKING:
     from .app import App
@@ -110,14 +110,14 @@ class Actors(Mapping[Key, Any]):
     state: "State"
 
     def __getitem__(self, key: Key) -> Any:
-        encoded = encode_key(self.actor.key, key)
+        encoded = self.actor.encode_key(key)
         try:
             return _with_key(self.state.actors[self.actor.id][encoded], encoded)
         except KeyError:
             raise NoSuchKey(f"there is no {self.actor.name} {key!r}") from None
 
     def __iter__(self) -> Iterator[Key]:
-        return (decode_key(self.actor.key, key) for key in self.state.actors[self.actor.id])
+        return (self.actor.decode_key(key) for key in self.state.actors[self.actor.id])
 
     def __len__(self) -> int:
         return len(self.state.actors[self.actor.id])

@@ -27,6 +27,7 @@ from .codec.message_codec import FIELDS_MAX
 from .errors import DefinitionError
 from .schema.default_values import with_own_defaults
 from .schema.field_rules import check_body, check_fields, check_types
+from .schema.refusals import all_at_once
 from .versions import Versions, check_version, versions_of
 
 Reply_co = TypeVar("Reply_co", covariant=True)
@@ -143,6 +144,7 @@ def former_names(was: str | Iterable[str]) -> tuple[str, ...]:
     return (was,) if isinstance(was, str) else tuple(was)
 
 
+@all_at_once()
 def make_message(
     cls: C, id: int | None, names: tuple[str, ...], version: int = 0, oldest: int = 0
 ) -> C:

@@ -59,7 +59,7 @@ from .protocol.slot_layout import (
     parse_event,
 )
 from .rejections import decode_rejection
-from .schema.routes import Key, encode_body, encode_key, key_and_message, reply_types
+from .schema.routes import Key, encode_body, key_and_message, reply_types
 from .snapshot.reader import LoadBuild
 from .transaction.conversion import warn_of_subclasses
 
@@ -364,7 +364,7 @@ class Folded:
             encode_request(command)  # It raises as a client does.
             with _issuing_warnings():
                 warn_of_subclasses(command)
-        encoded = encode_key(self.app.route_for(type(command)).actor.key, key)
+        encoded = self.app.route_for(type(command)).actor.encode_key(key)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1
         if self.app.is_query(type(command)):
             caller_bytes = caller.encode()
@@ -424,7 +424,7 @@ class Folded:
     def quarantine(self, cls: type, key: Key) -> str | None:
         """Why this actor is quarantined; None if it is not."""
         actor = self.app.actor_type(cls)
-        quarantine = self.machine.state.quarantined.get((actor.id, encode_key(actor.key, key)))
+        quarantine = self.machine.state.quarantined.get((actor.id, actor.encode_key(key)))
         return None if quarantine is None else self._describe(quarantine)
 
     def _describe(self, quarantine: Quarantine) -> str:

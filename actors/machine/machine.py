@@ -38,7 +38,7 @@ from ..protocol.build_record import BuildRecord, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
 from ..protocol.system_requests import SYSTEM
-from ..schema.routes import Key, Route, encode_key
+from ..schema.routes import Key, Route
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
 from . import adoption, build_change, quarantines, sweeps, upgrade_checks
@@ -584,7 +584,7 @@ class Machine:
     def instance(self, cls: type, key: Key) -> Any:
         """The live actor, for tests and tools, which must not change it; KeyError if none."""
         actor = self.app.actor_type(cls)
-        encoded = encode_key(actor.key, key)
+        encoded = actor.encode_key(key)
         instance = self.state.actors[actor.id][encoded]
         if isinstance(instance, _native.ActorBase):
             _native.set_key(instance, encoded)
@@ -593,7 +593,7 @@ class Machine:
     def describe(self, cls: type, key: Key) -> dict[str, Any]:
         """An actor as plain values, ready for JSON; KeyError if there is none."""
         actor = self.app.actor_type(cls)
-        return inspection.describe(actor, encode_key(actor.key, key), self.state)
+        return inspection.describe(actor, actor.encode_key(key), self.state)
 
     def _fire_timers(self) -> None:
         state, timers = self.state, self.state.timers

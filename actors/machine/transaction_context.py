@@ -36,7 +36,6 @@ from ..schema.routes import (
     Route,
     decode_key,
     encode_body,
-    encode_key,
     key_and_message,
 )
 from ..transaction.conversion import Creation, warn_of_subclasses
@@ -191,13 +190,13 @@ class TransactionContext(Context):
             raise ContextMisuse(f"{error}: list it in App(actors=[...])") from None
 
     def _encode_key(self, actor: ActorType, key: Key) -> bytes:
-        return self._check_key(encode_key(actor.key, key))
+        return self._check_key(actor.encode_key(key, takes_enums=self._rules.enums_as_keys))
 
     def _exists(self, cls: type, key: Key) -> bool:
         if subclasses := self._subclasses(cls):
             return any(self._exists(subclass, key) for subclass in subclasses)
         actor = self._actor_type(cls)
-        encoded = encode_key(actor.key, key)
+        encoded = actor.encode_key(key, takes_enums=self._rules.enums_as_keys)
         self._note_read(actor, encoded)
         return encoded in self._state.actors[actor.id]
 
@@ -255,6 +254,11 @@ class TransactionContext(Context):
             self._exists_already(actor, key)
         if state.actors_count >= self._limits.actors_max:
             raise Rejected("there are too many actors")
+        if actor.has_text_keys:
+            try:
+                actor.decode_key(key)
+            except ValueError as error:
+                raise Rejected(str(error)) from None
         instance = _native.create_in_mode(self._call_mode, actor.create)
         shape = self._app.shapes.classes[actor.cls]
         Creation.actor = actor.cls

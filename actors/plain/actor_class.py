@@ -29,14 +29,15 @@ from .. import _native
 from ..access import Allow, set_class_guard
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..context import Context
-from ..errors import DefinitionError
 from ..message import check_id, former_names, is_message, message_class
 from ..protocol.rules import Definitions
 from ..schema.aliases import has_default, without_alias
 from ..schema.class_scope import signature_of
 from ..schema.default_values import with_own_defaults
 from ..schema.field_rules import check_nothing_cached
+from ..schema.refusals import all_at_once, going_on, refuse
 from ..schema.routes import decode_key
+from ..schema.text_keys import text_key_for
 from ..versions import check_version, versions_of
 from . import inheritance
 from .methods import make_method
@@ -52,6 +53,7 @@ class ActorClass(ABCMeta):
     __instancecheck__ = type.__instancecheck__
     __subclasscheck__ = type.__subclasscheck__
 
+    @all_at_once()
     def __new__(
         cls,
         name: str,
@@ -74,22 +76,21 @@ class ActorClass(ABCMeta):
         check_id(id, where)
         check_version(version, oldest, where)
         check_nothing_cached(written)
-        key = _key_type(written)
+        text_key = text_key_for(without_alias(_key_hint(written)), name)
+        key = str if text_key else _key_type(written)
         defined: Any = define_actor(written, key, tuple(emits), eq=False, transform=_fields)
         inheritance.keep_state_in_slots(defined)
         if not inheritance.enforces_abstract_methods(defined):
             defined.__abstractmethods__ = frozenset()
         for mixin in filter(inheritance.is_mixin, defined.__mro__):
             _declare_timers(mixin)
-        for reserved in set(RESERVED) & {*namespace, *attrs.fields_dict(defined)}:
-            raise DefinitionError(
-                f"{name}.{reserved}: every Actor has this name already; choose another"
-            )
+        for reserved in sorted(set(RESERVED) & {*namespace, *attrs.fields_dict(defined)}):
+            refuse(f"{name}.{reserved}: every Actor has this name already; choose another")
         if "__classcell__" in namespace:
             namespace["__classcell__"].cell_contents = defined
         names = (name, *former_names(was))
         methods = tuple(_methods(defined, names, key))
-        defined.__key_type__ = key
+        defined.__key_type__ = text_key or key
         set_class_guard(defined, allow, key)
         defined.at = vars(_native.ActorBase)["at"].__get__(
             None, defined
@@ -161,12 +162,13 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
         posted = cast(object, mark.message)
         if isinstance(posted, FunctionType):  # `@returned(credit)`, in the class of `credit`.
             mark = attrs.evolve(mark, message=message_class(getattr(cls, posted.__name__, posted)))
-        if mark.is_plain or (mark.is_plain is None and not _takes_message(function)):
-            method: Any = make_method(cls, name, function, mark, names, key)
-            setattr(cls, name, method)
-            yield method.declared
-        else:
-            yield checked_method(cls, name, function, mark, key, context_is_optional=True)
+        with going_on():
+            if mark.is_plain or (mark.is_plain is None and not _takes_message(function)):
+                method: Any = make_method(cls, name, function, mark, names, key)
+                setattr(cls, name, method)
+                yield method.declared
+            else:
+                yield checked_method(cls, name, function, mark, key, context_is_optional=True)
 
 
 def _takes_message(function: FunctionType) -> bool:

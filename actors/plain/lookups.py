@@ -18,7 +18,8 @@ from .. import _native
 from ..errors import ContextMisuse, LimitExceeded
 from ..machine_state.state import State
 from ..protocol.plain_text import shown
-from ..schema.routes import ActorType, encode_key
+from ..schema.routes import ActorType
+from ..schema.text_keys import text_of_key
 from ..transaction.shapes import field_names
 from .indexes import END, PRESENT, is_nan, sortable_key
 
@@ -88,7 +89,7 @@ def _comparable(value: Any) -> Any:
 def _sorted(actors: list[Any], field: str, is_backward: bool, after: Any) -> list[Any]:
     def rank(value: Any, key: Any) -> tuple[Any, ...]:
         _check_has_order(field, value)
-        return value is not None, _comparable(value), key
+        return value is not None, _comparable(value), text_of_key(key)
 
     def rank_of(actor: Any) -> tuple[Any, ...]:
         return rank(getattr(actor, field) if field else None, actor.key)
@@ -128,6 +129,8 @@ class Lookup:
         """See `Actor.find`."""
         conditions = [self._condition(name, value) for name, value in filters.items()]
         field, is_backward = (order_by or "").removeprefix("-"), (order_by or "").startswith("-")
+        if self.actor.has_text_keys and field in ("", "key"):
+            after = text_of_key(after)  # A key may be a pair itself.
         if field == "key":  # Ties are ordered by key anyway.
             field, after = "", after[1] if _is_pair(after) else after
         elif order_by is not None:
@@ -226,7 +229,7 @@ class Lookup:
         left, batch = self.scan_max, limit or FEW
         while start < end:
             if after is not None:
-                key = sortable_key(self.actor.key, encode_key(self.actor.key, after[1]))
+                key = sortable_key(self.actor.key, self.actor.encode_key(after[1]))
                 first, above = self._bounds(name, after[0])
                 if is_backward:
                     end = min(end, first + key, above)

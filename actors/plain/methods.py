@@ -338,9 +338,8 @@ def _with_constraints(
     function: Callable[..., Any], signature: inspect.Signature, message: type
 ) -> Callable[..., Any]:
     """Rejects a call whose arguments violate a constraint, as its message would be."""
-    with suppress(
-        NameError, AttributeError, ImportError
-    ):  # A type that is not defined yet may have some.
+    # A type that is not defined yet may have some. One that is refused has been reported.
+    with suppress(NameError, AttributeError, ImportError, TypeError):
         if checker(message, True) is None:
             return function
     skipped = len(signature.parameters) - len(field_names(message))

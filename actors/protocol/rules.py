@@ -154,6 +154,8 @@ class Rules:
     Before, only those of `msgspec.Meta` were checked, and not in a call of a method."""
     deques_encoded = Rule(7)
     """A deque is encoded as a list. Before, it failed its command."""
+    enums_as_keys = Rule(7)
+    """A handler may give a member of a string enum as a `str` key. Before, that failed its command."""
 
 
 def __getattr__(name: str) -> int:

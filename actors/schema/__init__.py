@@ -9,6 +9,8 @@ aliases.py               what the alias of a `type` statement stands for
 default_values.py        gives each object its own copy of a default value
 required_fields.py       actors' fields without a default
 hooks.py                 what `__post_init__` may change when an object is decoded
+refusals.py              reports all that is wrong with the classes at once
+text_keys.py             tuples and enums as the keys of actors
 routes.py                which method handles a message, and how keys are encoded
 resp_commands.py         the commands that an app offers to Redis clients
 schema.py                builds the schema

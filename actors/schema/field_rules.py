@@ -24,6 +24,7 @@ from ..table import Table, table_hint
 from .annotations import GENERIC, generic_field, prepare_annotations
 from .class_scope import own_annotations
 from .default_values import DefaultValue, can_change
+from .refusals import going_on, refuse
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
 
@@ -61,7 +62,7 @@ def check_body(cls: type, kind: str) -> None:
             continue
         if callable(value) or hasattr(value, "__get__"):
             continue
-        raise DefinitionError(
+        refuse(
             f"{name}.{attribute} has no annotation, so it would not be encoded; "
             f"write `{attribute}: <type> = ...`, or ClassVar for a constant"
         )
@@ -78,23 +79,23 @@ def _is_constant(cls: type, name: str) -> bool:
 def check_fields(cls: type, owner: str) -> None:
     """Refuse attrs fields that do not survive serialization. `owner` is for the error message."""
     if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
-        raise DefinitionError(f"{owner}: cache_hash breaks a decoded object; remove it")
+        refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
     if "__del__" in vars(cls):
-        raise DefinitionError(f"{owner}: __del__ runs at moments that differ; remove it")
+        refuse(f"{owner}: __del__ runs at moments that differ; remove it")
     for field in attrs.fields(cls):
         where = f"{owner}.{field.name}"
         if field.converter is not None:
-            raise DefinitionError(f"{where}: converters do not run on decoding; convert outside")
+            refuse(f"{where}: converters do not run on decoding; convert outside")
         # attrs has the same type for a field that is annotated with `None`.
         if field.type is None and all(field.name not in own_annotations(c) for c in cls.__mro__):
-            raise DefinitionError(f"{where} has no annotation; write `{field.name}: <type>`")
+            refuse(f"{where} has no annotation; write `{field.name}: <type>`")
         if Definitions.are_checked and can_change(field.default):
-            raise DefinitionError(
+            refuse(
                 f"{where}: all objects would share this default; make the class with @state, or write "
                 f"attrs.field(factory=...)"
             )
         if not field.init:
-            raise DefinitionError(f"{where}: init=False is reset on decoding; remove it")
+            refuse(f"{where}: init=False is reset on decoding; remove it")
 
 
 def check_nothing_cached(cls: type) -> None:
@@ -102,7 +103,7 @@ def check_nothing_cached(cls: type) -> None:
     for base in cls.__mro__:
         for name, value in vars(base).items():
             if isinstance(value, cached_property):
-                raise DefinitionError(
+                refuse(
                     f"{cls.__qualname__}.{name}: a cached value is not kept, so replicas would "
                     "differ; use @property, or a field"
                 )
@@ -112,9 +113,10 @@ def _check_dataclass(cls: Any) -> None:
     owner = cls.__qualname__
     check_nothing_cached(cls)
     if "__del__" in vars(cls):
-        raise DefinitionError(f"{owner}: __del__ runs at moments that differ; remove it")
+        refuse(f"{owner}: __del__ runs at moments that differ; remove it")
 
 
+@going_on()
 def check_types(cls: type, *, is_last_try: bool = False) -> None:
     """Check the types of all fields, recursively. Until the last try, some may be undefined."""
     seen: set[type] = set()
@@ -165,7 +167,7 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
             raise DefinitionError(f"{where}: a NamedTuple cannot hold itself; use a dataclass")
         for field in () if info.cls in seen else info.fields:
             seen.add(info.cls)
-            _check_type(field.type, f"{info.cls.__qualname__}.{field.name}", seen)
+            _check_field(info.cls, field, seen)
         return
     if isinstance(info, msgspec.inspect.DataclassType):
         if info.cls in seen:
@@ -182,7 +184,7 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
                 raise DefinitionError(
                     f"{info.cls.__qualname__}.{field.name}: the default is a dict; write `= Table()`"
                 )
-            _check_type(field.type, f"{info.cls.__qualname__}.{field.name}", seen)
+            _check_field(info.cls, field, seen)
         return
     if isinstance(info, SETS):
         _check_type(info.item_type, where, seen)
@@ -213,6 +215,17 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         raise DefinitionError(f"{where}: {name.removesuffix('Type')} is refused: {remedy}")
     for part in parts:
         _check_type(part, where, seen)
+
+
+@going_on()
+def _check_field(cls: type, field: msgspec.inspect.Field, seen: set[type]) -> None:
+    where = f"{cls.__qualname__}.{field.name}"
+    try:
+        _check_type(field.type, where, seen)
+    except DefinitionError as error:
+        if not get_origin(cls) and generic_field(cls) == where:
+            raise DefinitionError(f"{where}: {GENERIC}") from error
+        raise
 
 
 def _holds(info: msgspec.inspect.Type, cls: type, above: tuple[object, ...] = ()) -> bool:

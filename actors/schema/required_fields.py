@@ -13,8 +13,8 @@ from msgspec import inspect
 from ..codec.containers import DequeType, MappingType, NamedTupleType
 from ..codec.field_types import BY_INFO
 from ..codec.unions import expanded
-from ..errors import DefinitionError
 from ..table import Table, table_hint
+from .refusals import refuse
 
 NOT_SET = "the field has no default, and the creating command has not set it"
 ZEROS: dict[type, object] = {
@@ -48,13 +48,10 @@ def required_fields(cls: type) -> list[str]:
 
 def check_fields_get_values(cls: type, is_created_explicitly: bool) -> None:
     """Refuse an actor class that would be created with nothing in a field."""
-    if (names := required_fields(cls)) and not is_created_explicitly:
-        raise DefinitionError(
-            "\n".join(
-                f"{cls.__qualname__}.{name} needs a default, since the first command for a key "
-                "creates its actor; or set it in a @command(creates=True)"
-                for name in names
-            )
+    for name in () if is_created_explicitly else required_fields(cls):
+        refuse(
+            f"{cls.__qualname__}.{name} needs a default, since the first command for a key "
+            "creates its actor; or set it in a @command(creates=True)"
         )
 
 

@@ -6,6 +6,7 @@ and the machine, so none of those depends on the App.
 
 import sys
 from collections.abc import Callable
+from enum import Enum
 from functools import partial
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
@@ -25,6 +26,7 @@ from ..versions import Versions
 from .aliases import without_alias
 from .class_scope import referent, type_parameters
 from .required_fields import UNSET, blank_actor, required_fields
+from .text_keys import TextKey, text_key_of, text_of_key
 
 Key = str | int | bytes | UUID
 Decode = Callable[[bytes], Any]
@@ -59,7 +61,7 @@ def encode_key(kind: type, key: Key) -> bytes:
     return key.bytes if isinstance(key, UUID) else key
 
 
-def decode_key(kind: type, encoded: bytes) -> Key:
+def decode_key(kind: type | TextKey, encoded: bytes) -> Key:
     """Decode a key. Raises ValueError if the bytes are not a valid key of this kind."""
     if kind is str:
         return encoded.decode()
@@ -71,7 +73,7 @@ def decode_key(kind: type, encoded: bytes) -> Key:
         if len(encoded) != KEY_UUID_BYTES:
             raise ValueError("a UUID key has 16 bytes")
         return UUID(bytes=encoded)
-    return encoded
+    return kind.decode(encoded.decode()) if isinstance(kind, TextKey) else encoded
 
 
 @attrs.frozen(eq=False)
@@ -104,6 +106,24 @@ class ActorType:
     def _creator(self) -> Callable[[], Any]:
         unset = dict.fromkeys(required_fields(self.cls), UNSET)
         return partial(self.cls, **unset) if unset else self.cls
+
+    def encode_key(self, key: Any, *, takes_enums: bool = True) -> bytes:
+        """The bytes of a key as Python code gives it. Raises TypeError for another type."""
+        if type(key) is not self.key:
+            if text_key := text_key_of(self.cls):
+                key = text_key.text(key)
+            elif takes_enums and isinstance(key, Enum) and isinstance(key, str):
+                key = text_of_key(key)
+        return encode_key(self.key, key)
+
+    def decode_key(self, encoded: bytes) -> Any:
+        """A key as its actor sees it. Raises ValueError if the bytes are not one."""
+        return decode_key(text_key_of(self.cls) or self.key, encoded)
+
+    @property
+    def has_text_keys(self) -> bool:
+        """Whether its keys are tuples or enums, which not every string stands for."""
+        return text_key_of(self.cls) is not None
 
     def blank(self) -> Any:
         """An actor in place of one whose state is lost."""

@@ -35,6 +35,7 @@ from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
 from ..schema.constraints import KEY
 from ..schema.routes import NO_KEY, Key, Route, decode_key, encode_body, reply_types
+from ..schema.text_keys import text_key_of, text_of_key
 from ..table import dict_hint
 from ..testing import START_NS
 from ..transaction.shapes import hint_of
@@ -139,6 +140,8 @@ class Generator:
         """The keys that clients use for the actors of a route."""
         if route.actor.is_keyless:
             return (NO_KEY,)
+        if route.actor.name not in self._keys and (text_key := text_key_of(route.actor.cls)):
+            return [*dict.fromkeys(map(text_of_key, self._pool(text_key.hint)))][:ITEMS_MAX]
         return self._keys.get(route.actor.name) or KEYS[route.actor.key]
 
     def simpler(self, message: Any) -> Iterator[Any]:
@@ -226,7 +229,7 @@ class Generator:
             return key
         if rng.random() < 0.5 and (existing := self._run.existing_keys(actor)):
             return decode_key(actor.key, self._mostly_recent(existing))
-        return self._maybe_known(key)
+        return key if actor.has_text_keys else self._maybe_known(key)
 
     def _maybe_known(self, value: Key) -> Key:
         """This value, or an id of its type from the current history. A UUID cannot be guessed."""

@@ -28,6 +28,12 @@ static int undo_write(struct change *change)
     return done;
 }
 
+static int check_constraint(struct check *check, struct change *change)
+{
+    change->is_pending = 0;
+    return check_container(check, ((struct table *)change->owner)->shape, change->owner);
+}
+
 static int check_entry(struct check *check, struct change *change)
 {
     const struct shape *shape = ((struct table *)change->owner)->shape;
@@ -38,7 +44,7 @@ static int check_entry(struct check *check, struct change *change)
         PyErr_SetString(PyExc_TypeError, "a key has another type than declared");
         return 0;
     }
-    return is_valid;
+    return is_valid && check_container(check, shape, change->owner);
 }
 
 static int adopt_written(struct undo_log *log, struct change *change)
@@ -71,8 +77,8 @@ static int undo_clear(struct change *change)
 }
 
 static const struct change_kind written = {.undo = undo_write, .check = check_entry, .adopt = adopt_written};
-static const struct change_kind removed = {.undo = undo_removal, .finish = release_positions};
-static const struct change_kind cleared = {.undo = undo_clear};
+static const struct change_kind removed = {.undo = undo_removal, .check = check_constraint, .finish = release_positions};
+static const struct change_kind cleared = {.undo = undo_clear, .check = check_constraint};
 
 static struct change *log_record(const struct change_kind *kind, PyObject *table, PyObject *key, struct record *record)
 {
@@ -99,7 +105,7 @@ int log_table_write(PyObject *table, PyObject *key, unsigned int key_kind, struc
     if (!change)
         return 0;
     change->removed = !(kinds[key_kind] & shape->parts[0].shape->holds); /* the key is wrong */
-    if (change->removed || !is_settled(shape->parts[1].shape, value))
+    if (change->removed || shape->constraint || !is_settled(shape->parts[1].shape, value))
         set_pending(change, value);
     return 1;
 }
@@ -112,6 +118,7 @@ int log_table_removal(PyObject *table, PyObject *key, struct record *record)
         return 0;
     change->at = record - items->records;
     change->removed = !items->keeps_positions; /* it is the first */
+    change->is_pending = ((struct table *)table)->shape->constraint != NULL;
     items->keeps_positions = 1;
     return 1;
 }
@@ -124,6 +131,7 @@ int log_table_clear(PyObject *table)
         Py_XDECREF(new_before);
         return 0;
     }
+    change->is_pending = ((struct table *)table)->shape->constraint != NULL;
     table_swap(table, change->old = new_before);
     return 1;
 }

@@ -21,6 +21,7 @@ from attrs import define, frozen
 
 from ...actors import App
 from ...actors.lazy_imports import import_own_modules
+from ...actors.schema.refusals import Refused, all_at_once
 from ...actors.settings import AppSettings, use_settings
 from ..errors import OperatorError
 from ..replica.settings_file import SettingsFile
@@ -125,7 +126,8 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
         sys.path.insert(0, where)
     importlib.invalidate_caches()
     try:
-        module = importlib.import_module(name)
+        with all_at_once(with_lines=True):
+            module = importlib.import_module(name)
         import_own_modules([vars(module)])
         return module
     except ModuleNotFoundError as error:
@@ -137,6 +139,16 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
             f"There is no module {error.name} in {where} nor among the installed packages: "
             "go to the directory that holds it, or correct its name."
         ) from None
+    except Refused as error:
+        for known, module in list(sys.modules.items()):  # As if their imports had failed.
+            if known == name or f"({getattr(module, '__dict__', {}).get('__file__')}:" in str(
+                error
+            ):
+                del sys.modules[known]
+        problems = str(error).replace("\n", "\n  ")
+        separator = "\n  " if "\n" in problems else " DefinitionError: "
+        message = f"Module {name} cannot be imported:{separator}{problems}. {failure_hint}"
+        raise OperatorError(message.rstrip()) from None
     except Exception as error:  # noqa: BLE001 - whatever the app's own code raises
         hint = f" {failure_hint}" if failure_hint else ""
         raise OperatorError(f"Module {name} cannot be imported: {_where(error)}.{hint}") from None

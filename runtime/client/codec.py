@@ -39,6 +39,7 @@ from ...actors.protocol.system_requests import SYSTEM
 from ...actors.rejections import decode_rejection
 from ...actors.schema.annotations import prepare_annotations
 from ...actors.schema.routes import Key, decode_key, encode_body, encode_key, reply_types
+from ...actors.schema.text_keys import key_as_sent, text_key_of
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
 from .errors import Unreadable, failure_of
@@ -192,6 +193,7 @@ class Codec:
 
     def _encode(self, key: Key, message: Command[Any], is_query: bool) -> Request:
         """Encode any message in Python, and add a route for the next one of its class."""
+        key = key_as_sent(type(message), key)
         encoded, cls = call(key, message), type(message)
         id, version, key_type = encoded.message_id, encoded.version, encoded.key_type
         is_unknown = key_type.startswith(NAMED)
@@ -218,6 +220,7 @@ def call(key: Key, message: Command[Any]) -> Call:
     """
     cls = type(message)
     id, version = _id_and_version(cls)
+    key = key_as_sent(cls, key)
     kind = type(key)
     if isinstance(key, int) and not -(1 << 63) <= key < 1 << 63:
         raise OverflowError(f"the key {key} does not fit into 64 bits")
@@ -369,6 +372,8 @@ class EventFilter:
         if declared is None and key is not None:
             raise TypeError("key= needs the actor's class too: pass it as actor=")
         kind = declared.key if declared else bytes
+        if key is not None and (text_key := text_key_of(actor)):
+            key = text_key.text(key)
         encoded = b"" if key is None else encode_key(kind, key)
         actor_type = (declared.id or 0) if declared else 0
         names = [message_names(each)[0] for each in classes if message_id(each) is None]

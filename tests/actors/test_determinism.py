@@ -44,6 +44,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("codec/unions.py", "datetime"),
     ("schema/annotations.py", "datetime"),
     ("schema/collection_hints.py", "datetime"),
+    ("schema/text_keys.py", "datetime"),
     ("schema/required_fields.py", "datetime"),
     ("determinism/secure_random.py", "random"),  # Only the base class, with a replicated key.
     # It intercepts these modules' functions in handlers.

@@ -21,10 +21,11 @@ from uuid import UUID
 from attrs import define, evolve, field
 from msgspec import inspect as info
 
-from ...actors.codec.containers import described, is_collection
+from ...actors.codec.containers import NamedTupleType, described, is_collection
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.codec.set_order import in_order
+from ...actors.schema.constraints import all_members
 from ...actors.table import Table, table_hint
 from .names import Names
 from .numbers import DIGITS_MAX, Array, exact_decimals, floats, integers, pa, rounded_decimals
@@ -175,7 +176,11 @@ class Converter:
                 dicts = self.checked(values, (dict, Table), label)
                 flat_keys, flat_values = items_of(dicts)
                 # The keys of a MAP must be distinct, so none is rounded.
-                keys = evolve(self, is_computed=False).array(kind.key_type, flat_keys, label, outer)
+                # JSON has no names for keys that are structs.
+                inside = (member.info for member in all_members(kind.key_type))
+                is_named = any(isinstance(part, NamedTupleType) for part in inside)
+                key_type = JSON if is_named else kind.key_type
+                keys = evolve(self, is_computed=False).array(key_type, flat_keys, label, outer)
                 items = self.array(kind.value_type, flat_values, label, outer)
                 if not keys.null_count and not _has_nan(keys):
                     return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))

@@ -102,7 +102,7 @@ class Account(Actor[str], emits=[Paid]):
     unset: PositiveInt = 0
     cents: Annotated[int, Ge(0)] = index(0, ordered=True)
     names: Annotated[list[str], MaxLen(1)] = field(default_factory=list)
-    stock: Table[str, PositiveInt] = field(default_factory=Table)
+    stock: Annotated[Table[str, PositiveInt], MaxLen(1)] = field(default_factory=Table)
     lines: list[Line] = field(default_factory=list)
 
     @command
@@ -125,6 +125,7 @@ class Account(Actor[str], emits=[Paid]):
             "self.names.append('a'); self.names.append('b')",
             "names: it must have a length of at most 1",
         ),
+        ("self.stock.update(a=1, b=1)", "stock: it must have a length of at most 1"),
         ("self.stock['a'] = 0", r"stock\['a'\]: it must be greater than 0"),
         ("self.lines[0].quantity = 0", r"lines\[0\]\.quantity: it must be greater"),
         ("self.context.emit(Paid(0))", r"Paid\.cents must be greater than 0"),

@@ -314,3 +314,23 @@ class Log(Actor[str]):
 def test_older_logs_keep_failing_on_a_deque():
     with pytest.raises(ActorFailed, match=r"Encoding objects of type .*deque"):
         Folded(App(actors=[Log]), rules=6).at(Log, "a").reset()
+
+
+def test_a_field_that_an_upgrade_adds_gets_its_declared_type():
+    class Shop(Actor[str]):
+        @command
+        def open(self) -> None: ...
+
+    fold = Scenario(App(actors=[Shop]))
+    fold.at(Shop, "s").open()
+
+    class Shop(Actor[str]):
+        counts: Counter[str] = field(default_factory=dict)
+        corner: Point = (1, 2)
+
+        @command
+        def open(self) -> int:
+            return self.counts["missing"] + self.corner.y
+
+    fold.upgrade(App(actors=[Shop]))
+    assert fold.at(Shop, "s").open() == 2

@@ -26,3 +26,47 @@ def test_a_broken_rule_is_reported_at_the_line_of_the_app(tmp_path, monkeypatch,
         load_app("shelves:app", source.parent)
 
     assert f"({source}:3)" in str(refused.value)
+
+
+SEVERAL = """\
+from functools import cached_property
+from leftfold import Actor, App, command, event
+
+@event
+class Moved:
+    to: complex
+
+class Shelf(Actor[str]):
+    at: int = 0
+    books: object = None
+    count: int
+    label = ""
+
+    @cached_property
+    def size(self) -> int: ...
+
+    @command
+    def put(self, book) -> None: ...
+
+    @command
+    def take(self) -> bytearray: ...
+
+app = App(actors=[Shelf])
+"""
+
+
+def test_everything_that_is_refused_is_reported_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    source = tmp_path / "several.py"
+    source.write_text(SEVERAL)
+
+    with pytest.raises(OperatorError) as refused:
+        load_app("several:app", tmp_path)
+
+    lines = str(refused.value).splitlines()[1:]
+    names = [
+        "Moved.to",
+        *(f"Shelf.{name}" for name in ["size", "label", "books", "at", "put", "take", "count"]),
+    ]
+    assert [line.split()[0].partition(":")[0] for line in lines] == names
+    assert f"({source}:8)" in lines[1]

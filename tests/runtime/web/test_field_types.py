@@ -6,6 +6,7 @@ import json
 import math
 import re
 import subprocess
+from collections import deque
 from dataclasses import make_dataclass
 from decimal import Decimal
 from functools import cache
@@ -92,7 +93,7 @@ def test_a_query_string_can_hold_every_value(at):
         parameter
         for name, value in attrs.asdict(sent, recurse=False).items()
         for parameter in parameters_of(
-            name, fields[name], isinstance(value, list | tuple | set | frozenset)
+            name, fields[name], isinstance(value, list | deque | tuple | set | frozenset)
         )
     ]
     assert encode(message_of_parameters(app.messages[2], parameters)) == encode(sent)

@@ -1,0 +1,130 @@
+"""Tuples and string enums as the keys of actors."""
+
+from enum import Enum, StrEnum
+from typing import NamedTuple
+
+import pytest
+
+from leftfold import (
+    Actor,
+    ActorFailed,
+    App,
+    DefinitionError,
+    Folded,
+    Rejected,
+    command,
+    index,
+    query,
+)
+from leftfold.runtime.client.codec import Codec
+from leftfold.testing import Scenario, simulate
+
+
+class Side(Enum):
+    BUY = "buy"
+    SELL = "sell"
+
+
+class Currency(StrEnum):
+    EUR = "eur"
+
+
+class Cell(NamedTuple):
+    x: int
+    y: int
+
+
+class Level(Actor[tuple[Side, int]]):
+    size: int = index(0, ordered=True)
+
+    @command
+    def add(self, size: int) -> tuple[Side, int]:
+        assert self.key == self.context.key
+        self.size += size
+        Total.at(self.key[0]).size += size
+        return self.key
+
+
+class Total(Actor[Side]):
+    size: int = 0
+
+
+class Tile(Actor[Cell]):
+    @command
+    def east(self) -> int:
+        return Tile.at((self.key.x + 1, self.key.y)).key.x
+
+
+class Pot(Actor[str]):
+    @command
+    def euros(self) -> str:
+        return Pot.at(Currency.EUR).key
+
+
+@query
+def page(order_by: str | None, after: tuple[Side, int]) -> list[int]:
+    cursor = (1, after) if order_by == "size" else after
+    return [level.key[1] for level in Level.find(order_by=order_by, after=cursor)]
+
+
+app = App(actors=[Level, Total, Tile, Pot])
+
+
+def test_handlers_see_the_declared_type_and_tools_a_string():
+    fold = Scenario(app)
+    assert fold.at(Level, (Side.BUY, 7)).add(2) == (Side.BUY, 7)
+    assert fold.at(Tile, Cell(1, 2)).east() == 2
+    fold.restart()
+    fold.at(Level, '["buy",7]').add(3)
+    assert fold.actor(Level, (Side.BUY, 7)).size == fold.actor(Total, Side.BUY).size == 5
+    assert app.schema()["actors"][str(app.actor_type(Level).id)]["key"] == "str"
+
+
+@pytest.mark.parametrize("order_by", [None, "key", "size"])
+def test_pages_are_in_the_order_of_the_text(order_by):
+    fold = Folded(app)
+    for price in 9, 10, 1, 2:
+        fold.at(Level, (Side.BUY, price)).add(1)
+    assert fold.query(page(order_by, (Side.BUY, 10))) == [1, 2, 9]
+
+
+def test_a_wrong_key_makes_no_actor():
+    fold = Folded(app)
+    with pytest.raises(TypeError, match="the key must be a tuple"):
+        fold.at(Level, (7, Side.BUY)).add(1)
+    with pytest.raises(Rejected, match=r'must be written \["buy",7\]'):
+        fold.at(Level, '["buy", 7]').add(1)
+
+
+def test_a_client_sends_the_text():
+    codec = Codec(ids={"Level.add": 1})
+    for price in 1, 2:
+        request = codec.request((Side.SELL, price), Level.add(1), False)
+        assert request.call.key == b'["sell",%d]' % price
+    with pytest.raises(TypeError, match="not tuple"):
+        codec.request((1, 2), Pot.euros(), False)
+
+
+def test_a_string_enum_is_a_str_key_from_version_7():
+    assert Folded(app).at(Pot, Currency.EUR).euros() == "eur"
+    with pytest.raises(ActorFailed, match="the key must be str, not Currency"):
+        Folded(app, rules=6).at(Pot, "a").euros()
+
+
+@pytest.mark.campaign
+def test_a_simulation_makes_up_such_keys():
+    class Full(Actor[tuple[Side, int]]):
+        @command
+        def fail(self) -> None:
+            raise OverflowError(self.key[0].name)
+
+    with pytest.raises(Exception, match=r"OverflowError: (BUY|SELL)"):
+        simulate(App(actors=[Full]))
+
+
+@pytest.mark.parametrize("hint", [tuple[float, str], tuple[str, ...], Enum("Number", "ONE")])
+def test_other_tuples_and_enums_are_refused(hint):
+    with pytest.raises(DefinitionError, match="as a key"):
+
+        class Wrong(Actor[hint]):
+            pass
