@@ -14,6 +14,7 @@ from pathlib import Path
 from .code_hash import INSTALLED, OWN
 
 PYTHON = "Python"
+ZONE_FILES = "the time zone database of ZoneInfo"
 CHANGES_NAMED_MAX = 10
 
 
@@ -32,12 +33,17 @@ def versions_of(modules: Collection[str]) -> dict[str, str]:
     }
     if others:
         names |= {name for name, (_, folder) in installed.items() if others & _modules_in(folder)}
-    return {PYTHON: _python()} | {name: installed[name][0] for name in sorted(names - {OWN})}
+    versions = {PYTHON: _python()} | {name: installed[name][0] for name in sorted(names - {OWN})}
+    if "zoneinfo" in modules:
+        versions[ZONE_FILES] = _zone_files()
+    return versions
 
 
 def changes_since(recorded: Mapping[str, str]) -> str:
     """A message that names the libraries whose versions have changed; empty if none has."""
     now = {name: version for name, (version, _) in _installed().items()} | {PYTHON: _python()}
+    if ZONE_FILES in recorded:
+        now[ZONE_FILES] = _zone_files()
     changed = [
         f"{name} {version} is now {now.get(name, 'missing')}"
         for name, version in recorded.items()
@@ -49,6 +55,16 @@ def changes_since(recorded: Mapping[str, str]) -> str:
 
 def _python() -> str:
     return f"{sys.version_info.major}.{sys.version_info.minor}"
+
+
+def _zone_files() -> str:
+    """The release that `ZoneInfo` reads: the system's, or without one the package tzdata."""
+    from zoneinfo import TZPATH
+
+    for folder in TZPATH:
+        with suppress(OSError), Path(folder, "tzdata.zi").open(errors="replace") as file:
+            return file.readline().removeprefix("# version").strip()
+    return _installed().get("tzdata", ("missing",))[0]
 
 
 def _normalized(name: str) -> str:

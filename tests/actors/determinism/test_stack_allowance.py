@@ -53,7 +53,7 @@ class Probe(Actor[str]):
     @command
     def compute_at_the_bottom(self) -> float:
         return below(
-            990, lambda: math.log(2) + len({self.context.schedule(Probe.ring(), "* * * * *")})
+            980, lambda: math.log(2) + len({self.context.schedule(Probe.ring(), "* * * * *")})
         )
 
 
