@@ -135,7 +135,7 @@ def test_markers_leave_three_replicas_and_their_backups(tmp_path: Path, period_s
             index = running.status(victim)["applied"]
             wait_until(lambda: running.status(victim)["applied"] > index + 1, "sweeps")  # noqa: B023
 
-        # A replica's own claim is the test's clock: once it is made, the files must bear it out.
+        # A busy machine may miss so short a period: test_forgetting_schedule.py checks the timing.
         for directory in directories:
             wait_slowly(
                 lambda: forgetting(directory)["oldest_copy_s"] > erased_s,  # noqa: B023
@@ -147,7 +147,6 @@ def test_markers_leave_three_replicas_and_their_backups(tmp_path: Path, period_s
             "no markers",
             lambda: str(markers_in(*directories)),
         )
-        print(f"gone after {time.time() - erased_s:.1f} s of {period_s} s")
         wait_until(
             lambda: not leftfold("backup", directories[1], backups, *options).returncode, "a backup"
         )

@@ -14,6 +14,7 @@ from leftfold import Folded
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.consensus.forgetting_schedule import ForgettingSchedule
+from leftfold.runtime.consensus.log_compaction import LogCompaction
 from leftfold.runtime.consensus.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.protocol.forgetting_slots import pack_forgetting, unpack_forgetting
 from leftfold.runtime.protocol.slots import HEADER
@@ -96,3 +97,23 @@ def test_every_erasure_is_gone_within_the_period_and_no_sooner_claimed(share, sl
 
     assert sum(tag not in files for tag in erased_ns) > 20
     assert len(model.fold.log) < 3 * len(erased_ns) + 110, "it writes few entries of its own"
+
+
+def test_a_slow_follower_holds_the_log_back_only_until_it_is_late():
+    model = Model(1.0, 1 << 16)
+    model.step()
+    discarded = []
+    raft = Fake(needed_from=lambda: 1, log=Fake(first=1), compacted=discarded.append)
+    snapshots, journal = Fake(keep_from=9), Fake(room=lambda: 1 << 20, write=len)
+    counters = Fake(counters=model.counters)
+    compaction = LogCompaction(
+        raft, snapshots, Fake(fed=20), None, journal, None, None, counters, str
+    )
+
+    for share, expected in ((0.7, []), (0.9, [9])):
+        begin_ns = model.fold.time_ns - int(share * PERIOD_NS)
+        model.counters["log_begin_ms"].value = begin_ns // 10**6
+        model.schedule.poll(may_snapshot=False)
+        compaction.is_log_too_old = model.compaction.is_log_too_old
+        compaction.discard()
+        assert discarded == expected
