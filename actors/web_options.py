@@ -6,6 +6,8 @@ from attrs import frozen
 class Unbounded:
     """Lets pages and HTTP clients send NaN, infinities and extreme Decimals in a field.
 
+        from typing import Annotated
+
         class Sensor(Actor[str]):
             last: float = 0.0
 

@@ -16,7 +16,6 @@ is `keyless` for the functions of the app. Ids are those of one cluster, so page
 """
 
 from collections.abc import Iterator
-from itertools import chain
 from typing import Any, cast
 
 from ...actors.app import App
@@ -37,7 +36,8 @@ def web_schema(app: App) -> dict[str, Any]:
             "App(actors=[...], web=[...]), or mark them, as in @command(web=True)."
         )
     boxes = {name: boxes_of(cls) for name, cls in app.rejections.items()}
-    ids = {box: id for id, box in enumerate(chain(*map(dict.values, boxes.values())), ID_MAX + 1)}
+    all_boxes = (box for fields in boxes.values() for box in fields.values())
+    ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
     schema = app.schema({id: box for box, id in ids.items()})
     rejections = {
         name: [
