@@ -54,7 +54,7 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(
         frozen = max({1, 2, 3} - {running.leader()})
         healthy = {1, 2, 3} - {frozen}
         os.kill(running.replicas[frozen].pid("logic"), signal.SIGSTOP)
-        count = client.ask("a", Work()).n
+        client.ask_many([("b", Work("x" * 60_000))] * 300)  # More than its rings hold.
         wait_until(lambda: not health_of(running.path(frozen)).is_serving, "it is not ready")
         wait_until(
             lambda: "makes no progress" in health_of(running.path(frozen)).description, "why"

@@ -35,7 +35,7 @@ def headline(window: Window) -> Text:
     after = window.after
     status = after.status
     lines = [f"{status['app']} in {after.directory}: {after.state}"]
-    consensus = after.roles[CONSENSUS].counters if CONSENSUS in after.roles else {}
+    consensus = after.roles[CONSENSUS].counters if CONSENSUS in after.roles else dict[str, int]()
     if after.alive:
         lines[0] = "; ".join(filter(None, (lines[0], memory_line(consensus))))
         lines.extend(filter(None, [lag_line(consensus)]))
