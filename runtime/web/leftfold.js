@@ -38,6 +38,8 @@ const STATUS = ["", "Rejected", "ActorFailed", "Quarantined", "OutOfOrder", "Ses
   "BadRequest", "WindowExceeded", "TooManySessions", "NoSuchActor", "AnswerForgotten", "ReplyTooLarge", "Skipped",
   "TooManyActors", "Forbidden"];
 
+const DISK_FULL = 3;                    // a reason for a refusal
+const COMMANDS_WAIT = "commands wait, because the cluster's disk is full";
 const OWN_STATUS = { 429: "TooManyRequests", 507: "MemoryFull" };  // the web server's own
 
 const PAUSE_MS = [50, 2_000];           // between attempts to connect: the first and the longest
@@ -634,6 +636,7 @@ class Client {
 
   answer(command, at, status, error, read) {
     const { number } = command;
+    if (this.reason === COMMANDS_WAIT) this.setState(this.behind ? "behind" : "live");
     const isNewer = at[0] > this.session.at[0] || (at[0] === this.session.at[0] && at[1] > this.session.at[1]);
     if (status === "SessionExpired") {
       this.expire("the cluster has forgotten this session");
@@ -666,6 +669,7 @@ class Client {
       if (query) setTimeout(() => { if (this.ready && this.queries.has(number)) this.send(query.frame()); }, RETRY_MS);
       return;
     }
+    if (view.getUint8(6) === DISK_FULL && this.ready) this.setState("behind", COMMANDS_WAIT);
     const command = this.commands.get(number);
     if (command?.sent === 1 && !command.resumed) command.sent = 0; // It is in no log.
     this.resendLater();
@@ -867,7 +871,7 @@ export function connect(options = {}) {
   const client = new Client(options);
   const members = {
     ...actorOf(client, KEYLESS)(new Uint8Array()),
-    /** Call the watcher now and at each change: "live", "reconnecting", "behind" (events come late) or "lost",
+    /** Call the watcher now and at each change: "live", "reconnecting", "behind" (events or replies come late) or "lost",
      *  with the reason. */
     status(watcher) {
       client.watchers.add(watcher);

@@ -3,9 +3,11 @@
 import json
 import os
 import platform
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +19,7 @@ from stores import HERE, RELEASES, unpack_code
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.release import UNNUMBERED, VERSION
-from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
+from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS, CONTROL_TRANSFER
 from leftfold.tools.cli import call
 
 CLIENT = """
@@ -222,6 +224,33 @@ def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
     wait_until(lambda: lines in printed("status", running.path(2)), "replica 3 is missed")
     wait_until(lambda: lines in printed("members", connect), "`members` says the same")
     assert f"ran leftfold {VERSION} on Python {python}\n" in printed("status", running.path(3))
+
+
+@pytest.mark.campaign
+@pytest.mark.long
+def test_a_leader_whose_logic_is_frozen_hands_over_to_a_replica_of_a_release(
+    release: Path, tmp_path: Path, cleanup: list[Any]
+) -> None:
+    running = Mixed(tmp_path, "clumsy:app")
+    cleanup.append(running)
+    for id in running.initial_members:
+        running.start(id, None if id == 1 else release)
+    running.wait_ready()
+    work = Work(release, running.addresses, tmp_path / "work")
+    cleanup.append(work)
+    work.wait_for_more()
+
+    def leads() -> bool:
+        if (leader := running.leader()) != 1:
+            with suppress(OperatorError):
+                running.control(leader, CONTROL_TRANSFER, to=1)
+        return leader == 1
+
+    wait_until(leads, "the current code leads")
+    os.kill(running.replicas[1].pid("logic"), signal.SIGSTOP)
+    wait_until(lambda: "takes over as the leader" in running.replicas[1].output(), "a handover")
+    work.wait_for_more()
+    work.check()
 
 
 @pytest.mark.campaign

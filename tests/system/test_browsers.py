@@ -234,6 +234,27 @@ def test_a_new_web_server_repeats_no_event(chromium: Browser, pages: Path, tmp_p
 
 
 @pytest.mark.campaign
+def test_a_page_is_told_when_the_cluster_has_no_room(
+    chromium: Browser, pages: Path, tmp_path: Path
+) -> None:
+    """Full memory fails a command. On a full disk it waits, and the status says why."""
+    with replica(tmp_path / "echo", ECHOING, memory_bytes_max=1) as running:
+        port = running.port
+        options = (tmp_path, f"127.0.0.1:{port}", "--static", str(pages))
+        with web_server(*options, app=ECHOING) as server:
+            page = open_page(chromium, server)
+            assert page.run("click(1).catch(error => error.name)") == "MemoryFull"
+            running.end()
+            with replica(tmp_path / "echo", ECHOING, port=port, disk_reserve_bytes=1 << 60):
+                page.run("click(2); null")
+                page.wait("states.at(-1)[1].includes('disk is full')")
+            with replica(tmp_path / "echo", ECHOING, port=port):
+                page.wait("seen.includes(2) && states.at(-1)[0] === 'live'")
+                assert page.run("seen") == [2]
+            chromium.close(page)
+
+
+@pytest.mark.campaign
 def test_a_subscription_made_while_the_cluster_is_down_starts_when_it_returns(
     chromium: Browser, pages: Path, tmp_path: Path
 ) -> None:
