@@ -11,6 +11,9 @@ import sys
 from functools import cache
 from typing import Any
 
+from ...shm import memory_file
+from ..replica.reporting import reporting
+
 UNUSED = re.compile(
     rb"^(?:# bytes in available blocks|\d+ unused pools \* \d+ bytes) *= *([\d,]+)$", re.MULTILINE
 )
@@ -20,12 +23,15 @@ FREE_FIELD, FIELDS = 8, 10
 
 def reusable_bytes() -> int:
     """The free bytes of both allocators."""
-    return _free_in_python() + _free_in_malloc()
+    free_bytes = 0
+    with reporting("The measurement of freed memory"):
+        free_bytes = _free_in_python() + _free_in_malloc()
+    return free_bytes
 
 
 def _free_in_python() -> int:
     """Python only prints these statistics, to the C library's stderr."""
-    with open(os.memfd_create("allocator statistics"), "rb", buffering=0) as statistics:
+    with open(memory_file("allocator statistics"), "rb", buffering=0) as statistics:
         stderr = os.dup(2)
         try:
             os.dup2(statistics.fileno(), 2)
