@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 
 from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec.containers import Collection
+from leftfold.actors.codec.object_keys import ObjectKeys
 from leftfold.runtime.start_time import shorten_start
 
 MAY_SKIP_ON_CI = {
@@ -128,7 +129,7 @@ def restored_decimal_context() -> Generator[None]:
 @pytest.fixture(autouse=True)
 def newest_rules() -> None:
     """A machine leaves its rules behind, and a client in the same process would encode by them."""
-    Collection.are_deques_encoded = True
+    Collection.are_deques_encoded = ObjectKeys.are_supported = True
 
 
 @pytest.hookimpl(wrapper=True)

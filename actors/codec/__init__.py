@@ -5,6 +5,7 @@ message_codec.py   decides which classes C can encode and decode itself; message
 message_base.c     the base of all message classes, with fast construction
 msgpack_writer.h   writes msgpack from C
 integers.py        integers of any size
+object_keys.py     the same, beside a dict whose keys are objects
 records.py         attrs classes and dataclasses alike
 subclasses.py      instances of subclasses in messages
 containers.py      deque, defaultdict, Counter, NamedTuple and TypedDict

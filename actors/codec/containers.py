@@ -10,7 +10,6 @@ types needs a case for one only where it differs.
 """
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable
 from typing import Any, ClassVar, cast
 
 from msgspec import inspect
@@ -30,7 +29,7 @@ class Collection(metaclass=_AcceptsValues):
     plain: ClassVar[Any]
     """The list or dict type as which it is encoded."""
     maxlen: ClassVar[int | None] = None
-    factory: ClassVar[Callable[[], object] | None] = None
+    factory: ClassVar[Any] = None
     is_state: ClassVar[bool] = True
     """A message holds only the items, so it takes any `maxlen` and any factory."""
 
@@ -43,7 +42,9 @@ class Collection(metaclass=_AcceptsValues):
         """The value with the items of this list or dict."""
         if cls.cls is deque:
             return deque[Any](items, cls.maxlen)
-        return Counter[Any](items) if cls.cls is Counter else defaultdict(cls.factory, items)
+        return (
+            Counter[Any](items) if cls.cls is Counter else defaultdict[Any, Any](cls.factory, items)
+        )
 
     @classmethod
     def check(cls, value: Any) -> None:

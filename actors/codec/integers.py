@@ -11,6 +11,7 @@ A Table is written as the dict with the same items, and made from one. A set is 
 (set_order.py), and a member of a union with its tag (unions.py).
 """
 
+from collections import deque
 from collections.abc import Callable
 from datetime import date, datetime
 from struct import pack
@@ -21,7 +22,9 @@ import msgspec
 from .. import _native
 from ..table import Table, dict_hint
 from .containers import is_collection, is_encoded_deque
-from .set_order import SetOrder, convert_sorted
+from .object_keys import ObjectKeys, decode_with_object_keys
+from .records import field_names, is_record
+from .set_order import SetOrder, convert_sorted, in_order
 from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 
 T = TypeVar("T")
@@ -80,7 +83,12 @@ def _encode(value: object) -> bytes:
         return encode_64_bits(value)
     except OverflowError:
         out = bytearray()
-        _write(convert_sorted(_to_builtins, value), out)
+        try:
+            value = convert_sorted(_to_builtins, value)
+        except TypeError:  # A key has become a dict.
+            if not ObjectKeys.are_supported:
+                raise
+        _write(value, out)
         return bytes(out)
 
 
@@ -100,9 +108,18 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
         except msgspec.ValidationError as error:
             if "`ext`" not in str(error):
                 raise
-            return _convert(decode_untyped(body), cls)
+            return _convert(_decode_any(body), cls)
 
     return decode
+
+
+def _decode_any(body: bytes) -> Any:
+    try:
+        return decode_untyped(body)
+    except (TypeError, msgspec.DecodeError):
+        if not ObjectKeys.are_supported:
+            raise
+        return decode_with_object_keys(bytes(body), decode_untyped)
 
 
 def read_extension(code: int, data: memoryview) -> object:
@@ -117,17 +134,21 @@ decode_untyped = msgspec.msgpack.Decoder(ext_hook=read_extension).decode
 
 
 def _write(value: Any, out: bytearray) -> None:
-    """Encode a structure of plain values, dicts, lists and tuples."""
+    """Encode a value piece by piece."""
     if type(value) is int and not LEAST <= value <= MOST:
         data = value.to_bytes(value.bit_length() // 8 + 1, "little", signed=True)
         out += encode_64_bits(msgspec.msgpack.Ext(EXTENSION, data))
-    elif isinstance(value, dict):
+    elif is_record(value.__class__):
+        _write({name: getattr(value, name) for name in field_names(value.__class__)}, out)
+    elif isinstance(value, set | frozenset):
+        _write(in_order(list(cast(set[Any], value))), out)
+    elif isinstance(value, dict | Table):
         mapping = cast(dict[Any, Any], value)
         out += _head(len(mapping), 0x80, 0xDE)
         for key, item in mapping.items():
             _write(key, out)
             _write(item, out)
-    elif isinstance(value, list | tuple):
+    elif isinstance(value, list | tuple | deque):
         items = cast(list[Any], value)
         out += _head(len(items), 0x90, 0xDC)
         for item in items:

@@ -64,7 +64,7 @@ def encode_private_fields(cls: Any) -> None:
     names = field_names(cls)
     if attrs.has(cls) and any(name.startswith("_") for name in names):
         twin: Any = dataclasses.make_dataclass("Twin", names, init=False, repr=False, eq=False)
-        cls.__dataclass_fields__ = _EncodedFields(twin.__dataclass_fields__)
+        cast(Any, cls).__dataclass_fields__ = _EncodedFields(twin.__dataclass_fields__)
 
 
 def is_frozen(cls: type) -> bool:

@@ -30,7 +30,9 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
             warn(code, problem, remedy, at=at, about=problem)
     for actor in app.actor_types.values() if rules.constraints_checked else ():
         check = checker(actor.cls)
-        for key, instance in state.actors.get(actor.id, {}).items() if check else ():
+        for key, instance in (
+            state.actors[actor.id].items() if check and actor.id in state.actors else ()
+        ):
             if check and (problem := check(instance)):
                 name = f"{actor.name} {decode_key(actor.key, key)!r}"
                 remedy = "Correct the stored data, or widen the constraint"

@@ -26,6 +26,7 @@ from ..access import OWNER, USERS, Guard
 from ..app import App
 from ..codec.containers import Collection
 from ..codec.message_codec import codec_for
+from ..codec.object_keys import ObjectKeys
 from ..codec.set_order import SetOrder
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
@@ -170,8 +171,8 @@ class Executor(ABC):
         self.holds: dict[str, Hold] | None = None
         """None: execution.c need not care whether there is room for a hold."""
         self.holds_max = HOLDS_MAX
-        self._encodes_deques = rules.deques_encoded or app.has_deques
-        Collection.are_deques_encoded = self._encodes_deques
+        self._encodings = rules.deques_encoded or app.has_deques, rules.object_keys_encoded
+        Collection.are_deques_encoded, ObjectKeys.are_supported = self._encodings
         self.change_log = ChangeLog()
         self.transaction: _native.Transaction | None = None
         self._prepare()
@@ -187,7 +188,7 @@ class Executor(ABC):
         """The executions that follow belong to this entry."""
         DefaultValue.rules = handler_calls.Checks.rules = self._rules
         SetOrder.is_encoded_sorted = self._sorts_sets
-        Collection.are_deques_encoded = self._encodes_deques
+        Collection.are_deques_encoded, ObjectKeys.are_supported = self._encodings
         self.context._index = index
         self.context.time_ns = time_ns
         self._position[0] = index

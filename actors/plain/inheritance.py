@@ -97,7 +97,7 @@ def keep_state_in_slots(cls: Any) -> None:
     if not cls.__dictoffset__:
         return
     for name in field_names(cls):
-        owners = [base for base in cls.__mro__ if name in vars(base)]
+        owners: list[type] = [base for base in cls.__mro__ if name in vars(base)]
         if is_mixin(owners[0]):
             setattr(cls, name, next(vars(base)[name] for base in owners if not is_mixin(base)))
     inherited = cls.__setattr__
@@ -105,7 +105,7 @@ def keep_state_in_slots(cls: Any) -> None:
         return
 
     def set_attribute(self: Any, name: str, value: object) -> None:
-        if not hasattr(type(getattr(self.__class__, name, None)), "__set__"):
+        if not hasattr(getattr(self.__class__, name, None), "__set__"):
             raise AttributeError(f"{self.__class__.__qualname__}.{name} is not a field: declare it")
         inherited(self, name, value)
 

@@ -156,6 +156,9 @@ class Rules:
     """A deque is encoded as a list. Before, it failed its command."""
     enums_as_keys = Rule(7)
     """A handler may give a member of a string enum as a `str` key. Before, that failed its command."""
+    object_keys_encoded = Rule(7)
+    """A value may hold both an attrs class as a dict's key and an integer beyond 64 bits. Before, such
+    a message failed, and such an actor was quarantined at a snapshot."""
 
 
 def __getattr__(name: str) -> int:

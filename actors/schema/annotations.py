@@ -73,6 +73,8 @@ def prepare_annotations(root: type) -> None:
         cls = waiting.pop()
         if cls not in fields:
             fields[cls] = _prepare(cls)
+            # msgspec finds a field whose name is not ASCII only once the name has cached its UTF-8.
+            msgspec.msgpack.encode(list(fields[cls]))
             if is_record(cls):
                 store_defaults_in_instances(cls)
                 encode_private_fields(cls)
@@ -228,7 +230,7 @@ def _rewrite(
     if is_union or origin is Table:
         return cast(Any, Union if is_union else Table)[parts]
     if getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly"):
-        return origin[parts[0]]
+        return cast(Any, origin)[parts[0]]
     return GenericAlias(cast(type, origin), parts)
 
 

@@ -134,7 +134,7 @@ def _options(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
         elif name == "Predicate":
             yield "predicate", note.func
         elif name == "_PydanticGeneralMetadata":
-            yield from (item for item in vars(note).items() if item[1] is not None)
+            yield from (item for item in dict[str, Any](vars(note)).items() if item[1] is not None)
         else:
             known = (each for each in (*TESTS, *HARMLESS) if hasattr(note, each))
             option = next(known, name)
@@ -148,9 +148,14 @@ class Member(NamedTuple):
     constraints: tuple[Constraints, ...]
 
 
+def extra_of(info: inspect.Type) -> dict[str, Any]:
+    """What the `msgspec.Meta` notes on a type hold as `extra`."""
+    return getattr(info, "extra", None) or {}
+
+
 def members(info: inspect.Type, outer: tuple[Constraints, ...] = ()) -> list[Member]:
     """The alternatives of a union, or else just the type. None is exempt from constraints."""
-    if isinstance(info, inspect.Metadata) and (own := (info.extra or {}).get(KEY)):
+    if own := extra_of(info).get(KEY):
         outer = (*outer, own)
     info = expanded(info)
     if isinstance(info, inspect.UnionType):
@@ -260,7 +265,7 @@ def _items(info: Any, value: Any, checks: list[Any]) -> Iterator[tuple[Any, Any,
     """The parts of a value, each with its name or key and its check. A value of the wrong type
     has none: that is for others to refuse."""
     if isinstance(info, inspect.DataclassType):
-        is_dict = isinstance(info, TypedDictType) and isinstance(value, dict)
+        is_dict = isinstance(info, TypedDictType) and hasattr(value, "get")
         for field, check in zip(info.fields, checks, strict=True):
             part: Any = value.get(field.name) if is_dict else getattr(value, field.name, None)
             yield field.name, part, check

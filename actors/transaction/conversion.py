@@ -50,7 +50,7 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
         except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
             kind = type(value).__name__
             raise TypeError(f"{shown(value)}, of type {kind}, does not fit: {error}") from None
-        if type(decoded) is time and (getattr(value, "tzinfo", None) or decoded.tzinfo):
+        if decoded.__class__ is time and any(getattr(t, "tzinfo", None) for t in (value, decoded)):
             raise TypeError(f"{shown(value)} has a time zone: keep its name in another field")
         if type(decoded) is moment:
             if decoded.tzinfo is None:

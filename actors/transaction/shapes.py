@@ -28,7 +28,7 @@ from ..codec.records import field_names, is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
 from ..protocol.plain_text import shown
-from ..schema.constraints import KEY, Member, StateCheck, members
+from ..schema.constraints import KEY, Member, StateCheck, extra_of, members
 from ..schema.default_values import DefaultValue, defaults_of
 from ..schema.hooks import hook_of
 from ..table import Table, table_hint
@@ -313,8 +313,8 @@ def hint_of(info: inspect.Type) -> Any:
     """The type hint that msgspec describes in this way."""
     if isinstance(info, inspect.CustomType) and info.cls in DATES:
         return info.cls
-    if isinstance(info, inspect.Metadata) and (own := (info.extra or {}).get(KEY)):
-        rest = {name: note for name, note in (info.extra or {}).items() if name != KEY}
+    if isinstance(info, inspect.Metadata) and (own := extra_of(info).get(KEY)):
+        rest = {name: note for name, note in extra_of(info).items() if name != KEY}
         inner = hint_of(inspect.Metadata(info.type, extra=rest))
         return Annotated[inner, msgspec.Meta(extra={KEY: own})]
     if isinstance(info, inspect.Metadata) and not table_hint(info):

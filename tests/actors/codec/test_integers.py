@@ -3,8 +3,10 @@ Python."""
 
 from typing import Any
 
+import attrs
 import pytest
 
+from leftfold import Actor, command
 from leftfold.actors import (
     App,
     Command,
@@ -24,6 +26,7 @@ from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import FIRST, UNKNOWN_FIELDS_REFUSED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed, Folded
+from leftfold.testing import Scenario
 
 ETHER = 10**18
 
@@ -148,3 +151,35 @@ def test_older_cluster_versions_fail_only_the_command_with_a_large_integer(rules
 def test_values_within_64_bits_keep_their_encoding() -> None:
     for value in (Deposit(2**64 - 1), [1, "a", b"b", None, 2.5], {1: {"a": (1, 2)}}):
         assert encode(value) == encode_64_bits(value)
+
+
+@attrs.frozen
+class Spot:
+    row: int
+    tags: tuple[bytes, ...] = ()
+
+
+class Board(Actor[str]):
+    stakes: dict[tuple[Spot, int], set[int]] = attrs.Factory(dict)
+    owners: dict[Spot, int] = attrs.Factory(dict)
+
+    @command
+    def stake(self, owners: dict[Spot, int]) -> dict[Spot, int]:
+        self.owners |= owners
+        self.stakes[Spot(1), 2] = {1 << 70, 3}
+        return self.owners
+
+
+def test_a_class_as_a_key_may_stand_beside_a_large_integer():
+    owners = {Spot(row, (b"a",)): row << 70 for row in range(20)} | {Spot(1 << 80): 1}
+    fold = Scenario(App(actors=[Board]))
+    assert fold.at(Board, "b").stake(owners) == owners
+    fold.restart()
+    assert fold.at(Board, "b").stake({}) == owners
+    assert fold.actor(Board, "b").stakes == {(Spot(1), 2): {1 << 70, 3}}
+
+
+def test_older_logs_keep_refusing_a_class_as_a_key_beside_a_large_integer():
+    board = Folded(App(actors=[Board]), rules=6, strict=False).at(Board, "b")
+    with pytest.raises(TypeError):
+        board.stake({Spot(1): 1 << 70})

@@ -23,6 +23,7 @@ from leftfold import (
     index,
     query,
 )
+from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_input import decode_json
 from leftfold.actors.codec.json_values import encode_json
 from leftfold.actors.schema.field_compatibility import FieldComparison
@@ -334,3 +335,13 @@ def test_a_field_that_an_upgrade_adds_gets_its_declared_type():
 
     fold.upgrade(App(actors=[Shop]))
     assert fold.at(Shop, "s").open() == 2
+
+
+def test_a_key_that_is_not_ascii_is_decoded():
+    Size = TypedDict("Size", {"GRÖßE".lower(): int})  # Made at run time, so nothing has encoded it.
+
+    class Shirt(Actor[str]):
+        size: Size | None = None
+
+    body = encode({"size": {"größe": 1}})
+    assert App(actors=[Shirt]).actor_type(Shirt).decode(body).size == {"größe": 1}
