@@ -53,7 +53,6 @@ from .schema.text_keys import key_as_sent
 
 if TYPE_CHECKING:
     from .app import App
-    from .machine.lost_writes import Deletion
 
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
@@ -112,7 +111,8 @@ class Lifetime:
     actor_type: int
     key: bytes
     begins: bool
-    deletion: "Deletion | None" = attrs.field(default=None, repr=False)
+    check: Callable[[], None] | None = attrs.field(default=None, repr=False)
+    """Warns if a deleted actor has changed since (machine/lost_writes.py)."""
 
 
 Output = Lifetime | Send | Emit | EmitTo | SetTimer | CancelTimer | Post

@@ -6,7 +6,7 @@ machine/machine.py runs them.
 """
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import attrs
 
@@ -40,4 +40,4 @@ def migration(function: F, /) -> F:
             "parameter may be a Context"
         )
     method.message.__migration__ = True
-    return method
+    return cast(F, method)

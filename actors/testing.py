@@ -31,7 +31,8 @@ from .clock.instants import datetime_of, instant_ns
 from .codec.subclasses import encode_request, may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
 from .effect import Effect, GaveUp
-from .errors import ActorsError, Rejected  # noqa: F401 (it was released here)
+from .errors import ActorsError
+from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .limits import SECOND_NS, Limits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES

@@ -11,7 +11,7 @@ from typing import cast
 from attrs import Factory, define, frozen
 
 from .. import _native
-from ..app_warnings import Listener, Place, running_line, warn
+from ..app_warnings import Listener, running_line, warn
 from ..codec.records import field_names, is_record
 from ..schema.routes import ActorType, encode_body
 from ..table import Table
@@ -27,7 +27,7 @@ SEARCHED_MAX = 10_000
 class QueryWrites:
     """Tells a query's writes to the state from those to objects that it has made."""
 
-    _searches: Counter[Place] = Factory(Counter[Place])
+    _searches: Counter[object] = Factory(Counter[object])
 
     def check(self, written: list[object], actors: Iterable[object], is_strict: bool) -> None:
         """`written`: the objects that a query has changed, before they are rolled back."""
@@ -72,7 +72,7 @@ class Deletion:
 
     actor: ActorType
     instance: object
-    place: Place
+    place: object
     is_strict: bool
     before: dict[str, tuple[object, object]]
 

@@ -115,7 +115,7 @@ class TransactionContext(Context):
         ):
             raise self._effect_would_be_lost()
         deletion = Deletion.of(actor, instance, is_strict=bool(self._before))
-        self._put(Lifetime(actor.id, key, begins=False, deletion=deletion))
+        self._put(Lifetime(actor.id, key, begins=False, check=deletion.check))
         self._has_deleted = True
         if actor.indexes:
             _native.index_actor(instance, False)
@@ -327,8 +327,8 @@ class TransactionContext(Context):
     def _check_deletions(self) -> None:
         self._has_deleted = False
         for output in self._outputs:
-            if type(output) is Lifetime and output.deletion is not None:
-                output.deletion.check()
+            if type(output) is Lifetime and output.check is not None:
+                output.check()
 
     def _query_wrote(self, written: list[object], touched: Touched) -> None:
         actors = (instance for _, _, instance in reversed(touched))

@@ -29,7 +29,7 @@ def diagnosed(digests: ReplayDigests, machine: Machine, changes: str) -> ReplayV
     failures = [
         failure
         for (index, _), failure in machine.failures.recent.items()
-        if digests.agreed < index <= verdict.index
+        if digests.agreed < index <= verdict.index and failure.code is not Code.ORPHANED
     ]
     causes = [] if changes else list(islice(dict.fromkeys(_causes(digests, machine)), CAUSES_MAX))
     sentences = [

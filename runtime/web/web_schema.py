@@ -37,6 +37,7 @@ def web_schema(app: App) -> dict[str, Any]:
         )
     boxes = {name: boxes_of(cls) for name, cls in app.rejections.items()}
     all_boxes = (box for fields in boxes.values() for box in fields.values())
+    all_boxes = (box for fields in boxes.values() for box in fields.values())
     ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
     schema = app.schema({id: box for box, id in ids.items()})
     rejections = {

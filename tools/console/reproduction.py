@@ -122,7 +122,7 @@ class Reproduction:
             value = self.machine.app.decode(*step.reply)
             return [action if value is None else f"assert {action} == {source.of(value)}"]
         error = ("leftfold", "Rejected") if step.status == Status.REJECTED.name else None
-        typed = step.rejection and self.machine.app.rejections.get(step.rejection["name"])
+        typed = self.machine.app.rejections.get(step.rejection["name"] if step.rejection else "")
         if typed and typed.__qualname__ == typed.__name__:
             error = typed.__module__, typed.__name__
         raised = source.name(*error or ("leftfold.testing", "CommandFailed"))
