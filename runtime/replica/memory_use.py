@@ -2,7 +2,7 @@
 
 Three limits can apply, each to a figure of its own, and the one with the least room counts:
 
-    --memory-max-gib or else the machine, and the cgroup    the resident memory of the four processes
+    --memory-max-gib or else the machine, and the cgroup    the resident memory of all five processes
     ulimit -d                                               logic's data
     ulimit -v                                               logic's address space
 
@@ -12,17 +12,22 @@ Forks and other programs are left out: a snapshot or a backup must not get comma
 import contextlib
 import mmap
 import os
+import re
 import resource
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from attrs import define, field
 
-from .config import MIB
+from .config import KIB, MIB
 from .placement import CGROUPS
 
 GIB = 1024 * MIB
+SMALL_LIMIT_BYTES, SHARING_REFRESHES = 4 * GIB, 30
+"""The processes share the memory of their imports. Finding out how much takes milliseconds, so it is
+done rarely, and only under a limit for which it matters."""
+PRIVATE = re.compile(rb"^Private_Dirty: +(\d+) kB", re.MULTILINE)
 
 
 class Usage(NamedTuple):
@@ -54,6 +59,12 @@ def sizes_of(pid: int | str) -> Sizes:
     return Sizes(resident - shared, data, size)
 
 
+def shared_bytes_of(pid: int | str) -> int:
+    """How much of a process's resident memory it shares with others. Raises OSError."""
+    private = PRIVATE.search(Path(f"/proc/{pid}/smaps_rollup").read_bytes())
+    return max(0, sizes_of(pid).resident - int(private[1]) * KIB) if private else 0
+
+
 def cgroup_limits(membership: str, cgroups: Path) -> Iterator[int]:
     """The memory limits of the cgroups that /proc/self/cgroup lists, and of their parents."""
     for line in membership.splitlines():
@@ -70,6 +81,14 @@ def cgroup_limits(membership: str, cgroups: Path) -> Iterator[int]:
                 yield int((root / level / name).read_text())
 
 
+def _total(measure: Callable[[str], int], pids: set[str]) -> int:
+    total = 0
+    for pid in pids:
+        with contextlib.suppress(OSError):  # It has exited.
+            total += measure(pid)
+    return total
+
+
 @define(eq=False)
 class MemoryGauge:
     """Measures the replica from one of its four processes."""
@@ -78,6 +97,8 @@ class MemoryGauge:
     """--memory-max-gib, or 0."""
     ring_bytes: int
     _others_bytes: int = field(default=0, init=False)
+    _shared_bytes: int = field(default=0, init=False)
+    _refreshes: int = field(default=0, init=False)
     _resident_limit: tuple[int, str] = field(default=(0, ""), init=False)
     _rlimits: tuple[int, int] = field(default=(-1, -1), init=False)
 
@@ -97,10 +118,12 @@ class MemoryGauge:
         supervisor, others = os.getppid(), {str(os.getpid())}
         with contextlib.suppress(OSError):
             others |= {*Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split()}
-        self._others_bytes = self.ring_bytes
-        for pid in others - {str(logic)}:
-            with contextlib.suppress(OSError):
-                self._others_bytes += sizes_of(pid).resident
+        others = (others | {str(supervisor)}) - {str(logic)}
+        if self._resident_limit[0] < SMALL_LIMIT_BYTES and not self._refreshes % SHARING_REFRESHES:
+            self._shared_bytes = _total(shared_bytes_of, others)
+        self._refreshes += 1
+        resident = _total(lambda pid: sizes_of(pid).resident, others)
+        self._others_bytes = self.ring_bytes + max(0, resident - self._shared_bytes)
 
     def read(self, logic: int) -> Usage:
         """The usage now; `refresh` comes first. Raises OSError if logic is gone."""

@@ -22,7 +22,8 @@ from leftfold.runtime.replica.config import MIB
 
 pytestmark = pytest.mark.campaign
 APP = "albums:app"
-LIMIT_BYTES = 256 * MIB
+LIMIT_BYTES, OPTION_BYTES = 256 * MIB, 384 * MIB
+"""`ulimit` applies to logic alone, and the option to all processes and their rings."""
 LARGE, SMALL = Photo.store(100_000), Photo.store(0, tags=400)
 
 
@@ -107,7 +108,7 @@ def test_a_replica_under_ulimit_fills_up_and_has_a_way_out(tmp_path, command):
 
 @contextmanager
 def limited_cluster(directory, kind):
-    options = {"memory_bytes_max": LIMIT_BYTES} if kind == "option" else {}
+    options = {"memory_bytes_max": OPTION_BYTES} if kind == "option" else {}
     running = Cluster(directory, APP, **STEADY, **options)
     try:
         running.start_all()
@@ -177,7 +178,7 @@ def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(
 
 def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
     with (
-        replica(tmp_path / "data", APP, memory_bytes_max=LIMIT_BYTES) as running,
+        replica(tmp_path / "data", APP, memory_bytes_max=OPTION_BYTES) as running,
         web_server(tmp_path, f"127.0.0.1:{running.port}", "--http", "0", app=APP) as web,
         BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client,
         plain_browser(web) as page,
@@ -206,7 +207,7 @@ def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
 
 
 def test_the_cache_answers_oom_and_still_reads_and_deletes(tmp_path):
-    options = {"resp_port": 0, "memory_bytes_max": LIMIT_BYTES}
+    options = {"resp_port": 0, "memory_bytes_max": OPTION_BYTES}
     with (
         replica(tmp_path / "data", "leftfold.actors.cache:app", **options) as running,
         redis.Redis(port=running.status()["resp_port"]) as cache,
