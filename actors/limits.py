@@ -23,6 +23,8 @@ SENDERS_MAX = 1_024
 STREAM_NAME_BYTES_MAX = 128
 CLUSTER_NAME_MAX = 48
 DEAD_LETTERS_MAX = 100
+MIGRATION_OUTPUTS_MAX = 20_000_000
+"""A migration may emit an event, or set a timer, for every actor."""
 HOLD_BYTES, HOLD_AGE_NS = 256 << 20, 7 * 86_400 * SECOND_NS
 """The default limits of a hold."""
 HOLD_BYTES_MAX = 4 << 30

@@ -28,7 +28,7 @@ from ..clock.schedules import check_zones, follow_new_zones, take_run
 from ..context import Context
 from ..determinism.secure_random import mix_entropy
 from ..errors import ActorsError
-from ..limits import Limits
+from ..limits import MIGRATION_OUTPUTS_MAX, Limits
 from ..machine_state.forgetting import Forgetting, Sweep
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
@@ -49,23 +49,12 @@ from .legacy.quarantining import QuarantiningExecutor
 from .requests import inspection, system
 from .requests.effects import Effects
 from .requests.web_requests import WebRequests
-from .session_slots import SessionSlots
+from .session_slots import REFUSALS, SessionSlots
 from .transaction_executor import TransactionExecutor
 from .witness import Witness
 
 T = TypeVar("T")
-REFUSALS = {
-    Status.OUT_OF_ORDER: b"an earlier request of this session has not been applied",
-    Status.SESSION_EXPIRED: b"there is no such session",
-    Status.BAD_REQUEST: b"the request does not decode",
-    Status.WINDOW_EXCEEDED: b"too many unanswered requests; confirm answers first",
-    Status.TOO_MANY_SESSIONS: b"too many sessions",
-    Status.ANSWER_FORGOTTEN: b"the client said that it has this answer",
-    Status.SKIPPED: SKIPPED_TEXT,
-}
 
-MIGRATION_OUTPUTS_MAX = 20_000_000
-"""A migration may emit an event, or set a timer, for every actor."""
 REFUSAL_MAX = 4_000
 """The maximum stored length of the reason why a build could not load the state."""
 

@@ -11,8 +11,19 @@ from .. import _native
 from ..machine_state.state import State
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
+from .execution import SKIPPED_TEXT
 
 NO_SESSION = bytes(16)
+REFUSALS = {
+    Status.OUT_OF_ORDER: b"an earlier request of this session has not been applied",
+    Status.SESSION_EXPIRED: b"there is no such session",
+    Status.BAD_REQUEST: b"the request does not decode",
+    Status.WINDOW_EXCEEDED: b"too many unanswered requests; confirm answers first",
+    Status.TOO_MANY_SESSIONS: b"too many sessions",
+    Status.ANSWER_FORGOTTEN: b"the client said that it has this answer",
+    Status.SKIPPED: SKIPPED_TEXT,
+}
+"""The bodies of the replies that no handler has a part in."""
 
 
 @define(eq=False)

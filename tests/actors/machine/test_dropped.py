@@ -8,8 +8,11 @@ from dropping import Charge, Order, Wallet, app
 
 from leftfold import Actor, App, Folded, GaveUp, Rejected, command, query
 from leftfold.actors.machine import sweeps
+from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state import timers
 from leftfold.actors.machine_state.forgetting import Sweep
+from leftfold.actors.machine_state.state import Quarantine
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.system_requests import DiscardDropped, RetryDropped
 from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
 from leftfold.testing import AppWarning, Scenario, carry
@@ -123,6 +126,15 @@ def test_a_cluster_that_forgets_old_data_forgets_dropped_results():
         sweeps.apply(fold.machine.state, Sweep(40 * 10**9))
         assert len(fold.dropped) == left
         fold.advance(seconds=10)
+
+
+@quietly
+def test_a_quarantine_removes_those_that_replicas_may_disagree_about():
+    fold = paid(paid(Folded(app)), "other")
+    quarantine = Quarantine(4, 0, "A107", "Order.charged", "it differs")
+    record = QuarantineRecord(fold.app.actor_type(Order).id, b"o", quarantine)
+    fold.apply(EntryKind.QUARANTINE, record.encode())
+    assert [row.actor for row in fold.dropped] == ["Order 'other'"]
 
 
 @dataclass

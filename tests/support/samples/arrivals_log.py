@@ -1,5 +1,6 @@
 """A log in which commands arrive in every way, and end in every way."""
 
+import warnings
 from contextlib import suppress
 
 import arrivals
@@ -52,6 +53,12 @@ STEPS = [
 
 def arrivals_log() -> Folded:
     """The steps that succeed add 1, 10, 100 and so on to the counter "a"."""
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "W202")  # It rejects timers and results on purpose.
+        return _write()
+
+
+def _write() -> Folded:
     fold, other = Folded(arrivals.app), Folded(arrivals.app)
     counter, ask = fold.at(Counter, "a", caller="ann"), fold.ask_system
 
