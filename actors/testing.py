@@ -34,6 +34,7 @@ from .effect import Effect, GaveUp
 from .errors import ActorsError
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .limits import SECOND_NS, Limits
+from .machine.hidden_state import HiddenState
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
 from .machine.upgrade_checks import warn_of_broken_methods
@@ -181,6 +182,7 @@ class Folded:
         self._offered, self._strict = [app], strict
         with _issuing_warnings():
             self.machine = Machine(app, limits, seed, strict=strict)
+            HiddenState.of(app).report_definitions()
         self._is_strict = strict
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
@@ -219,7 +221,7 @@ class Folded:
 
     def _send(self, slot: bytes, caller: str) -> Any:
         if slot[4] == SlotType.QUERY:
-            with _issuing_warnings():
+            with self._watching():
                 answer = self.machine.query(slot, self.machine.state.index)
             return self._reply(answer, HEADER.unpack_from(slot)[2])
         self._requests[caller] += 1
@@ -398,13 +400,25 @@ class Folded:
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry at the current time; returns its outputs."""
-        with _issuing_warnings():
+        with self._watching():
             return self._apply(kind, body)
+
+    @contextmanager
+    def _watching(self) -> Generator[None]:
+        """Around code that runs handlers."""
+        hidden = HiddenState.of(self.machine.app)
+        with _issuing_warnings():
+            if self._is_strict:
+                hidden.forget_changes()
+            yield
+            if self._is_strict:
+                self.machine.collect_garbage(0)
+                hidden.report_changes()
+            if (upgraded := HiddenState.of(self.machine.app)) is not hidden:
+                upgraded.report_definitions()
 
     def _apply(self, kind: EntryKind, body: bytes) -> bytes:
         egress = self.machine.apply_entry(self.machine.state.index + 1, self.time_ns, kind, body)
-        if self._is_strict:
-            self.machine.collect_garbage(0)
         self.app = self.machine.app
         if self.machine.drops.unreported:
             self._warn_of_drops()

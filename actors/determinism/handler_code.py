@@ -99,9 +99,9 @@ def check_factories(cls: type) -> None:
     for field in attrs.fields(cls) if Definitions.are_checked else ():
         factory = getattr(field.default, "factory", None)
         where = f"{cls.__qualname__}.{field.name}"
-        refused = _refused(factory)
-        if refused is not None:
-            raise DefinitionError(_refusal_message(where, *refused))
+        refusal = refused(factory)
+        if refusal is not None:
+            raise DefinitionError(_refusal_message(where, *refusal))
         if isinstance(factory, FunctionType):
             _check_function(cls, factory, where, set())
 
@@ -136,10 +136,10 @@ def _check_function(cls: type, function: FunctionType, where: str, seen: set[Cod
             continue
         local = dict.fromkeys(own, cls) if code is function.__code__ else {}
         for value, line in _referenced(code, names, local, cls):
-            refused = _refused(value)
-            if refused is not None:
+            refusal = refused(value)
+            if refusal is not None:
                 location = f"{where} ({code.co_filename}:{line})"
-                raise DefinitionError(_refusal_message(location, *refused))
+                raise DefinitionError(_refusal_message(location, *refusal))
             if isinstance(value, FunctionType) and value.__module__ == function.__module__:
                 _check_function(cls, value, where, seen)
 
@@ -165,7 +165,7 @@ def _needs_inspection(value: object) -> bool:
     if isinstance(value, ModuleType):
         return value.__name__ in ("datetime", "urllib", *REFUSED)
     is_function = isinstance(value, FunctionType)
-    return is_function or _is_calendar(value) or _refused(value) is not None
+    return is_function or _is_calendar(value) or refused(value) is not None
 
 
 def _is_calendar(value: object) -> bool:
@@ -211,7 +211,7 @@ def _referenced(
             yield value, instruction.positions.lineno if instruction.positions else None
 
 
-def _refused(value: object) -> tuple[str, str] | None:
+def refused(value: object) -> tuple[str, str] | None:
     """The name and the remedy, if handlers may not use this object."""
     if isinstance(value, BuiltinMethodType) and _is_calendar(value.__self__):
         is_clock = value.__name__ in ("now", "utcnow", "today")

@@ -7,6 +7,7 @@ transaction_context.py  the context of their handlers; context_calls.c has its c
 lifetimes.py      what follows from creating and deleting an actor
 failures.py       the messages and stacks of recent failures, which are not state
 second_references.py  warns of one object in two places
+hidden_state.py   warns of state outside the fields
 witness.py        tells tools about timers, results and commands inside system requests
 declaration_warnings.py   declared types that do not mean what they appear to
 adoption.py       converts actors from older cluster versions for transactions

@@ -29,29 +29,44 @@ def messages_named_by(roots: Iterable[object]) -> list[type]:
 
 def classes_named_by(roots: Iterable[object]) -> list[type]:
     """All classes that these classes and functions lead to."""
+    return [value for value in reached_from(roots) if isinstance(value, type)]
+
+
+def reached_from(roots: Iterable[object]) -> list[object]:
+    """These classes and functions, and everything that they lead to."""
     reached: dict[int, object] = {id(root): root for root in roots}
     waiting = list(reached.values())
-    packages = {_package(base) for root in waiting for base in getattr(root, "__mro__", (root,))}
+    packages = packages_of(waiting)
     while waiting:
-        for named in _named_by(waiting.pop(), packages - {OWN, *sys.stdlib_module_names}):
+        for named in _named_by(waiting.pop(), packages):
             is_other_actor = _native.ActorBase in getattr(named, "__mro__", ())
             if id(named) not in reached and not is_other_actor:
                 reached[id(named)] = named
                 waiting.append(named)
-    return [value for value in reached.values() if isinstance(value, type)]
+    return [*reached.values()]
+
+
+def packages_of(roots: Iterable[object]) -> set[str]:
+    """The packages of the application that defines these classes and functions."""
+    packages = {_package(base) for root in roots for base in getattr(root, "__mro__", (root,))}
+    return packages - {OWN, *sys.stdlib_module_names}
+
+
+def _module(thing: object) -> str:
+    return str(getattr(thing, "__name__" if isinstance(thing, ModuleType) else "__module__", ""))
 
 
 def _package(thing: object) -> str:
     """Within leftfold it is the module, since the bundled apps are applications too."""
-    module = str(getattr(thing, "__module__", ""))
+    module = _module(thing)
     return module if module.startswith(f"{OWN}.") else module.partition(".")[0]
 
 
-def _is_library(thing: object, packages: set[str]) -> bool:
+def is_library(thing: object, packages: set[str]) -> bool:
     """An installed application has its own package; any other may have modules next to it."""
     if _package(thing) in packages:
         return False
-    file = getattr(sys.modules.get(str(getattr(thing, "__module__", ""))), "__file__", None)
+    file = getattr(sys.modules.get(_module(thing)), "__file__", None)
     package = _package(thing).partition(".")[0]
     return package in (OWN, *sys.stdlib_module_names) or is_installed(file or "")
 
@@ -65,14 +80,14 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
         yield from filter(None, (thing.fget, thing.fset))
     elif isinstance(thing, type):
         for base in thing.__mro__:
-            members = dict[str, object]() if _is_library(base, packages) else vars(base)
+            members = dict[str, object]() if is_library(base, packages) else vars(base)
             yield from (members[name] for name in members if _is_code(name))
     elif type(thing) in (*MAPPINGS, list, tuple):  # Such as a table of event classes.
         values = cast(Any, thing).values() if type(thing) in MAPPINGS else cast(Any, thing)
         yield from (value for value in values if isinstance(value, type | FunctionType))
     elif isinstance(thing, FunctionType):
         yield getattr(thing, "__wrapped__", None)
-        if not _is_library(thing, packages):
+        if not is_library(thing, packages):
             yield from _named_by_function(thing)
 
 

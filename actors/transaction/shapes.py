@@ -12,7 +12,7 @@ from functools import cache
 from inspect import getattr_static
 from sys import intern, maxsize
 from types import MemberDescriptorType
-from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 
 import attrs
 import msgspec
@@ -89,6 +89,14 @@ class Shapes:
             for cls, shape in self.classes.items()
             if shape in inside
         )
+
+    def declares(self, cls: type, field: str, value: object) -> bool:
+        """Whether the field gives this value back as an instance of its own class."""
+        hint = get_type_hints(cls, include_extras=True)[field]
+        try:
+            return converter(hint, is_state=False)(value).__class__ is value.__class__
+        except TypeError:
+            return False
 
     def check_defaults(self, actor: type) -> None:
         """Refuse an actor class whose actors would start with an invalid value."""

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 REPORT_NS = 1_000_000_000
 TRACEBACK_NS = 60 * REPORT_NS
+WARNINGS_NS = REPORT_NS // 10
 NAMED_MAX = 5
 """The most handlers shown with their last failure, and the most tracebacks sent at once."""
 FRAMES_HEADER = "The handler's stack (most recent call last):\n"
@@ -86,6 +87,7 @@ class FailureReports:
     _parked: int = field(default=0, init=False)
     _dropped: int = field(default=0, init=False)
     _due_ns: int = field(default=0, init=False)
+    _warnings_due_ns: int = field(default=0, init=False)
 
     def is_pending(self, machine: "Machine") -> bool:
         """Whether a report is pending."""
@@ -123,15 +125,27 @@ class FailureReports:
 
     def poll(self, machine: "Machine") -> None:
         """Report what has failed since the last report, unless that was a moment ago."""
-        if (listener := Listener.current) is not None and listener.notes:
-            with reporting("A warning about the app"):
-                for warning in listener.take():
-                    self.report({"warning": str(warning)})
+        if (listener := Listener.current) is not None:
+            self._warn(machine, listener)
         if not self.is_pending(machine) or (now_ns := self.clock_ns()) < self._due_ns:
             return
         self._due_ns = now_ns + REPORT_NS
         with reporting("The report of failed handlers"):
             self._send(machine, now_ns)
+
+    def _warn(self, machine: "Machine", listener: Listener) -> None:
+        if (now_ns := self.clock_ns()) < self._warnings_due_ns:
+            return
+        self._warnings_due_ns = now_ns + TRACEBACK_NS  # In case the report is lost.
+        from ...actors.machine.hidden_state import HiddenState  # Tools import this file too.
+
+        with reporting("A warning about the app"):
+            hidden = HiddenState.of(machine.app)
+            hidden.report_definitions()
+            hidden.report_changes()
+            for warning in listener.take():
+                self.report({"warning": str(warning)})
+            self._warnings_due_ns = now_ns + WARNINGS_NS
 
     def _send(self, machine: "Machine", now_ns: int) -> None:
         self.collect(machine)

@@ -3,6 +3,7 @@
 import inspect
 import re
 import warnings
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -59,7 +60,7 @@ def test_as_an_error_it_fails_a_simulation(tmp_path):
 
 def test_a_replica_says_each_once():
     said = []
-    reports, machine = FailureReports(said.append), Folded(app).machine
+    reports, machine = FailureReports(said.append, count(step=10**9).__next__), Folded(app).machine
     with Listener():
         for number in range(3):
             warn("W000", f"Number {number}", "Count less", at=Lamp)

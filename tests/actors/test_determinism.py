@@ -20,6 +20,7 @@ BANNED = {
 # Exceptions, with their reasons.
 ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
+    ("machine/hidden_state.py", "random"),  # Only to recognize an app's own generator.
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
     ("legacy/context.py", "datetime"),

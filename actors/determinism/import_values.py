@@ -1,0 +1,86 @@
+"""Finds values that an app's classes take from the clock or from randomness when they are imported.
+
+A default such as `created: datetime = datetime.now(UTC)` is computed once in each process, so replicas
+and restarts disagree on it. No trace of the call is left in the class, so its source is read.
+"""
+
+import ast
+import linecache
+import re
+import sys
+from collections.abc import Container, Iterator
+from typing import Any
+
+from ..app_warnings import Place
+from .advice import CLOCK, RANDOMNESS
+from .handler_code import refused
+
+SUSPECT = re.compile(r"\b(now|utcnow|today|time|uuid[14]|u?random|secrets)\b")
+"""Saves parsing most modules."""
+
+Source = tuple[str, str]
+"""The name of a call, and its remedy."""
+
+
+def values_made_at_import(
+    module: str, classes: Container[str]
+) -> Iterator[tuple[Place, str, str, str]]:
+    """For the classes and functions of these names: each place, its owner, the call and a remedy."""
+    names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
+    file = names.get("__file__") or ""
+    text = "".join(linecache.getlines(file))
+    try:
+        tree = ast.parse(text if SUSPECT.search(text) else "")
+    except SyntaxError:  # The file has changed.
+        return
+    tainted: dict[str, Source] = {}
+    for node in tree.body:
+        if isinstance(node, ast.Assign | ast.AnnAssign) and node.value:
+            for _, source in _sources(node.value, names, tainted):
+                targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+                tainted |= {each.id: source for each in targets if isinstance(each, ast.Name)}
+    functions = (node for node in tree.body if isinstance(node, ast.FunctionDef))
+    for owner in (*functions, *(n for n in ast.walk(tree) if isinstance(n, ast.ClassDef))):
+        if owner.name in classes:
+            for member in owner.body if isinstance(owner, ast.ClassDef) else [owner]:
+                for line, source in _member_sources(member, names, tainted):
+                    yield Place(file, line), owner.name, *source
+
+
+def _member_sources(
+    member: ast.stmt, names: dict[str, Any], tainted: dict[str, Source]
+) -> Iterator[tuple[int, Source]]:
+    if isinstance(member, ast.Assign | ast.AnnAssign) and member.value:
+        yield from _sources(member.value, names, tainted)
+    elif isinstance(member, ast.FunctionDef):
+        for default in filter(None, (*member.args.defaults, *member.args.kw_defaults)):
+            yield from _sources(default, names, tainted)
+        if any("query" in ast.unparse(decorator) for decorator in member.decorator_list):
+            return  # A query may differ between replicas.
+        nodes = [node for statement in member.body for node in ast.walk(statement)]
+        local = {each.arg for each in ast.walk(member) if isinstance(each, ast.arg)}
+        local |= {n.id for n in nodes if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)}
+        for node in nodes:
+            if isinstance(node, ast.Name) and node.id in tainted and node.id not in local:
+                yield node.lineno, tainted[node.id]
+
+
+def _sources(
+    node: ast.AST, names: dict[str, Any], tainted: dict[str, Source]
+) -> Iterator[tuple[int, Source]]:
+    """The nondeterministic parts of an expression that is evaluated at import."""
+    if isinstance(node, ast.Name) and node.id in tainted:
+        yield node.lineno, tainted[node.id]
+    elif isinstance(node, ast.Call) and (source := refused(_resolved(node.func, names))):
+        if source[1].startswith((CLOCK.remedy, RANDOMNESS.remedy)):
+            yield node.lineno, source
+    elif not isinstance(node, ast.Lambda):
+        for child in ast.iter_child_nodes(node):
+            yield from _sources(child, names, tainted)
+
+
+def _resolved(node: ast.expr, names: dict[str, Any]) -> object:
+    if isinstance(node, ast.Attribute):
+        owner = _resolved(node.value, names)
+        return getattr(owner, node.attr, None) if isinstance(owner, type | type(sys)) else None
+    return names.get(node.id) if isinstance(node, ast.Name) else None
