@@ -60,7 +60,7 @@ class SecondReferences:
         originals: dict[int, int] = {}
         for original, copy in zip(copies[::2], copies[1::2], strict=True):
             if is_mutable(class_of(original)):
-                originals[id(copy)] = originals[id(original)] = id(original)
+                originals[id(copy)] = originals.setdefault(id(original), id(original))
         places: dict[int, Path] = {}
         values = self._values(actors) if originals else ()
         for value, path in values if self._is_thorough else islice(values, VALUES_MAX):

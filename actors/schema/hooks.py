@@ -18,10 +18,10 @@ import attrs
 
 from .. import _native
 from ..app_warnings import warn
-from ..codec.integers import decoder
+from ..codec.integers import decoder, encode
 from ..codec.records import HOOKS, field_names
 from ..protocol.plain_text import shown
-from .default_values import DefaultValue
+from .default_values import DefaultValue, can_change
 
 UNSET: Any = object()
 
@@ -117,6 +117,8 @@ class Hook:
                 continue
             self.assigned.add(name)
             if old == now:
+                if name in self.computed and can_change(old) and encode(old) == encode(now):
+                    object.__setattr__(instance, name, old)  # Other references may lead to it.
                 continue
             may_keep = name in self.computed and old is not UNSET and is_kept(name)
             if may_keep and self._initializes(instance, name):

@@ -21,17 +21,42 @@ enum { NOTED_MAX = 20000 };
 int notes_copies;
 PyObject *noted_copies;
 
+static struct hash_table noted_addresses; /* of the copies */
+
+static struct record *find_noted(PyObject *copy, struct key *key)
+{
+    make_key(key, KEY_INT, &copy, sizeof copy);
+    return hash_table_find(&noted_addresses, key);
+}
+
 static int note_copy(PyObject *original, PyObject *copy)
 {
+    struct key key;
     if (!noted_copies && !(noted_copies = PyList_New(0)))
         return 0;
-    return Py_SIZE(noted_copies) >= NOTED_MAX || (PyList_Append(noted_copies, original) == 0 && PyList_Append(noted_copies, copy) == 0);
+    if (Py_SIZE(noted_copies) >= NOTED_MAX)
+        return 1;
+    find_noted(copy, &key);
+    if (!hash_table_append(&noted_addresses, &key, 1))
+        return PyErr_NoMemory() != NULL;
+    return PyList_Append(noted_copies, original) == 0 && PyList_Append(noted_copies, copy) == 0;
+}
+
+/* The note of a copy does not count, or each further change to its place would copy it again. */
+static int has_second_reference(PyObject *value)
+{
+    struct key key;
+    return Py_REFCNT(value) > 1 && !(Py_REFCNT(value) == 2 && noted_copies && find_noted(value, &key));
 }
 
 PyObject *take_noted_copies(void)
 {
     PyObject *new_pairs = noted_copies;
     noted_copies = NULL;
+    for (Py_ssize_t at = 1; at < Py_SIZE(new_pairs); at += 2) {
+        struct key key;
+        hash_table_remove(&noted_addresses, find_noted(PyList_GetItem(new_pairs, at), &key));
+    }
     /* Most originals were shared only with the log. Dropping one releases what it holds, even of an earlier pair. */
     for (int pass = 0; pass < 2; pass++) {
         Py_ssize_t kept = 0;
@@ -260,7 +285,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     int may_be_shared = Py_REFCNT(value) > 1 && !(shape->flags & (IS_MUTABLE | IS_RECURSIVE));
     if (may_be_shared && (may_be_shared = is_adopted(shape, value, depth + 1)))
         return may_be_shared > 0;
-    if (Py_REFCNT(value) > 1 && !(*new_value = copy_of(shape, value)))
+    if (has_second_reference(value) && !(*new_value = copy_of(shape, value)))
         return 0;
     int is_noted = *new_value && notes_copies && shape->flags & IS_MUTABLE;
     if ((!is_noted || note_copy(value, *new_value)) && adopt_inside(shape, *new_value ? *new_value : value, depth + 1))

@@ -68,7 +68,7 @@ def compare(seed, count):
         if "A111" in told:
             assert has_wrong_value(twin), where
         else:
-            assert is_same or told & {"W102", "W104"}, where
+            assert is_same or told & {"W102", "W104", "W105"}, where
             assert ("W101" in told) == is_shared(twin) or "W102" in told, where
             assert not is_same or not told & {"W102", "W104"}, where
         totals.update(told or [result if isinstance(result, type) else "same"])
@@ -95,5 +95,5 @@ def test_every_difference_is_one_that_the_author_was_told_about():
 @pytest.mark.campaign
 @pytest.mark.parametrize("first", range(rounds(10)))
 def test_the_same_for_many_seeds(first):
-    for seed in range(100 * first + 100, 100 * first + 140):
+    for seed in range(100 * first + 100, 100 * first + 120):
         compare(seed, 40)

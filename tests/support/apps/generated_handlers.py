@@ -6,11 +6,12 @@ import bisect
 import copy
 import heapq
 import re
-from collections import Counter, OrderedDict, defaultdict
+from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from enum import StrEnum
 from functools import lru_cache
 from random import Random
+from typing import NamedTuple, TypedDict
 
 import attrs
 
@@ -51,6 +52,16 @@ class Gauge:
         self.level = max(self.level, 0)
 
 
+class Leg(NamedTuple):
+    size: int
+    stops: list[int]
+
+
+class Card(TypedDict):
+    size: int
+    marks: list[int]
+
+
 class Desk(Actor[str]):
     count: int = 0
     label: str = ""
@@ -64,6 +75,12 @@ class Desk(Actor[str]):
     table: Table[str, Order] = Table()
     tickets: list[Ticket] = [Ticket(9)]
     gauge: Gauge = Gauge()
+    queue: deque[Order] = deque([Order(3)])
+    recent: deque[int] = deque()
+    groups: defaultdict[str, list[int]] = defaultdict(list)
+    tally: Counter[str] = Counter()
+    leg: Leg = Leg(0, [])
+    card: Card = Card(size=0, marks=[])
 
     @command
     def run(self, seed: int, depth: int) -> str:
@@ -109,7 +126,7 @@ def parts_of(value):
         return [(name, getattr(value, name)) for name in sorted(names)]
     if isinstance(value, dict | Table):
         return [*value.items()]
-    return [*enumerate(value)] if isinstance(value, list | tuple) else None
+    return [*enumerate(value)] if isinstance(value, list | tuple | deque) else None
 
 
 def refill(value, parts):
@@ -117,7 +134,7 @@ def refill(value, parts):
         value.clear()
         for key, item in parts:
             value[key] = item
-    elif isinstance(value, list):
+    elif isinstance(value, list | deque):
         value.clear()
         value.extend(item for _, item in parts)
     else:
@@ -140,6 +157,8 @@ def picture(value):
         return repr(value)
     name = value.__class__.__name__
     name = {"Twin": "Desk", "Table": "dict"}.get(name, name)
+    if isinstance(value, deque | defaultdict):
+        name += repr(value.maxlen if isinstance(value, deque) else value.default_factory())
     return name, [(key, picture(part)) for key, part in parts]
 
 
@@ -166,13 +185,14 @@ GRAMMAR = {
     "list": [
         *("self.numbers", "self.rows[-1]", "self.rows[0]", "self.pair[1]", "<order>.fills"),
         *("self.named.setdefault(<key>, [])", "self.tickets[-1].sold"),
+        *("self.groups[<key>]", "self.leg.stops", "self.card['marks']"),
     ],
     "new list": [
         *("[<int>]", "[<int>, <int>]", "[]", "<list>[:]", "sorted(<list>)", "copy.copy(<list>)"),
         *("self.named.pop(<key>, [1])", "<new list> + [<int>]", "<risky list>"),
     ],
     "risky list": ["<list>", "[<int>]", "[<int>]", "[0.5]"],
-    "order": ["self.best", "self.orders[-1]", "self.table.setdefault(<key>, Order(0))"],
+    "order": ["self.best", "self.queue[0]", "self.orders[-1]", "self.table.setdefault(<key>, Order(0))"],
     "new order": [
         *("Order(<int>)", "Order(<int>, <new list>)", "copy.deepcopy(<order>)"),
         *("self.table.pop(<key>, Order(3))", "replace(<order>, fills=[])", "<risky order>"),
@@ -198,12 +218,23 @@ GRAMMAR = {
         *("self.tickets[-1].note += 'x'", "self.tickets = copy.deepcopy(self.tickets[-2:])"),
         *("self.gauge.level += <int>", "seen.append(picture(<order>))", "seen.append(<list>[:])"),
         *("loan = borrow(<list>); next(loan)", "guard = Guard(<list>)", "<call>", "<call>"),
-        "<risky statement>",
+        *("self.queue.append(<new order>)", "self.queue.appendleft(<new order>)"),
+        *("self.queue.rotate(<int>)", "self.best = self.queue.popleft()", "self.recent.clear()"),
+        *("self.queue = deque([<new order>]); self.queue.append(Order(<call>))",),
+        *("self.recent.extendleft(<list>)", "self.recent.insert(1, <int>)", "self.recent.reverse()"),
+        *("self.groups = defaultdict(list)", "self.groups[<key>] = <new list>"),
+        *("self.tally[<key>] += <int>", "self.tally.update('abb')", "self.tally -= Counter('b')"),
+        *("self.tally = self.tally + Counter('c')", "seen.append(self.tally.most_common())"),
+        *("self.leg = self.leg._replace(size=<int>)", "self.leg = Leg(<int>, <new list>)"),
+        *("self.card['size'] += <int>", "self.card = Card(size=1, marks=<new list>)"),
+        *("<risky statement>", "<risky statement>"),
     ],
     "risky statement": [
         *("self.counts = Counter('aab')", "self.counts = OrderedDict(self.counts)"),
         *("self.named = defaultdict(list)", "self.label = Side.BUY", "self.gauge.level -= 5"),
         *("self.numbers = {<digit>}", "<order>.reminders = 1"),
+        *("self.counts = self.tally", "self.recent = deque([1], maxlen=2)", "self.pair = Leg(1, [])"),
+        *("self.groups = defaultdict(lambda: [1])", "self.numbers = self.recent", "self.tally = {}"),
     ],
 }
 NAMES = [bisect, heapq, Counter, OrderedDict, defaultdict, replace]
