@@ -179,7 +179,7 @@ class HiddenState:
 
     def _is_own_class(self, cls: type) -> bool:
         if cls not in self._owned:
-            self._owned[cls] = not issubclass(cls, Enum | type) and self._is_own(cls)
+            self._owned[cls] = self._is_own(cls) and not issubclass(cls, Enum | type)
         return self._owned[cls]
 
     def _fingerprints(self) -> list[Any]:

@@ -81,9 +81,11 @@ def can_change(value: object) -> bool:
 
 def defaults_of(cls: Any) -> dict[str, object]:
     """By field of a record class, the defaults that are known without running the app's code."""
+    written: dict[str, Any]
     if attrs.has(cls):
         written = {f.name: getattr(f.default, "factory", f.default) for f in attrs.fields(cls)}
     else:
         written = {f.name: f.default_factory for f in dataclasses.fields(cls)}
     known = {n: made.original for n, made in written.items() if isinstance(made, DefaultValue)}
-    return known | {n: made() for n, made in written.items() if made in (Counter, OrderedDict)}
+    containers: tuple[Any, ...] = (Counter, OrderedDict)
+    return known | {n: made() for n, made in written.items() if made in containers}

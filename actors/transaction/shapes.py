@@ -352,7 +352,8 @@ def hint_of(info: inspect.Type) -> Any:
 def _is_undeclared(instance: object, name: str) -> bool:
     """Whether a handler is assigning to an attribute that no snapshot keeps; if so, it is told."""
     cls, runs = type(instance), _native.hook_runs()
-    if hasattr(type(getattr_static(cls, name, None)), "__set__") or name in field_names(cls):
+    member = cast(object, getattr_static(cls, name, None))
+    if hasattr(type(member), "__set__") or name in field_names(cls):
         return False
     if runs is None or id(instance) not in runs.running:  # A hook computes it again.
         problem = f"{cls.__qualname__}.{name} is not a field, so a restart loses it"

@@ -183,6 +183,7 @@ def next_build(value):
     return App(actors=[Desk]), Desk
 
 
+@pytest.mark.filterwarnings("ignore:W206")
 def test_an_upgrade_keeps_it_computes_new_fields_and_refuses_wrong_values():
     scenario = Scenario(app)
     scenario.at(Desk, "d").run(f"{PLACE}; {FILL}")

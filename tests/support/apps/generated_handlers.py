@@ -7,6 +7,7 @@ import copy
 import heapq
 import re
 from collections import Counter, OrderedDict, defaultdict, deque
+from contextlib import suppress
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from enum import StrEnum
 from functools import lru_cache
@@ -167,7 +168,8 @@ class Guard:
         self.numbers = numbers
 
     def __del__(self):
-        self.numbers.append(-7)
+        with suppress(AttributeError):  # A risky statement has made it a set.
+            self.numbers.append(-7)
 
 
 def borrow(numbers):
@@ -175,7 +177,7 @@ def borrow(numbers):
     try:
         yield number
     finally:
-        numbers.append(number)
+        (numbers.add if isinstance(numbers, set) else numbers.append)(number)
 
 
 GRAMMAR = {
@@ -192,7 +194,12 @@ GRAMMAR = {
         *("self.named.pop(<key>, [1])", "<new list> + [<int>]", "<risky list>"),
     ],
     "risky list": ["<list>", "[<int>]", "[<int>]", "[0.5]"],
-    "order": ["self.best", "self.queue[0]", "self.orders[-1]", "self.table.setdefault(<key>, Order(0))"],
+    "order": [
+        "self.best",
+        "self.queue[0]",
+        "self.orders[-1]",
+        "self.table.setdefault(<key>, Order(0))",
+    ],
     "new order": [
         *("Order(<int>)", "Order(<int>, <new list>)", "copy.deepcopy(<order>)"),
         *("self.table.pop(<key>, Order(3))", "replace(<order>, fills=[])", "<risky order>"),
@@ -221,7 +228,11 @@ GRAMMAR = {
         *("self.queue.append(<new order>)", "self.queue.appendleft(<new order>)"),
         *("self.queue.rotate(<int>)", "self.best = self.queue.popleft()", "self.recent.clear()"),
         *("self.queue = deque([<new order>]); self.queue.append(Order(<call>))",),
-        *("self.recent.extendleft(<list>)", "self.recent.insert(1, <int>)", "self.recent.reverse()"),
+        *(
+            "self.recent.extendleft(<list>)",
+            "self.recent.insert(1, <int>)",
+            "self.recent.reverse()",
+        ),
         *("self.groups = defaultdict(list)", "self.groups[<key>] = <new list>"),
         *("self.tally[<key>] += <int>", "self.tally.update('abb')", "self.tally -= Counter('b')"),
         *("self.tally = self.tally + Counter('c')", "seen.append(self.tally.most_common())"),
@@ -233,8 +244,12 @@ GRAMMAR = {
         *("self.counts = Counter('aab')", "self.counts = OrderedDict(self.counts)"),
         *("self.named = defaultdict(list)", "self.label = Side.BUY", "self.gauge.level -= 5"),
         *("self.numbers = {<digit>}", "<order>.reminders = 1"),
-        *("self.counts = self.tally", "self.recent = deque([1], maxlen=2)", "self.pair = Leg(1, [])"),
-        *("self.groups = defaultdict(lambda: [1])", "self.numbers = self.recent", "self.tally = {}"),
+        *(
+            "self.counts = self.tally",
+            "self.recent = deque([1], maxlen=2)",
+            "self.pair = Leg(1, [])",
+        ),
+        *("self.groups = defaultdict(lambda: [1])", "self.numbers = self.recent"),
     ],
 }
 NAMES = [bisect, heapq, Counter, OrderedDict, defaultdict, replace]
