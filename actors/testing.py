@@ -62,6 +62,7 @@ from .protocol.slot_layout import (
 )
 from .rejections import decode_rejection
 from .schema.routes import Key, encode_body, key_and_message, reply_types
+from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)
 from .snapshot.reader import LoadBuild
 from .transaction.conversion import warn_of_subclasses
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from functools import lru_cache
-from typing import Any
+from typing import Any, cast
 
 from msgspec import inspect
 
@@ -44,7 +44,7 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
 def _findings(cls: type) -> list[tuple[str, str, str]]:
     fields: Any = getattr(inspect.type_info(cls), "fields", ())
     method = cls.__qualname__.removesuffix(":reply")
-    return [
+    return [*_in_defaults(inspect.type_info(cls))] + [
         finding
         for field in fields
         for finding in _in_field(
@@ -53,9 +53,18 @@ def _findings(cls: type) -> list[tuple[str, str, str]]:
     ]
 
 
+def _in_defaults(info: inspect.Type) -> Iterator[tuple[str, str, str]]:
+    for field in info.fields if isinstance(info, inspect.DataclassType) else ():
+        if type(field.default).__name__ == "FieldInfo":
+            where = f"{cast(Any, info).cls.__qualname__}.{field.name}"
+            remedy = "Move it into the type, as in Annotated[int, Field(gt=0)]"
+            yield "W302", f"{where}: leftfold does not apply a Field() that is a default", remedy
+
+
 def _in_field(where: str, info: inspect.Type) -> Iterator[tuple[str, str, str]]:
     for member in all_members(info):
         cls = getattr(member.info, "cls", None)
+        yield from _in_defaults(member.info)
         if _native.ActorBase in getattr(cls, "__mro__", ()):
             name = getattr(cls, "__qualname__", "")
             remedy = f"Use a dataclass that has the key, or a dict of {name}'s fields by key"

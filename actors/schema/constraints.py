@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from decimal import Decimal
 from functools import lru_cache
 from itertools import repeat
-from typing import Any, ClassVar, NamedTuple, get_args
+from typing import Any, ClassVar, NamedTuple, cast, get_args
 
 import attrs
 import msgspec
@@ -134,7 +134,9 @@ def _options(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
         elif name == "Predicate":
             yield "predicate", note.func
         elif name == "_PydanticGeneralMetadata":
-            yield from (item for item in dict[str, Any](vars(note)).items() if item[1] is not None)
+            yield from (
+                item for item in cast(dict[str, Any], note.__dict__).items() if item[1] is not None
+            )
         else:
             known = (each for each in (*TESTS, *HARMLESS) if hasattr(note, each))
             option = next(known, name)

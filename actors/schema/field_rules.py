@@ -31,6 +31,7 @@ LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
 REMEDIES: dict[str, str] = {
     "AnyType": "Any and object lose the type; name the type",
     "StructType": "use a dataclass or a @state class instead of a msgspec.Struct",
+    "BaseModel": "use a dataclass with Annotated constraints, or a pydantic dataclass as an argument",
     "ByteArrayType": "use bytes",
     "MemoryViewType": "use bytes",
     "frozendict": "use a dict",
@@ -211,7 +212,8 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         name = type(info).__name__
         if isinstance(info, msgspec.inspect.CustomType):
             name = getattr(get_origin(info.cls) or info.cls, "__name__", name)
-        remedy = REMEDIES.get(name, ANY_REMEDY)
+        is_model = hasattr(getattr(info, "cls", None), "model_fields")
+        remedy = REMEDIES.get("BaseModel" if is_model else name, ANY_REMEDY)
         raise DefinitionError(f"{where}: {name.removesuffix('Type')} is refused: {remedy}")
     for part in parts:
         _check_type(part, where, seen)

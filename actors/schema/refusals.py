@@ -9,7 +9,7 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from typing import ClassVar
 
-from ..app_warnings import UNKNOWN, Place, running_line
+from ..app_warnings import UNKNOWN, Place, place_of, running_line
 from ..errors import DefinitionError
 
 
@@ -27,7 +27,7 @@ def refuse(problem: str) -> None:
     """Raise DefinitionError, at the end of the open block if there is one."""
     if Refusals.found is None:
         raise DefinitionError(problem)
-    Refusals.found.setdefault(problem, running_line())
+    Refusals.found.setdefault(problem, place_of(running_line()))
 
 
 @contextmanager

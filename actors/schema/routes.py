@@ -9,7 +9,7 @@ from collections.abc import Callable
 from enum import Enum
 from functools import partial
 from types import NoneType, UnionType
-from typing import Any, Union, get_args, get_origin
+from typing import Any, Union, cast, get_args, get_origin
 from uuid import UUID
 
 import attrs
@@ -114,7 +114,7 @@ class ActorType:
                 key = text_key.text(key)
             elif takes_enums and isinstance(key, Enum) and isinstance(key, str):
                 key = text_of_key(key)
-        return encode_key(self.key, key)
+        return encode_key(self.key, cast(Any, key))
 
     def decode_key(self, encoded: bytes) -> Any:
         """A key as its actor sees it. Raises ValueError if the bytes are not one."""

@@ -39,6 +39,7 @@ from ..codec.unions import expanded
 from ..message import is_boxed, message_versions
 from ..table import table_hint
 from ..versions import Versions
+from .constraints import members
 from .routes import ActorType, Route
 
 FORMAT = 1
@@ -173,9 +174,8 @@ class Description:
             case msgspec.inspect.DictType():
                 return {"dict": [self.type(info.key_type), self.type(info.value_type)], **limits}
             case msgspec.inspect.UnionType():
-                return {
-                    "union": sorted((self.type(member) for member in info.types), key=_canonical)
-                }
+                parts = (self.type(member.info) for member in members(info))
+                return {"union": sorted(parts, key=_canonical)}
             case msgspec.inspect.LiteralType():
                 return {"literal": sorted(info.values, key=_canonical)}
             case msgspec.inspect.EnumType():

@@ -42,10 +42,8 @@ class TextKey:
     def decode(self, text: str) -> Any:
         """Raises ValueError unless this is the one spelling of a key."""
         try:
-            if isinstance(self.hint, type) and issubclass(self.hint, Enum):
-                key = self.hint(text)
-            else:
-                key = msgspec.json.decode(text, type=self.hint)
+            is_enum = hasattr(self.hint, "__members__")
+            key: Any = self.hint(text) if is_enum else msgspec.json.decode(text, type=self.hint)
         except ValueError:
             raise ValueError(f"the key must be a {self.name}, and {text} is not") from None
         if (spelled := text_of_key(key)) != text:

@@ -166,3 +166,33 @@ def test_metadata_that_is_not_enforced_gets_a_warning():
     with pytest.warns(AppWarning, match=r"W302 Tidy\.rename\.name: .*strip_whitespace") as warned:
         Folded(App(actors=[Tidy])).at(Tidy, "a").rename(" a")
     assert warned[0].message.file == __file__
+
+
+@pydantic.dataclasses.dataclass
+class Parcel:
+    grams: PositiveInt
+
+
+def test_a_pydantic_dataclass_is_an_argument_and_a_field_as_a_default_gets_a_warning():
+    class Depot(Actor[str]):
+        @command
+        def send(self, parcel: Parcel, copies: int = Field(gt=0)) -> int:
+            return parcel.grams
+
+    with pytest.warns(AppWarning, match=r"W302 Depot\.send\.copies: .* Annotated"):
+        depot = Folded(App(actors=[Depot])).at(Depot, "d")
+    parcel = Parcel(5)
+    assert depot.send(parcel, 1) == 5
+    parcel.grams = 0
+    with pytest.raises(Rejected, match=r"parcel\.grams must be greater than 0"):
+        depot.send(parcel, 1)
+
+
+def test_a_constraint_does_not_change_the_schema():
+    def schema(hint):
+        class Shelf(Actor[str]):
+            content: hint | None = None
+
+        return App(actors=[Shelf]).schema()
+
+    assert schema(Annotated[int | float, Gt(0)]) == schema(int | float)
