@@ -17,6 +17,8 @@ from ..schema.routes import ActorType, encode_body
 from ..table import Table
 
 CONTAINERS = (list, tuple, dict, set, deque, Table)
+DELETIONS_SAMPLE = 251
+"""Outside strict mode, this many deletions are checked, and then one in this many."""
 SEARCHES_MAX = 20
 """For each call of a query in the app's code, since most of these write only to new objects."""
 SEARCHED_MAX = 10_000

@@ -42,7 +42,7 @@ from ..transaction.conversion import Creation, warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from . import strict_mode
 from .creation_log import CreationLog
-from .lost_writes import Deletion, QueryWrites, holds_any
+from .lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
 from .second_references import SecondReferences
 
 Touched = list[tuple[ActorType, bytes, Any]]
@@ -66,6 +66,7 @@ class TransactionContext(Context):
     _changes: set[object] | None = field(default=None, init=False)
     """The same for the transactions that change something."""
     _creations: CreationLog = field(factory=CreationLog, init=False)
+    _deletions: int = field(default=0, init=False)
     _has_deleted: bool = field(default=False, init=False)
     _query_writes: QueryWrites = field(factory=QueryWrites, init=False)
     _depths: dict[tuple[int, bytes], int] = field(factory=dict[tuple[int, bytes], int], init=False)
@@ -114,9 +115,12 @@ class TransactionContext(Context):
             for timer in started
         ):
             raise self._effect_would_be_lost()
-        deletion = Deletion.of(actor, instance, is_strict=bool(self._before))
-        self._put(Lifetime(actor.id, key, begins=False, check=deletion.check))
-        self._has_deleted = True
+        self._put(end := Lifetime(actor.id, key, False))
+        self._deletions = count = self._deletions + 1
+        if count <= DELETIONS_SAMPLE or not count % DELETIONS_SAMPLE or self._before:
+            with suppress(RecursionError):  # The sample differs between replicas.
+                end.check = Deletion.of(actor, instance, is_strict=bool(self._before)).check
+                self._has_deleted = True
         if actor.indexes:
             _native.index_actor(instance, False)
         del state.actors[actor.id][key]
