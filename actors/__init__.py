@@ -61,7 +61,7 @@ from .invariants import invariant
 from .message import Command, event, message
 from .migration import migration
 from .plain.actor_class import Actor
-from .plain.indexes import index
+from .plain.indexes import Index, index
 from .plain.methods import command, query, timer
 from .post import Returned
 from .private_events import audience
@@ -82,6 +82,7 @@ __all__ = [
     "Fields",
     "GaveUp",
     "Guest",
+    "Index",
     "PermanentError",
     "Rejected",
     "Retry",

@@ -218,7 +218,8 @@ class TransactionContext(Context):
     def _own_lookup(self, cls: type) -> Lookup:
         actor = self._actor_type(cls)
         self._note_read(actor, None)
-        return Lookup(actor, self._state, self._indexes[actor.id], self._scan_max)
+        indexes, is_planned = self._indexes[actor.id], self._rules.lookups_planned
+        return Lookup(actor, self._state, indexes, self._scan_max, is_planned)
 
     def _note_read(self, actor: ActorType, key: bytes | None) -> None:
         if self._reads is not None and self._asking is not None:

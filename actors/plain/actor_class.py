@@ -9,7 +9,7 @@ slots, like an `@actor` class, so snapshots and versions are the same for both s
 
 import dataclasses
 from abc import ABCMeta
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from types import FunctionType
 from typing import (
     TYPE_CHECKING,
@@ -40,6 +40,7 @@ from ..schema.routes import decode_key
 from ..schema.text_keys import text_key_for
 from ..versions import check_version, versions_of
 from . import inheritance
+from .indexes import Index
 from .methods import make_method
 
 K = TypeVar("K")
@@ -66,6 +67,7 @@ class ActorClass(ABCMeta):
         emits: Iterable[type] = (),
         version: int = 0,
         oldest: int = 0,
+        indexes: Iterable[Index] = (),
     ) -> "ActorClass":
         # attrs makes the class a second time, to give it slots.
         if "__attrs_attrs__" in namespace or _native.ActorBase in bases:
@@ -91,6 +93,8 @@ class ActorClass(ABCMeta):
         names = (name, *former_names(was))
         methods = tuple(_methods(defined, names, key))
         defined.__key_type__ = text_key or key
+        if indexes:
+            defined.__indexes__ = (indexes,) if isinstance(indexes, Index | str) else (*indexes,)
         set_class_guard(defined, allow, key)
         defined.at = vars(_native.ActorBase)["at"].__get__(
             None, defined
@@ -98,6 +102,12 @@ class ActorClass(ABCMeta):
         versions = versions_of(defined, version, oldest)
         defined.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
         return defined
+
+    # On the metaclass, so that an actor may still have a field or a method of this name.
+    def count(cls, **conditions: Any) -> int:
+        """How many actors meet these conditions, as `find` takes them. If an index covers them all,
+        it has no limit and reads no actor."""
+        return _context()._lookup(cls).count(conditions)
 
 
 def _fields(cls: type, found: list[Any]) -> list[Any]:
@@ -197,7 +207,7 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     The first command for a key creates its actor, with the defaults of the fields, unless the class
     has a `@command(creates=True)`. Options go after the base class: `was="OldName"` after a rename;
     `id=` to keep the data of an `@actor` class; `version=` and `oldest=` with upcasters; `emits=`
-    for events that the code does not name.
+    for events that the code does not name; `indexes=` for each compound `Index`.
 
     It inherits fields and methods from an `Actor` base, and from any number of ordinary classes.
 
@@ -241,7 +251,7 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     def find(
         cls,
         *,
-        order_by: str | None = None,
+        order_by: str | Sequence[str] | None = None,
         limit: int | None = None,
         after: Any = None,
         **conditions: Any,
@@ -253,9 +263,10 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
                 accounts = Account.find(cents__gte=100, order_by="-cents", limit=10)
                 return [account.key for account in accounts]
 
-        A condition is `field=value`, or a range with `__gt`, `__gte`, `__lt` or `__lte`. The result is
-        sorted by `order_by`, descending after a `-`, and then by key. For the next page, `after` is
-        `(value, key)` of the last actor, or just its key if `order_by` is absent or `"key"`.
+        A condition is `field=value`, `field__in=values`, or a range with `__gt`, `__gte`, `__lt` or
+        `__lte`. `count(**conditions)` takes the same. The result is sorted by `order_by`, which names
+        one field or several, each descending after a `-`, and then by key. For the next page, `after`
+        is `(*values, key)` of the last actor, or just its key if `order_by` is absent or `"key"`.
         """
         return _context()._lookup(cls).find(conditions, order_by, limit, after)
 

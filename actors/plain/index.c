@@ -1,4 +1,5 @@
-/* The index of one field of an actor type: (value, key) of every actor, in order. It is derived from the state.
+/* An index of an actor type: (value, key) of every actor, in order. It is derived from the state. The value of a compound
+ * index is a tuple of its fields.
  *
  * A write to the field costs nothing at once. Before a lookup and before a commit, the indexes catch up with the undo
  * log; their own changes go into that log too, so they roll back with everything else. indexes.py defines the bytes of
@@ -11,7 +12,7 @@
 #include "sorted_entries.h"
 #include "tracked.h"
 
-enum { SHORT_BYTES = 128, PRESENT = 0x01 };
+enum { SHORT_BYTES = 128, PRESENT = 0x01, INDEX_FIELDS_MAX = 8 };
 /* The queue holds one batch for each step, and the one that is being collected. Any transaction may complete a batch. */
 enum { SMALL_TRANSACTION_CHANGES = 16, BATCH_MOVES = 4, DEFERRED_MAX = 128 };
 _Static_assert(DEFERRED_MAX >= (GUESS_STEPS + 1) * (BATCH_MOVES + SMALL_TRANSACTION_CHANGES), "the queue cannot overflow");
@@ -27,8 +28,9 @@ struct index {
     PyObject_HEAD
     struct sorted_entries tree;
     PyObject *encode, *refuse; /* the bytes of any value; raises for a duplicate */
-    size_t offset;
-    unsigned int holds; /* HOLDS_INT or HOLDS_STR, if that is the field's type */
+    Py_ssize_t fields_count;
+    size_t offsets[INDEX_FIELDS_MAX];
+    unsigned int holds[INDEX_FIELDS_MAX]; /* HOLDS_INT or HOLDS_STR, if that is the field's type */
     int is_unique, has_int_keys;
     /* How many moves were ever deferred, are committed, have passed each step of the guess, and are applied. */
     size_t end, committed, guessed[GUESS_STEPS], applied;
@@ -49,9 +51,9 @@ static void flip_key(const struct index *self, uint8_t *key, size_t length, int 
 }
 
 /* The length of a value that needs no Python; 0: it does. */
-static size_t encode_value(const struct index *self, PyObject *value, uint8_t bytes[SHORT_BYTES])
+static size_t encode_field(unsigned int holds, PyObject *value, uint8_t bytes[SHORT_BYTES])
 {
-    unsigned int kind = kind_of(value) & self->holds;
+    unsigned int kind = kind_of(value) & holds;
     if (kind == HOLDS_INT) {
         int overflow;
         int64_t number = PyLong_AsLongLongAndOverflow(value, &overflow);
@@ -72,6 +74,20 @@ static size_t encode_value(const struct index *self, PyObject *value, uint8_t by
     memcpy(bytes + 1, text, (size_t)length);
     bytes[length + 1] = bytes[length + 2] = 0;
     return (size_t)length + 3;
+}
+
+static size_t encode_value(const struct index *self, PyObject *value, uint8_t bytes[2 * SHORT_BYTES])
+{
+    if (self->fields_count == 1)
+        return encode_field(self->holds[0], value, bytes);
+    size_t total = 0;
+    for (Py_ssize_t at = 0; at < self->fields_count; at++) {
+        size_t length = total <= SHORT_BYTES ? encode_field(self->holds[at], PyTuple_GetItem(value, at), bytes + total) : 0;
+        if (!length)
+            return 0;
+        total += length;
+    }
+    return total;
 }
 
 static int entry_of(const struct index *self, PyObject *value, const uint8_t *key, size_t key_length, struct entry *entry)
@@ -107,7 +123,35 @@ static PyObject *key_of_entry(const struct index *self, const struct entry *entr
     return bytes_from(key, length);
 }
 
-/* Whether two entries have the same value, other than None. */
+static PyObject *field_value(const struct index *self, PyObject *instance, Py_ssize_t at)
+{
+    return *(PyObject **)((char *)instance + self->offsets[at]);
+}
+
+/* What an actor is indexed by. NULL, without an exception, if one of the fields has no value yet. */
+static PyObject *new_value_of(const struct index *self, PyObject *instance)
+{
+    for (Py_ssize_t at = 0; at < self->fields_count; at++)
+        if (!field_value(self, instance, at))
+            return NULL;
+    if (self->fields_count == 1)
+        return Py_NewRef(field_value(self, instance, 0));
+    PyObject *new_values = PyTuple_New(self->fields_count);
+    for (Py_ssize_t at = 0; new_values && at < self->fields_count; at++)
+        PyTuple_SetItem(new_values, at, Py_NewRef(field_value(self, instance, at)));
+    return new_values;
+}
+
+/* Whether a value may occur twice in a unique index. */
+static int has_none(const struct index *self, PyObject *value)
+{
+    for (Py_ssize_t at = 0; self->fields_count > 1 && at < self->fields_count; at++)
+        if (PyTuple_GetItem(value, at) == Py_None)
+            return 1;
+    return value == Py_None;
+}
+
+/* Whether two entries have the same value. */
 static int are_duplicates(const struct entry *entry, const struct entry *neighbor)
 {
     uint8_t buffers[2][ENTRY_INLINE_BYTES];
@@ -116,7 +160,7 @@ static int are_duplicates(const struct entry *entry, const struct entry *neighbo
         return 0;
     const uint8_t *first = entry_bytes(entry, buffers[0], &length, &value_lengths[0]);
     const uint8_t *second = entry_bytes(neighbor, buffers[1], &length, &value_lengths[1]);
-    return first[0] && value_lengths[0] == value_lengths[1] && memcmp(first, second, value_lengths[0]) == 0;
+    return value_lengths[0] == value_lengths[1] && memcmp(first, second, value_lengths[0]) == 0;
 }
 
 /* Moves */
@@ -281,20 +325,74 @@ static int undo_update(struct change *change)
     return 1;
 }
 
-static PyObject *field_value(const struct index *self, PyObject *instance) { return *(PyObject **)((char *)instance + self->offset); }
-
-/* The index of the field that a change has written, if it has one and its actor is in the state. */
-static struct index *index_of_change(struct transaction *transaction, const struct change *change)
+/* The next index, from `*number` on, with the field that a change has written. There is none unless its actor is in the
+ * state. `*field` is the field's position in that index. */
+static struct index *next_index(struct transaction *transaction, const struct change *change, Py_ssize_t *number, Py_ssize_t *field)
 {
     int is_actor = change->kind == &field_written && PyObject_TypeCheck(change->owner, actor_base_type);
     const struct actors *actors = is_actor ? actors_of(transaction, change->owner) : NULL;
-    for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
-        struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
-        PyObject *key = key_of_actor(transaction, change->owner);
-        if (index->offset == (size_t)change->at)
+    while (actors && *number < Py_SIZE(actors->indexes)) {
+        struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, (*number)++);
+        for (*field = 0; *field < index->fields_count; ++*field) {
+            if (index->offsets[*field] != (size_t)change->at)
+                continue;
+            PyObject *key = key_of_actor(transaction, change->owner);
             return table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)) == change->owner ? index : NULL;
+        }
     }
     return NULL;
+}
+
+/* From the entry for `old`, which may be NULL, to the one for the actor as it is. */
+static int move_actor(struct transaction *transaction, struct index *index, PyObject *instance, PyObject *old, int may_defer)
+{
+    PyObject *key = key_of_actor(transaction, instance), *values[2] = {old, new_value_of(index, instance)};
+    int done = (values[1] || !PyErr_Occurred()) && (may_defer && !index->is_unique ? defer_move : apply_move)(&transaction->log, index, key, values);
+    Py_XDECREF(values[1]);
+    return done;
+}
+
+/* The old entry of a compound index needs all of its fields as they were, so those are collected first. `*new_earlier` maps
+ * (index, key) to a list: the actor, and the oldest value of each field. The actor stands for one that was not written,
+ * and the index for one that had no value. */
+static int note_old_value(struct transaction *transaction, PyObject **new_earlier, struct index *index, Py_ssize_t field,
+                          const struct change *change)
+{
+    if (!*new_earlier && !(*new_earlier = PyDict_New()))
+        return 0;
+    PyObject *new_name = PyTuple_Pack(2, index, key_of_actor(transaction, change->owner));
+    PyObject *new_row = new_name ? PyList_New(index->fields_count + 1) : NULL;
+    for (Py_ssize_t at = 0; new_row && at <= index->fields_count; at++)
+        PyList_SetItem(new_row, at, Py_NewRef(change->owner));
+    PyObject *row = new_row ? PyDict_GetItem(*new_earlier, new_name) : NULL;
+    if (new_row && !row && PyDict_SetItem(*new_earlier, new_name, new_row) == 0)
+        row = new_row;
+    if (row && PyList_GetItem(row, field + 1) == change->owner)
+        PyList_SetItem(row, field + 1, Py_NewRef(change->old ? change->old : (PyObject *)index));
+    Py_XDECREF(new_row);
+    Py_XDECREF(new_name);
+    return row != NULL;
+}
+
+static int move_compounds(struct transaction *transaction, PyObject *earlier, int may_defer)
+{
+    PyObject *name, *row;
+    int done = 1;
+    for (Py_ssize_t position = 0; done && PyDict_Next(earlier, &position, &name, &row);) {
+        struct index *index = (struct index *)PyTuple_GetItem(name, 0);
+        PyObject *instance = PyList_GetItem(row, 0), *new_old = PyTuple_New(index->fields_count);
+        done = new_old != NULL;
+        for (Py_ssize_t at = 0; new_old && at < index->fields_count; at++) {
+            PyObject *noted = PyList_GetItem(row, at + 1), *value = noted == instance ? field_value(index, instance, at) : noted;
+            if (value && value != (PyObject *)index)
+                PyTuple_SetItem(new_old, at, Py_NewRef(value));
+            else
+                Py_CLEAR(new_old);
+        }
+        done = done && move_actor(transaction, index, instance, new_old, may_defer);
+        Py_XDECREF(new_old);
+    }
+    return done;
 }
 
 static int update_indexes(struct transaction *transaction, int is_final)
@@ -312,18 +410,20 @@ static int update_indexes(struct transaction *transaction, int is_final)
     } else if (!is_final) {
         return 0;
     }
-    for (size_t at = first; at < end; at++) {
+    PyObject *new_earlier = NULL;
+    int may_defer = is_final && end - first <= SMALL_TRANSACTION_CHANGES, done = 1;
+    for (size_t at = first; done && at < end; at++) {
         struct change change = log->changes[at]; /* the log may move */
-        struct index *index = index_of_change(transaction, &change);
-        if (!index)
-            continue;
-        PyObject *key = key_of_actor(transaction, change.owner), *values[2] = {change.old, field_value(index, change.owner)};
-        int defers = is_final && !index->is_unique && end - first <= SMALL_TRANSACTION_CHANGES;
-        if (!(defers ? defer_move(log, index, key, values) : apply_move(log, index, key, values)))
-            return 0;
+        struct index *index;
+        for (Py_ssize_t number = 0, field; done && (index = next_index(transaction, &change, &number, &field));)
+            done = index->fields_count == 1 ? move_actor(transaction, index, change.owner, change.old, may_defer)
+                                            : note_old_value(transaction, &new_earlier, index, field, &change);
     }
-    log->indexed = log->count;
-    return 1;
+    done = done && (!new_earlier || move_compounds(transaction, new_earlier, may_defer));
+    Py_XDECREF(new_earlier);
+    if (done)
+        log->indexed = log->count;
+    return done;
 }
 
 /* Raise if the actor has a value that the index cannot hold, or that another actor has too. */
@@ -332,7 +432,7 @@ static int check_entry(struct index *self, PyObject *value, PyObject *key)
     struct entry entry;
     if (!entry_of(self, value, (uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key), &entry))
         return 0;
-    if (!self->is_unique) {
+    if (!self->is_unique || has_none(self, value)) {
         free_entry(&entry);
         return 1;
     }
@@ -371,10 +471,14 @@ int prepare_indexes(struct transaction *transaction)
         return 0;
     for (size_t at = 0; at < log->count; at++) {
         struct change change = log->changes[at];
-        struct index *index = log->has_unindexed ? index_of_change(transaction, &change) : NULL;
-        if (index && field_value(index, change.owner) &&
-            !check_entry(index, field_value(index, change.owner), ((struct keyed_actor *)change.owner)->key))
-            return 0;
+        struct index *index;
+        for (Py_ssize_t number = 0, field; log->has_unindexed && (index = next_index(transaction, &change, &number, &field));) {
+            PyObject *new_value = new_value_of(index, change.owner);
+            int is_valid = new_value ? check_entry(index, new_value, ((struct keyed_actor *)change.owner)->key) : !PyErr_Occurred();
+            Py_XDECREF(new_value);
+            if (!is_valid)
+                return 0;
+        }
         index = (struct index *)change.owner;
         if (change.kind == &entry_changed && change.added && index->is_unique && !check_entry(index, change.old, change.key))
             return 0;
@@ -396,9 +500,14 @@ static PyObject *index_actor(PyObject *module, PyObject *arguments)
     const struct actors *actors = actors_of(transaction, instance);
     for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
         struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
+        /* The writes of its constructor must not later pass for the values that it was indexed by. */
+        if (adds && index->fields_count > 1 && !update_indexes(transaction, 0))
+            return NULL;
         PyObject *values[2] = {NULL, NULL};
-        values[adds] = field_value(index, instance);
-        if (!apply_move(&transaction->log, index, ((struct keyed_actor *)instance)->key, values))
+        values[adds] = new_value_of(index, instance);
+        int done = (values[adds] || !PyErr_Occurred()) && apply_move(&transaction->log, index, ((struct keyed_actor *)instance)->key, values);
+        Py_XDECREF(values[adds]);
+        if (!done)
             return NULL;
     }
     Py_RETURN_NONE;
@@ -410,12 +519,28 @@ int add_index_functions(PyObject *module)
         {"index_actor", index_actor, METH_VARARGS, "(actor, adds): it was just created, or is about to be deleted."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0;
+    return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, INDEX_FIELDS_MAX) == 0;
 }
 
 /* The class */
 
 static int by_bytes(const void *left, const void *right) { return compare_entries(left, right); }
+
+/* Whether the actor of an entry may share its value. */
+static int is_exempt(const struct index *self, PyObject *instances, const struct entry *entry)
+{
+    uint8_t buffer[ENTRY_INLINE_BYTES];
+    size_t length, value_length;
+    if (!entry_bytes(entry, buffer, &length, &value_length)[0])
+        return 1; /* it begins with None, which is common enough for a shortcut */
+    PyObject *new_key = key_of_entry(self, entry), *new_instance = new_key ? PyObject_GetItem(instances, new_key) : NULL;
+    PyObject *new_value = new_instance ? new_value_of(self, new_instance) : NULL;
+    int result = !new_value || has_none(self, new_value);
+    Py_XDECREF(new_value);
+    Py_XDECREF(new_instance);
+    Py_XDECREF(new_key);
+    return result;
+}
 
 static PyObject *index_fill(PyObject *object, PyObject *instances)
 {
@@ -428,17 +553,18 @@ static PyObject *index_fill(PyObject *object, PyObject *instances)
     size_t count = 0, length;
     clear_index(self);
     for (uint32_t at = items->first; new_duplicates && at < items->end; at++) {
-        PyObject *instance = object_in(items->records[at].value), *value = instance ? field_value(self, instance) : NULL;
+        PyObject *instance = object_in(items->records[at].value), *new_value = instance ? new_value_of(self, instance) : NULL;
         const uint8_t *key = key_bytes(&items->records[at].key, &length);
-        if (value && entry_of(self, value, key, length, &entries[count]))
+        if (new_value && entry_of(self, new_value, key, length, &entries[count]))
             count++;
-        else if (value)
+        else if (PyErr_Occurred())
             Py_CLEAR(new_duplicates);
+        Py_XDECREF(new_value);
     }
     if (new_duplicates)
         qsort(entries, count, sizeof *entries, by_bytes);
     for (size_t at = 0; new_duplicates && self->is_unique && at + 1 < count; at++) {
-        PyObject *new_pair = are_duplicates(&entries[at], &entries[at + 1])
+        PyObject *new_pair = are_duplicates(&entries[at], &entries[at + 1]) && !is_exempt(self, instances, &entries[at])
                                  ? Py_BuildValue("NN", key_of_entry(self, &entries[at]), key_of_entry(self, &entries[at + 1]))
                                  : NULL;
         if (new_pair ? PyList_Append(new_duplicates, new_pair) < 0 : PyErr_Occurred() != NULL)
@@ -457,20 +583,22 @@ static PyObject *index_fill(PyObject *object, PyObject *instances)
     return new_duplicates;
 }
 
-static PyObject *index_keys(PyObject *object, PyObject *arguments)
+/* Bring the index up to date, and make entries of two bounds, which the caller frees. */
+static int open_range(struct index *self, const char *start, Py_ssize_t start_length, const char *end, Py_ssize_t end_length,
+                      struct entry *low, struct entry *high)
 {
-    struct index *self = (struct index *)object;
     struct transaction *transaction = active_transaction();
-    const char *start, *end;
-    Py_ssize_t start_length, end_length, count;
-    int is_backward;
-    if (!transaction || !PyArg_ParseTuple(arguments, "y#y#pn", &start, &start_length, &end, &end_length, &is_backward, &count) ||
-        !update_indexes(transaction, 0) || !catch_up(self))
-        return NULL;
-    struct entry low = {.rest = 1}, high = {.rest = 1};
-    PyObject *new_keys = make_entry(&low, (uint8_t *)start, (size_t)start_length, 0) && make_entry(&high, (uint8_t *)end, (size_t)end_length, 0)
-                             ? PyList_New(0)
-                             : PyErr_NoMemory();
+    *low = *high = (struct entry){.rest = 1};
+    return transaction && update_indexes(transaction, 0) && catch_up(self) &&
+           ((make_entry(low, (uint8_t *)start, (size_t)start_length, 0) && make_entry(high, (uint8_t *)end, (size_t)end_length, 0)) ||
+            PyErr_NoMemory());
+}
+
+static PyObject *keys_between(struct index *self, const char *start, Py_ssize_t start_length, const char *end, Py_ssize_t end_length,
+                              int is_backward, Py_ssize_t count)
+{
+    struct entry low, high;
+    PyObject *new_keys = open_range(self, start, start_length, end, end_length, &low, &high) ? PyList_New(0) : NULL;
     struct cursor cursor = find_cursor(&self->tree, is_backward ? &high : &low);
     while (new_keys && Py_SIZE(new_keys) < count && (!is_backward || step_back(&self->tree, &cursor))) {
         const struct entry *entry = entry_at(&self->tree, cursor);
@@ -488,16 +616,71 @@ static PyObject *index_keys(PyObject *object, PyObject *arguments)
     return new_keys;
 }
 
+static PyObject *index_keys(PyObject *object, PyObject *arguments)
+{
+    const char *start, *end;
+    Py_ssize_t start_length, end_length, count;
+    int is_backward;
+    if (!PyArg_ParseTuple(arguments, "y#y#pn", &start, &start_length, &end, &end_length, &is_backward, &count))
+        return NULL;
+    return keys_between((struct index *)object, start, start_length, end, end_length, is_backward, count);
+}
+
+static PyObject *index_keys_of(PyObject *object, PyObject *arguments)
+{
+    struct index *self = (struct index *)object;
+    PyObject *value;
+    Py_ssize_t count;
+    if (!PyArg_ParseTuple(arguments, "On", &value, &count))
+        return NULL;
+    uint8_t start[SHORT_BYTES], end[SHORT_BYTES];
+    size_t length = self->fields_count == 1 ? encode_field(self->holds[0], value, start) : 0, end_length = length;
+    if (!length)
+        Py_RETURN_NONE;
+    memcpy(end, start, length);
+    while (++end[end_length - 1] == 0) /* the first byte is never 0xff */
+        end_length--;
+    return keys_between(self, (char *)start, (Py_ssize_t)length, (char *)end, (Py_ssize_t)end_length, 0, count);
+}
+
+static PyObject *index_count(PyObject *object, PyObject *arguments)
+{
+    struct index *self = (struct index *)object;
+    const char *start, *end;
+    Py_ssize_t start_length, end_length, enough, count = 0;
+    struct entry low, high;
+    if (!PyArg_ParseTuple(arguments, "y#y#n", &start, &start_length, &end, &end_length, &enough))
+        return NULL;
+    int done = open_range(self, start, start_length, end, end_length, &low, &high);
+    if (done && compare_entries(&low, &high) < 0) {
+        struct cursor first = find_cursor(&self->tree, &low), last = find_cursor(&self->tree, &high);
+        count = (Py_ssize_t)last.at - (Py_ssize_t)first.at;
+        for (size_t leaf = first.leaf; leaf < last.leaf && count - (Py_ssize_t)last.at < enough; leaf++)
+            count += self->tree.branches[leaf].leaf->count;
+    }
+    free_entry(&low);
+    free_entry(&high);
+    return done ? PyLong_FromSsize_t(count < enough ? count : enough) : NULL;
+}
+
 static PyObject *index_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
     struct index parsed = {0};
-    PyTypeObject *owner;
-    const char *name;
-    if (!PyArg_ParseTuple(arguments, "O!sIppOO", &PyType_Type, &owner, &name, &parsed.holds, &parsed.is_unique, &parsed.has_int_keys,
-                          &parsed.encode, &parsed.refuse) ||
-        !(parsed.offset = slot_offset(owner, name)))
+    PyObject *slots;
+    if (!PyArg_ParseTuple(arguments, "O!ppOO", &PyTuple_Type, &slots, &parsed.is_unique, &parsed.has_int_keys, &parsed.encode,
+                          &parsed.refuse))
         return NULL;
+    parsed.fields_count = Py_SIZE(slots);
+    if (parsed.fields_count < 1 || parsed.fields_count > INDEX_FIELDS_MAX)
+        return PyErr_Format(PyExc_ValueError, "it takes 1 to %d fields", INDEX_FIELDS_MAX);
+    for (Py_ssize_t at = 0; at < parsed.fields_count; at++) {
+        PyTypeObject *owner;
+        const char *name;
+        if (!PyArg_ParseTuple(PyTuple_GetItem(slots, at), "O!sI", &PyType_Type, &owner, &name, &parsed.holds[at]) ||
+            !(parsed.offsets[at] = slot_offset(owner, name)))
+            return NULL;
+    }
     struct index *self = new_instance(type);
     if (self) {
         parsed.ob_base = self->ob_base;
@@ -520,11 +703,13 @@ static void index_end(PyObject *object)
 static PyMethodDef methods[] = {
     {"fill", index_fill, METH_O, "(actors by key): index them; the pairs of keys that break its uniqueness."},
     {"keys", index_keys, METH_VARARGS, "(start, end, is_backward, count): the keys of the entries from start to before end."},
+    {"keys_of", index_keys_of, METH_VARARGS, "(value, count): the keys with this value; None unless it is a short str or an int."},
+    {"count", index_count, METH_VARARGS, "(start, end, enough): how many entries lie between, up to `enough`."},
     {NULL, NULL, 0, NULL},
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(class with the slot, field, plain kind, is_unique, has_int_keys, encode, refuse): an index."},
+    {Py_tp_doc, "((class with the slot, field, plain kind) for each field, is_unique, has_int_keys, encode, refuse): an index."},
     {Py_tp_new, index_new},
     {Py_tp_dealloc, index_end},
     {Py_tp_methods, methods},

@@ -1,6 +1,6 @@
 """Indexes on the fields of plain actors: how they are declared, and how their values are ordered.
 
-An index holds each actor's (value, key) in an order-preserving encoding. None sorts first, strings
+An index holds each actor's (values, key) in an order-preserving encoding. None sorts first, strings
 sort by their UTF-8, enums by their values, and ties by key. It is rebuilt from the state whenever a
 machine is created, so snapshots do not contain it. index.c keeps it up to date.
 """
@@ -11,6 +11,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from math import ceil, floor, inf, isnan
+from operator import attrgetter
 from struct import pack
 from types import NoneType
 from typing import Any, TypeVar, cast, overload
@@ -66,12 +67,31 @@ def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool =
     return attrs.field(default=default, metadata={Options: Options(unique, ordered)})
 
 
+@attrs.frozen(init=False)
+class Index:
+    """A compound index: it serves equality on its first fields, and a range or an order on the next.
+
+        class Bet(Actor[int], indexes=[Index("market", "placed")]):
+            market: str = ""
+            placed: int = 0
+
+    `unique`: a command that leaves two actors with the same values is rejected, unless one of the
+    values is None. Subclasses inherit the index.
+    """
+
+    fields: tuple[str, ...]
+    unique: bool
+
+    def __init__(self, *fields: str, unique: bool = False) -> None:
+        object.__setattr__(self, "fields", fields)
+        object.__setattr__(self, "unique", unique)
+
+
 @attrs.frozen
 class IndexedField:
-    """One index of an actor class."""
+    """One field of an index."""
 
     name: str
-    options: Options
     kind: type
     """The type of its values; for an enum, the type of the members' values."""
     convert: Callable[[Any], Any]
@@ -98,26 +118,78 @@ class IndexedField:
         return encoded, _prefix_end(encoded)
 
 
-def indexed_fields(cls: type) -> dict[str, IndexedField]:
-    """The indexes that a class declares; DefinitionError for a type that has no order."""
-    declared = {field.name: field.metadata.get(Options) for field in attrs.fields(cls)}
-    if not any(declared.values()):
+@attrs.frozen
+class DeclaredIndex:
+    """One index of an actor class."""
+
+    fields: tuple[IndexedField, ...]
+    names: tuple[str, ...]
+    is_unique: bool
+    is_ordered: bool
+
+    def encode(self, values: tuple[Any, ...]) -> bytes:
+        """Encode the values of a compound index."""
+        return b"".join(map(IndexedField.encode, self.fields, values))
+
+
+def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
+    """The indexes that a class declares, by the names of their fields: first those of `index`.
+    Raises DefinitionError."""
+    wanted = {
+        (field.name,): options
+        for field in attrs.fields(cls)
+        if (options := field.metadata.get(Options))
+    }
+    for base in reversed(cls.__mro__):
+        for compound in vars(base).get("__indexes__", ()):
+            _check_compound(cls, compound)
+            is_unique = compound.fields in wanted and wanted[compound.fields].is_unique
+            wanted[compound.fields] = Options(is_unique or compound.unique, is_ordered=True)
+    if not wanted:
         return {}
     if not issubclass(cls, _native.ActorBase):
         raise DefinitionError(f"{cls.__qualname__}: index() is for the fields of an Actor subclass")
-    indexed: dict[str, IndexedField] = {}
-    for field in cast(inspect.DataclassType, inspect.type_info(cls)).fields:
-        if options := declared[field.name]:
-            where, info = f"{cls.__qualname__}.{field.name}", field.type
-            kinds = {kind for member in members(info) for kind in _kinds(member.info)} - {NoneType}
-            if len(kinds) != 1 or not kinds <= ENCODERS.keys():
-                raise DefinitionError(
-                    f"{where}: an index needs a single type that has an order, such as int, str, "
-                    "datetime or an enum, with or without `| None`"
-                )
-            convert = converter(hint_of(info))
-            indexed[field.name] = IndexedField(field.name, options, kinds.pop(), convert, where)
-    return indexed
+    infos = {
+        field.name: field.type
+        for field in cast(inspect.DataclassType, inspect.type_info(cls)).fields
+    }
+    return {
+        ", ".join(names): DeclaredIndex(
+            tuple(_indexed_field(cls, name, infos[name]) for name in names),
+            names,
+            options.is_unique,
+            options.is_ordered,
+        )
+        for names, options in wanted.items()
+    }
+
+
+def _check_compound(cls: type, compound: object) -> None:
+    name = cls.__qualname__
+    if not isinstance(compound, Index):
+        raise DefinitionError(f'{name}: write indexes=[Index("first", "second")], not {compound!r}')
+    known = attrs.fields_dict(cls)
+    for field in compound.fields:
+        if field not in known:
+            raise DefinitionError(
+                f"{name} has no field {field!r} for its Index: name any of {', '.join(known)}. "
+                "An index serves both directions, and ends with the key."
+            )
+    if not 1 <= len({*compound.fields}) == len(compound.fields) <= _native.INDEX_FIELDS_MAX:
+        raise DefinitionError(
+            f"{name}: an Index takes 1 to {_native.INDEX_FIELDS_MAX} different fields"
+        )
+
+
+def _indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
+    where = f"{cls.__qualname__}.{name}"
+    kinds = {kind for member in members(info) for kind in _kinds(member.info)} - {NoneType}
+    if len(kinds) != 1 or not kinds <= ENCODERS.keys():
+        raise DefinitionError(
+            f"{where}: an index needs a single type that has an order, such as int, str, "
+            "datetime or an enum, with or without `| None`"
+        )
+    return IndexedField(name, kinds.pop(), converter(hint_of(info)), where)
 
 
 def _kinds(info: inspect.Type) -> set[type]:
@@ -142,13 +214,15 @@ def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, 
     """The indexes of one actor type. With `checks`, raises IndexViolated if its data does not fit."""
     instances = in_service(actor, state)
     built: dict[str, _native.Index] = {}
-    for name, field in actor.indexes.items():
-        owner, holds = slot_owner(actor.cls, name), KINDS.get(field.kind, 0)
-        refuse = partial(_refuse, f"another {actor.name} has this {name}")
-        is_unique, has_int_keys = field.options.is_unique, actor.key is int
-        built[name] = _native.Index(
-            owner, name, holds, is_unique, has_int_keys, field.encode, refuse
+    for name, declared in cast(dict[str, DeclaredIndex], actor.indexes).items():
+        slots = tuple(
+            (slot_owner(actor.cls, field.name), field.name, KINDS.get(field.kind, 0))
+            for field in declared.fields
         )
+        refuse = partial(_refuse, f"another {actor.name} has this {name.replace(', ', ' and ')}")
+        field = declared.fields[0]
+        encode = declared.encode if len(slots) > 1 else field.encode
+        built[name] = _native.Index(slots, declared.is_unique, actor.key is int, encode, refuse)
         try:
             duplicates = built[name].fill(instances)
         except TypeError as error:
@@ -156,12 +230,13 @@ def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, 
         if duplicates and checks:
             pairs = [
                 f"{decode_key(actor.key, first)!r} and {decode_key(actor.key, second)!r} both have "
-                f"{shown(getattr(instances[first], name))}"
+                f"{shown(attrgetter(*declared.names)(instances[first]))}"
                 for first, second in duplicates[:DUPLICATES_SHOWN_MAX]
             ]
             more = len(duplicates) - len(pairs)
+            where = field.where if len(slots) == 1 else f"{actor.name}({name})"
             raise IndexViolated(
-                f"{field.where} is to be unique, but {'; '.join(pairs)}"
+                f"{where} is to be unique, but {'; '.join(pairs)}"
                 f"{f'; and {more} more' if more else ''}: correct the data with the present build"
             )
     return built

@@ -1,107 +1,47 @@
-"""`all` and `find` of plain actors: which index serves a lookup, and how far it may scan.
+"""`all`, `find` and `count` of plain actors: which index serves a lookup, and how far it may scan.
 
-The result of `find` is defined without indexes: the actors that meet the conditions, in the order of
-(`order_by`, key), after the cursor. An index only affects how many actors are examined.
+The result of `find` is defined without indexes (criteria.py). An index only affects how many actors
+are examined. The choice depends on counts alone, so that all replicas reach the limit alike.
 Quarantined actors are never found, since replicas may disagree about them.
 """
 
-import operator
-from collections import deque
-from collections.abc import Callable, Iterator
-from enum import Enum
-from itertools import islice
-from typing import Any, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, islice
+from typing import Any, NamedTuple, cast
 
 from attrs import define
 
 from .. import _native
 from ..errors import ContextMisuse, LimitExceeded
 from ..machine_state.state import State
-from ..protocol.plain_text import shown
 from ..schema.routes import ActorType
 from ..schema.text_keys import text_of_key
 from ..transaction.shapes import field_names
-from .indexes import END, PRESENT, is_nan, sortable_key
+from .criteria import IN, OPERATORS, Condition, Cursor, Order, check_has_order, comparable
+from .index_paths import Exhausted, Path, path_of
 
 SCAN_MAX = 100_000
 """The most actors that one lookup may examine. Changing it needs a new rule."""
 FEW = 256
 """Up to this many actors with one value are sorted instead of scanning the `order_by` index."""
-OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
-    "": operator.eq,
-    "gt": operator.gt,
-    "gte": operator.ge,
-    "lt": operator.lt,
-    "lte": operator.le,
-}
+COUNT_MAX = 1 << 62
+"""For lookups without a limit, such as those of invariants."""
+BY_KEY = Order((), (False,))
+
+OrderBy = str | Sequence[str] | None
 
 
-class Condition(NamedTuple):
-    """`field__operator=value`."""
+class Search(NamedTuple):
+    """The arguments of `find`."""
 
-    field: str
-    operator: str
-    value: Any
+    conditions: list[Condition]
+    order: Order
+    limit: int | None
+    after: Cursor | None
 
-    def holds_for(self, actor: object) -> bool:
-        """None never matches a range, and NaN matches nothing."""
-        value = _comparable(getattr(actor, self.field))
-        if _is_container(value) and not _is_container(self.value) and self.value is not None:
-            raise ContextMisuse(
-                f"find compares the whole of {self.field}, not its items: to look actors up by an "
-                "item such as a tag, keep their keys in an actor for that tag"
-            )
-        if (value is None and self.operator) or is_nan(value) or is_nan(self.value):
-            return False
-        if self.operator:
-            _check_has_order(self.field, value)
-        try:
-            return OPERATORS[self.operator](value, _comparable(self.value))
-        except TypeError as error:
-            raise _incomparable(self.field, self.value, error) from None
-
-
-def _incomparable(field: str, value: object, error: Exception) -> ContextMisuse:
-    return ContextMisuse(f"find: {field} cannot be compared with {shown(value)}: {error}")
-
-
-def _check_has_order(field: str, value: object) -> None:
-    """Python compares NaN and sets without an error, but not in a total order."""
-    if is_nan(value) or issubclass(type(value), set | frozenset):
-        raise ContextMisuse(
-            f"find: {shown(value)} has no place in an order by {field}: use another field, or store "
-            "None for an unknown number"
-        )
-
-
-def _is_container(value: object) -> bool:
-    return isinstance(value, list | tuple | set | frozenset | dict | deque)
-
-
-def _is_pair(value: Any) -> bool:
-    return type(value) in (tuple, list) and len(value) == 2
-
-
-def _comparable(value: Any) -> Any:
-    return value.value if isinstance(value, Enum) else value
-
-
-def _sorted(actors: list[Any], field: str, is_backward: bool, after: Any) -> list[Any]:
-    def rank(value: Any, key: Any) -> tuple[Any, ...]:
-        _check_has_order(field, value)
-        return value is not None, _comparable(value), text_of_key(key)
-
-    def rank_of(actor: Any) -> tuple[Any, ...]:
-        return rank(getattr(actor, field) if field else None, actor.key)
-
-    try:
-        if after is not None:
-            cursor = rank(*after) if field else rank(None, after)
-            is_next = operator.lt if is_backward else operator.gt
-            actors = [actor for actor in actors if is_next(rank_of(actor), cursor)]
-        return sorted(actors, key=rank_of, reverse=is_backward)
-    except TypeError as error:
-        raise ContextMisuse(f"find: cannot order by {field or 'key'}: {error}") from None
+    def matches(self, actor: object) -> bool:
+        """Whether it meets all conditions."""
+        return all(test.holds_for(actor) for test in self.conditions)
 
 
 @define
@@ -112,6 +52,8 @@ class Lookup:
     state: State
     indexes: dict[str, _native.Index]
     scan_max: int
+    is_planned: bool
+    """The rule `lookups_planned`."""
 
     def all(self) -> list[Any]:
         """All actors, in creation order."""
@@ -124,55 +66,88 @@ class Lookup:
         return _native.reach_actors(self.actor.cls, keys)
 
     def find(
-        self, filters: dict[str, Any], order_by: str | None, limit: int | None, after: Any
+        self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
     ) -> list[Any]:
         """See `Actor.find`."""
+        if len(filters) == 1 and order_by is limit is after is None and self.is_planned:
+            # The most common lookup needs no plan.
+            ((name, value),) = filters.items()
+            index = self.indexes.get(name)
+            keys = index and index.keys_of(value, min(self.scan_max, COUNT_MAX) + 1)
+            if keys is not None and len(keys) <= self.scan_max:
+                return _native.reach_actors(self.actor.cls, keys)
         conditions = [self._condition(name, value) for name, value in filters.items()]
-        field, is_backward = (order_by or "").removeprefix("-"), (order_by or "").startswith("-")
-        if self.actor.has_text_keys and field in ("", "key"):
-            after = text_of_key(after)  # A key may be a pair itself.
-        if field == "key":  # Ties are ordered by key anyway.
-            field, after = "", after[1] if _is_pair(after) else after
-        elif order_by is not None:
-            self._check_field(field)
+        order = self.order(order_by)
         if limit is not None and limit < 0:
             raise ContextMisuse("find: the limit is 0 or more")
-        if after is not None and field and not _is_pair(after):
-            raise ContextMisuse(
-                f"find: `after` is ({field}, key) of the last actor of the page before"
+        search = Search(conditions, order, limit, self._cursor(order, order_by, after))
+        try:
+            return self._planned(search) if self.is_planned else self._unplanned(search)
+        except Exhausted:
+            raise self._too_many() from None
+
+    def count(self, filters: dict[str, Any]) -> int:
+        """See `Actor.count`."""
+        if not self.is_planned:
+            raise AttributeError("count needs cluster version 7: upgrade all replicas")
+        conditions = [self._condition(name, value) for name, value in filters.items()]
+        if not conditions:
+            return len(self.state.actors[self.actor.id]) - sum(
+                id == self.actor.id and key in self.state.actors[id]
+                for id, key in self.state.quarantined
             )
-        if after is not None and field:
-            _check_has_order(field, after[0])
-        if not field and type(after) in (tuple, list):
+        for path in self._paths(conditions):
+            if path.is_exact:
+                return path.count(len(self.state.actors[self.actor.id]))
+        try:
+            return len(self._planned(Search(conditions, BY_KEY, None, None)))
+        except Exhausted:
+            raise self._too_many() from None
+
+    # Arguments
+
+    def order(self, order_by: OrderBy) -> Order:
+        """Ties are ordered by key, in the direction of the last field."""
+        if order_by is None:
+            return BY_KEY
+        is_several = self.is_planned and not isinstance(order_by, str)
+        terms = cast(Sequence[str], order_by if is_several else [order_by or ""])
+        fields, descending = list[str](), list[bool]()
+        for term in terms:
+            descending.append(term.startswith("-"))
+            if (field := term.removeprefix("-")) == "key":
+                return Order(tuple(fields), tuple(descending))
+            self._check_field(field)
+            fields.append(field)
+        return Order(tuple(fields), (*descending, descending[-1])) if fields else BY_KEY
+
+    def _cursor(self, order: Order, order_by: OrderBy, after: Any) -> Cursor | None:
+        if after is None:
+            return None
+        if order.fields:
+            field = ", ".join(order.fields)
+            if not _is_sequence(after, len(order.fields) + 1):
+                raise ContextMisuse(
+                    f"find: `after` is ({field}, key) of the last actor of the page before"
+                )
+            for name, value in zip(order.fields, after, strict=False):
+                check_has_order(name, value)
+            return Cursor(after[:-1], after[-1])
+        if self.actor.has_text_keys:
+            after = text_of_key(after)  # A key may be a pair itself.
+        if order_by is not None and _is_sequence(after, 2):
+            after = after[1]
+        if type(after) in (tuple, list):
             raise ContextMisuse("find: without `order_by`, `after` is the last actor's key alone")
-
-        def matches(actor: object) -> bool:
-            return all(test.holds_for(actor) for test in conditions)
-
-        equal = [test for test in conditions if not test.operator and test.field in self.indexes]
-        best = max(
-            equal, key=lambda test: self.actor.indexes[test.field].options.is_unique, default=None
-        )
-        if best is not None and not field:
-            cursor = None if after is None else (best.value, after)
-            actors = self._walk(best.field, conditions, is_backward, cursor, limit)
-        elif self._is_ordered(field) and not (best and self._are_few(best)):
-            actors = self._walk(field, conditions, is_backward, after, limit)
-        else:
-            narrowing = best or next(
-                (test for test in conditions if self._is_ordered(test.field)), None
-            )
-            candidates = (
-                self._walk(narrowing.field, conditions, False, None, None)
-                if narrowing
-                else self.all()
-            )
-            # First the conditions, which may exclude values that have no order.
-            return _sorted([*filter(matches, candidates)], field, is_backward, after)[:limit]
-        return list(islice(filter(matches, actors), limit))
+        return None if after is None else Cursor((), after)
 
     def _condition(self, name: str, value: Any) -> Condition:
         field, _, suffix = name.rpartition("__")
+        if field and suffix == IN and self.is_planned and name not in field_names(self.actor.cls):
+            self._check_field(field)
+            if isinstance(value, str | bytes) or not isinstance(value, Iterable):
+                raise ContextMisuse(f"find: {name} needs a list or a set of values")
+            return Condition(field, IN, tuple(map(comparable, cast(Iterable[Any], value))))
         if not field or suffix not in OPERATORS:
             field, suffix = name, ""
         self._check_field(field)
@@ -181,78 +156,137 @@ class Lookup:
         return Condition(field, suffix, value)
 
     def _check_field(self, name: str) -> None:
-        if name not in self.indexes and name not in field_names(self.actor.cls):
+        if name not in field_names(self.actor.cls):
             raise ContextMisuse(
                 f"find: {self.actor.name} has no field {name}; write field=value, or "
                 "field__gt, __gte, __lt or __lte"
             )
 
-    def _is_ordered(self, name: str) -> bool:
-        return name in self.indexes and self.actor.indexes[name].options.is_ordered
+    # Plans
 
-    def _are_few(self, equal: Condition) -> bool:
-        start, end = self._range(equal.field, [equal])
-        return len(self.indexes[equal.field].keys(start, end, False, FEW + 1)) <= FEW
+    def _planned(self, search: Search) -> list[Any]:
+        """Read an index that has the order, or else sort the smallest set of candidates."""
+        ordered = list[Path]()
+        narrowed = list[Path]()
+        for path in self._paths(search.conditions, search.order):
+            if path.sorted_fields(search.order):
+                if path.is_exact:
+                    return self._in_order(path, search, self.scan_max)
+                ordered.append(path)
+            if path.is_narrowed:
+                narrowed.append(path)
+        size, smallest = self._smallest(narrowed)
+        ordered_size, in_order = self._smallest(ordered)
+        if in_order and (smallest is None or size > self.scan_max or ordered_size <= size):
+            return self._in_order(in_order, search, self.scan_max)
+        if in_order and size > FEW and search.limit is not None:
+            # If the matches are dense, the page fills sooner than all of them could be sorted.
+            try:
+                return self._in_order(in_order, search, size)
+            except Exhausted:
+                pass
+        if smallest and size > self.scan_max:
+            raise Exhausted
+        return self._by_sorting(smallest, search)
 
-    def _bounds(self, name: str, value: Any) -> tuple[bytes, bytes]:
-        try:
-            return self.actor.indexes[name].bounds(value)
-        except TypeError as error:
-            raise _incomparable(name, value, error) from None
+    def _unplanned(self, search: Search) -> list[Any]:
+        """Up to cluster version 6: the same results, but other lookups reach the limit."""
+        conditions, field = search.conditions, "".join(search.order.fields)
+        declared = self.actor.indexes
 
-    def _range(self, name: str, conditions: list[Condition]) -> tuple[bytes, bytes]:
-        start, end = b"", END
-        for condition in (test for test in conditions if test.field == name):
-            if is_nan(condition.value):
-                return END, END
-            first, above = self._bounds(name, condition.value)
-            low, high = {
-                "": (first, above),
-                "gt": (above, END),
-                "gte": (first, END),
-                "lt": (PRESENT, first),
-                "lte": (PRESENT, above),
-            }[condition.operator]
-            start, end = max(start, low), min(end, high)
-        return start, end
+        def is_ordered(name: str) -> bool:
+            return name in declared and declared[name].is_ordered
 
-    def _walk(
-        self,
-        name: str,
-        conditions: list[Condition],
-        is_backward: bool,
-        after: Any,
-        limit: int | None,
-    ) -> Iterator[Any]:
-        """The actors that meet the conditions on this field, in index order."""
-        start, end = self._range(name, conditions)
-        left, batch = self.scan_max, limit or FEW
-        while start < end:
+        def is_few(test: Condition) -> bool:
+            return self._path(test.field, [test]).count(FEW + 1) <= FEW
+
+        equal = [test for test in conditions if not test.operator and test.field in declared]
+        best = max(equal, key=lambda test: declared[test.field].is_unique, default=None)
+        if best and not field:
+            return self._in_order(self._path(best.field, conditions), search, self.scan_max)
+        if is_ordered(field) and not (best and is_few(best)):
+            return self._in_order(self._path(field, conditions), search, self.scan_max)
+        narrowing = best or next((test for test in conditions if is_ordered(test.field)), None)
+        return self._by_sorting(narrowing and self._path(narrowing.field, conditions), search)
+
+    def _path(self, name: str, conditions: list[Condition]) -> Path:
+        return path_of(self.actor, self.actor.indexes[name], self.indexes[name], conditions)
+
+    def _paths(self, conditions: list[Condition], order: Order = BY_KEY) -> Iterator[Path]:
+        """Through the indexes that may help, those of several fields first."""
+        named = {*(test.field for test in conditions), *order.fields[:1]}
+        for name, declared in reversed(self.actor.indexes.items()):
+            if declared.names[0] in named:
+                yield self._path(name, conditions)
+
+    def _smallest(self, paths: list[Path]) -> tuple[int, Path | None]:
+        """A size above the limit stands for any larger one."""
+        size, smallest = min(self.scan_max, COUNT_MAX) + 1, None
+        for path in paths:
+            if (count := path.count(size)) < size or smallest is None:
+                size, smallest = count, path
+        return size, smallest
+
+    # Reading
+
+    def _by_sorting(self, path: Path | None, search: Search) -> list[Any]:
+        budget = [self.scan_max]
+        walks = (path.walk(within, budget) for within in path.ranges) if path else [self.all()]
+        # First the conditions, which may exclude values that have no order.
+        matching = [*filter(search.matches, chain.from_iterable(walks))]
+        return search.order.sorted(matching, search.after)[: search.limit]
+
+    def _in_order(self, path: Path, search: Search, examined_max: int) -> list[Any]:
+        """The first actors of each range, merged."""
+        _, order, limit, after = search
+        first, last = path.sorted_fields(order) or (0, 0)
+        is_total = (
+            last == len(path.declared.names)
+            and last - first == len(order.fields)
+            and order.descending[-1] == order.descending[0]
+        )
+        is_backward, budget, found = order.descending[0], [examined_max], list[Any]()
+        for within in path.ranges:
             if after is not None:
-                key = sortable_key(self.actor.key, self.actor.encode_key(after[1]))
-                first, above = self._bounds(name, after[0])
-                if is_backward:
-                    end = min(end, first + key, above)
-                else:
-                    start = max(start, min(first + key + b"\0", above))
-            keys = self.indexes[name].keys(start, end, is_backward, min(batch, left) or 1)
-            if not keys:
-                return
-            if not left:
-                raise self._too_many()
-            actors = _native.reach_actors(self.actor.cls, keys)
-            after, left, batch = (
-                (getattr(actors[-1], name), actors[-1].key),
-                left - len(keys),
-                2 * batch,
-            )
-            yield from actors
+                cursor = Cursor(after.values[: last - first], after.key)
+                within = path.beyond(within, first, cursor, is_backward, by_key=is_total)
+            actors = path.walk(within, budget, is_backward, limit)
+            if not (path.is_exact and self.is_planned):
+                actors = filter(search.matches, actors)
+            if is_total:
+                found += islice(actors, limit)
+                continue
+            if after is not None:
+                actors = (actor for actor in actors if order.is_after(actor, after))
+            found += _with_ties(actors, limit, _values_of(order.fields[: last - first]))
+        return found if is_total and len(path.ranges) == 1 else order.sorted(found)[:limit]
 
     def _too_many(self) -> LimitExceeded:
         return LimitExceeded(
             f"this lookup would scan more than {self.scan_max:,} actors of {self.actor.name}: declare an "
             "index() on the field that it filters or sorts by, and page with `limit` and `after`"
+            + (", or declare a compound Index of those fields" if self.is_planned else "")
         )
+
+
+def _is_sequence(value: Any, length: int) -> bool:
+    return type(value) in (tuple, list) and len(value) == length
+
+
+def _values_of(fields: Sequence[str]) -> Callable[[Any], object]:
+    return lambda actor: [getattr(actor, field) for field in fields]
+
+
+def _with_ties(
+    actors: Iterator[Any], limit: int | None, rank: Callable[[Any], object]
+) -> list[Any]:
+    """The first actors, and all that rank as the last of them does: later fields decide those."""
+    taken = [*islice(actors, limit)]
+    for actor in actors if taken else ():
+        if rank(actor) != rank(taken[-1]):
+            break
+        taken.append(actor)
+    return taken
 
 
 @define
@@ -266,9 +300,22 @@ class CombinedLookup:
         return [actor for part in self.parts for actor in part.all()]
 
     def find(
-        self, filters: dict[str, Any], order_by: str | None, limit: int | None, after: Any
+        self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
     ) -> list[Any]:
         """See `Actor.find`."""
+        filters = _repeatable(filters)
         found = [one for part in self.parts for one in part.find(filters, order_by, limit, after)]
-        field, is_backward = (order_by or "").removeprefix("-"), (order_by or "").startswith("-")
-        return _sorted(found, "" if field == "key" else field, is_backward, None)[:limit]
+        return self.parts[0].order(order_by).sorted(found)[:limit]
+
+    def count(self, filters: dict[str, Any]) -> int:
+        """See `Actor.count`."""
+        filters = _repeatable(filters)
+        return sum(part.count(filters) for part in self.parts)
+
+
+def _repeatable(filters: dict[str, Any]) -> dict[str, Any]:
+    """`__in` may be given a generator."""
+    return {
+        name: [*cast(Iterator[Any], value)] if isinstance(value, Iterator) else value
+        for name, value in filters.items()
+    }

@@ -146,6 +146,9 @@ class Rules:
     upcasters_tried = Rule(7)
     """A build is refused if an upcaster computes with the text of a Decimal (machine/upgrade_checks.py).
     Before, the result was stored."""
+    lookups_planned = Rule(7)
+    """A lookup chooses its index by counts, and has `count`, `__in` and several fields to order by
+    (plain/lookups.py). Before, it failed if the index of its order led through too many actors."""
     functions_removable = Rule(7)
     """A build without functions or migrations may follow one that has run some. Before, it was
     refused."""

@@ -88,7 +88,7 @@ class ActorType:
     versions: Versions
     _decode_many: Callable[[bytes], list[Any]]
     indexes: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
-    """An `IndexedField` (plain/indexes.py) for each field that has an index."""
+    """Each `DeclaredIndex` (plain/indexes.py), by the names of its fields."""
     is_keyless: bool = attrs.field(default=False, repr=False)
     """Whether it stands in for the actor of the app's functions."""
     is_created_explicitly: bool = attrs.field(default=False, repr=False)

@@ -12,11 +12,12 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from random import Random
-from typing import Any
+from typing import Any, cast
 
 from rich.console import Console
 from rich.table import Table
 
+from ...actors import Actor, App, Index, command, query
 from ...actors.protocol.slot_layout import EntryKind, pack_command, padded
 from ...actors.testing import SESSION, Folded
 from .load import bank_app as classic
@@ -39,6 +40,8 @@ TITLES = {
     "containers_large": "the same with as many items as actors",
     "lookup": "query by an indexed value",
     "top_ten": "query for the top ten",
+    "latest_ten": "query for the latest ten of one market in 1,000, by a compound index",
+    "count": "query for the number of bets in one market",
     "growth": "slowest entry while the actors are created",
 }
 
@@ -124,12 +127,51 @@ def measure_large(actors: int, commands: int, rng: Random) -> dict[str, float]:
         "lookup": [plain.with_balance(rng.randrange(10**6)) for _ in range(200)],
         "top_ten": [plain.top_ten()] * 200,
     }
+    return results | time_queries(driver, queries) | {"growth": growth_ns}
+
+
+def time_queries(driver: Driver, queries: dict[str, list[Any]]) -> dict[str, float]:
+    """The mean time of each list's queries, including that of `Folded`."""
+    results: dict[str, float] = {}
     for name, messages in queries.items():
         started_ns = time.thread_time_ns()
         for message in messages:
             driver.fold.query(message)
         results[name] = (time.thread_time_ns() - started_ns) / len(messages)
-    return results | {"growth": growth_ns}
+    return results
+
+
+class Bet(Actor[str], indexes=[Index("market", "placed")]):
+    """For `measure_compound`."""
+
+    market: str = ""
+    placed: int = 0
+
+    @command
+    def place(self, market: str, placed: int) -> None:
+        """Create the bet."""
+        self.market, self.placed = market, placed
+
+
+@query
+def latest_ten(market: str) -> list[str]:
+    """The keys of a market's latest bets."""
+    return [bet.key for bet in Bet.find(market=market, order_by="-placed", limit=10)]
+
+
+@query
+def bets_in(market: str) -> int:
+    """The number of a market's bets."""
+    return Bet.count(market=market)
+
+
+def measure_compound(actors: int, rng: Random) -> dict[str, float]:
+    """Lookups among the bets of many markets."""
+    driver, markets = Driver(App(actors=[Bet])), [f"market {number}" for number in range(SMALL)]
+    place = cast(Any, Bet.place)
+    driver.apply_all((str(key), place(rng.choice(markets), key)) for key in range(actors))
+    queries = {"latest_ten": [*map(latest_ten, markets)], "count": [*map(bets_in, markets)]}
+    return time_queries(driver, queries)
 
 
 def measure_lifetimes(count: int) -> list[int]:
@@ -153,6 +195,7 @@ def run(
     try:
         resident = measure_lifetimes(lifetimes)
         cpu_ns = measure_styles(commands, rng) | measure_large(actors, commands, rng)
+        cpu_ns |= measure_compound(actors, rng)
     finally:
         gc.enable()
     sizes = {"actors": actors, "lifetimes": lifetimes}

@@ -22,7 +22,7 @@ from uuid import UUID
 import annotated_types
 import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
-from leftfold import Unbounded, migration
+from leftfold import Index, Unbounded, migration
 from leftfold import actor as actor_class
 from leftfold import command, effect, event, handler, index, invariant, message, on_result
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
