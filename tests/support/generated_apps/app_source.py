@@ -159,6 +159,10 @@ class _Actor:
         if actor.is_plain:
             was = self.former.name * (self.former.name != actor.name)
             options = _options(version=version, was=was).strip("()")
+            # It keeps another order among equal values, which must not show in any result.
+            ordered = [field.name for field in actor.fields if field.index == "ordered"]
+            if ordered and len(actor.fields) % 2:
+                options += f"{options and ', '}indexes=[Index({ordered[0]!r}, 'ticks')]"
             head = f"class {actor.name}(Actor[{actor.key.kind}]{options and ', '}{options}):"
         else:
             options = f"id={id}, key={actor.key.kind}, emits=[{', '.join(self.events)}]"
