@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from types import FrameType
-from typing import Any, cast
+from typing import Any
 
 from attrs import define, field
 
@@ -117,12 +117,12 @@ class Tracer:
         types = self.app.actor_types.values()
         name = next((actor.name for actor in types if actor.cls is type(instance)), None)
         contexts = (value for value in variables.values() if isinstance(value, Context))
-        holder = instance if isinstance(instance, Actor) else next(contexts, None)
+        holder: Any = instance if issubclass(instance.__class__, Actor) else next(contexts, None)
         if name is None or holder is None:
             return None, None
         # An object that the handler made itself has no key, and nor has a function's context.
         with suppress(Exception):
-            return name, label_of(cast(Any, holder).key)
+            return name, label_of(holder.key)
         return None, None
 
     def _locals(self, frame: FrameType) -> dict[str, str]:
