@@ -82,12 +82,12 @@ class HandlerLogs:
 
     def _divert_printing(self, name: str) -> None:
         """Handlers may be added at any time: the first `logging.warning` adds one itself."""
-        logger, handlers = logging.getLogger(name), [logging.lastResort]
+        logger, handlers = logging.getLogger(name), list[Any]([logging.lastResort])
         while logger is not None:
             handlers += logger.handlers
             logger = logger.parent
         for handler in handlers:
-            is_plain = handler is logging.lastResort or type(handler) is logging.StreamHandler
+            is_plain = handler is logging.lastResort or handler.__class__ is logging.StreamHandler
             is_printing = is_plain and getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
             if handler is not None and is_printing and handler not in self._diverted:
                 self._diverted.add(handler)
