@@ -26,7 +26,7 @@ from typing import (
 import attrs
 
 from .. import _native
-from ..access import Allow, set_class_guard
+from ..access import Allow, class_guard, guard_of, set_class_guard
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..context import Context
 from ..message import check_id, former_names, is_message, message_class
@@ -96,6 +96,9 @@ class ActorClass(ABCMeta):
         if indexes:
             defined.__indexes__ = (indexes,) if isinstance(indexes, Index | str) else (*indexes,)
         set_class_guard(defined, allow, key)
+        guards = class_guard(defined), *(method.guard for method in methods)
+        for guard in filter(None, guards) if text_key else ():
+            guard_of(guard.allow, name, tuple)  # Such a key travels as text, but is nobody's name.
         defined.at = vars(_native.ActorBase)["at"].__get__(
             None, defined
         )  # Bound once, not at each call.

@@ -46,7 +46,7 @@ def _find(value: Any) -> tuple[str, float | Decimal] | None:
         return None
     if isinstance(value, float | Decimal):
         return ("", value) if _is_extreme(value) else None
-    if is_record(cls):
+    if is_record(cls) or hasattr(cls, "_field_defaults"):  # A NamedTuple.
         for name in _checked_fields(cls):
             found = _find(held := getattr(value, name))
             if found and repr(held) != repr(_default(cls, name)):
@@ -68,6 +68,8 @@ def _is_extreme(number: float | Decimal) -> bool:
 
 
 def _default(cls: type, name: str) -> object:
+    if not is_record(cls):
+        return cast(Any, cls)._field_defaults.get(name)
     if attrs.has(cls):
         default: Any = attrs.fields_dict(cls)[name].default
         factory = getattr(default, "factory", None)
@@ -81,7 +83,8 @@ def _default(cls: type, name: str) -> object:
 def _checked_fields(cls: type) -> list[str]:
     """Those whose annotation has anything besides integers and text, and not `Unbounded`."""
     hints = get_type_hints(cls, include_extras=True)
-    leaves = {name: [*_leaves(hints[name])] for name in field_names(cls)}
+    names: Iterable[str] = field_names(cls) if is_record(cls) else cast(Any, cls)._fields
+    leaves = {name: [*_leaves(hints[name])] for name in names}
     return [
         name
         for name, found in leaves.items()

@@ -215,6 +215,7 @@ def test_a_function_that_returns_a_verdict_or_reads_the_clock_admits_nobody():
     [
         (lambda: door("admins"), '"owner", "users", "anyone" or a function'),
         (lambda: door("owner", bytes), "needs a key"),
+        (lambda: door("owner", tuple[str, int]), "needs a key"),
         (lambda: door(lambda door, caller: []), "must take the actor"),
         (lambda: command(allow="owner")(lambda: None), "needs a key"),
         (lambda: command(allow="users", internal=True)(lambda: None), "remove `allow`"),

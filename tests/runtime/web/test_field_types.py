@@ -13,7 +13,7 @@ from functools import cache
 from itertools import count
 from pathlib import Path
 from types import new_class
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 import attrs
 import jsonschema
@@ -138,6 +138,18 @@ def test_an_extreme_number_is_refused_at_any_depth_unless_its_field_asks_for_it(
         assert extreme_number(Put(holding(fine))) is None
         assert extreme_number(Asking(holding(number))) is None
     assert extreme_number(app_of({"limit": kind}, limit=number)[1]()) is None
+
+
+class Reading(NamedTuple):
+    raw: Annotated[float, Unbounded]
+    limit: float = math.inf
+
+
+def test_the_fields_of_a_named_tuple_are_checked_one_by_one():
+    Put = app_of({"given": Reading})[1]
+
+    assert extreme_number(Put(Reading(math.nan))) is None
+    assert extreme_number(Put(Reading(1.0, math.nan))).startswith("`given.limit`")
 
 
 @pytest.mark.parametrize("text", ["9007199254740993.0", "1.0000000000000000001", "1e-400"])
