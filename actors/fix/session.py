@@ -151,7 +151,7 @@ class Session(Actor[str]):
     def disconnected(self) -> None:
         """Override this to act when the connection ends for any reason, such as to cancel orders."""
 
-    # For acceptors
+    # For acceptors. Those that keep nothing are taken even while memory is full.
 
     @command
     def fix_logon(self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool) -> int:
@@ -193,14 +193,14 @@ class Session(Actor[str]):
         if is_new:
             self.connected()
 
-    @command
+    @command(frees=True)
     def fix_heartbeat(self, header: Header, test_id: str | None = None) -> int:
         """A TestRequest, or any message that only uses up its number."""
         if self._take(header) and test_id is not None:
             self._send("0", _fields((112, test_id)))
         return self._expected(header)
 
-    @command
+    @command(frees=True)
     def fix_sequence_reset(self, header: Header, number: int, is_gap_fill: bool) -> int:
         """A gap fill must come in its turn, and a reset may have any number."""
         if self._take(header) if is_gap_fill else self._is_current(header.connection):
@@ -210,7 +210,7 @@ class Session(Actor[str]):
                 self.fix.next_in = number
         return self._expected(header)
 
-    @command
+    @command(frees=True)
     def fix_logout(self, header: Header) -> int:
         """A Logout is answered whatever its number."""
         if self._is_current(header.connection):
@@ -218,7 +218,7 @@ class Session(Actor[str]):
             self.log_out()
         return ENDED
 
-    @command
+    @command(frees=True)
     def fix_reject(
         self, header: Header, type: str, reason: int, tag: int | None, route: dict[int, str]
     ) -> int:
@@ -243,7 +243,7 @@ class Session(Actor[str]):
             self._refuse(header, type, reference, reason, text)
         return self._expected(header)
 
-    @command
+    @command(frees=True)
     def fix_resend(self, connection: int, first: int, last: int) -> Page:
         """Resend one page, with gap fills for what is not kept. A `last` of 0 means all."""
         fix, now_ns = self.fix, self.context.time_ns
@@ -264,7 +264,7 @@ class Session(Actor[str]):
         self._fill_gap(gap, end, now_ns)
         return Page(end, last, first <= fix.forgotten)
 
-    @command
+    @command(frees=True)
     def fix_prompt(self, connection: int, type: str) -> int:
         """Send a Heartbeat (0), a TestRequest (1), or a ResendRequest (2) for all that is missing."""
         if not self._is_current(connection):
@@ -277,14 +277,14 @@ class Session(Actor[str]):
             self._send("0", "")
         return self.fix.next_in
 
-    @command
+    @command(frees=True)
     def fix_disconnect(self, connection: int, reason: str, log_out: bool = False) -> int:
         """The connection is gone, or the acceptor is about to close it."""
         if self._is_current(connection):
             (self.log_out if log_out else self._end)(reason)
         return ENDED
 
-    @command
+    @command(frees=True)
     def fix_abandon(self, connection: int) -> int:
         """End a connection without `disconnected`, whose failure must not lock the member out."""
         if self._is_current(connection):

@@ -3,7 +3,8 @@ out.
 
 It takes the app's commands that are marked `frees=True`, the cache's deleting commands, and
 leftfold's own requests: sessions, effects' results, exporters' positions, and the empty commands with
-which clients use up the number of a refused one. It refuses the rest, imports included.
+which clients use up the number of a refused one or fetch its stored reply. It refuses the rest,
+imports included.
 
 This looks at each command in Python, but only while memory is full.
 """
@@ -66,7 +67,8 @@ def _is_taken(slot: memoryview, build: ActiveBuild) -> bool:
         if request is not web_requests.RunOnce:
             return request not in CARRIERS
         inner = inner_command(id, version, bytes(body))
-        return inner is not None and inner.message_id in build.frees
+        is_empty = inner is not None and not (inner.message_id or inner.body)
+        return is_empty or (inner is not None and inner.message_id in build.frees)
     if id == build.cache_id:
         try:
             commands = _decode_execute(body).commands

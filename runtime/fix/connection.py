@@ -15,7 +15,7 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.fix.session import FixHangUp, FixOutgoing
-from ..client import Client, ClientError, RequestFailed
+from ..client import Client, ClientError, MemoryFull, RequestFailed
 from ..replica.host_address import address_text
 from ..web.quotas import Bucket
 from .conversation import Conversation, Refused
@@ -28,6 +28,7 @@ LINGER_S = 2.0
 Closing a socket with unread data resets it, which can lose the Logout."""
 MESSAGE_BYTES = 512
 """For the rate, this many bytes count as a message, even if they are garbage."""
+NO_ROOM = "The venue has no room for messages: log on again later"
 
 
 @define(eq=False)
@@ -211,7 +212,13 @@ class Connection(asyncio.BufferedProtocol):
                 if self._is_paused:
                     self._control_flow()
                 was_logged_on = conversation.is_logged_on
-                conversation.settle(await self._ask(client, batch), time.monotonic())
+                try:
+                    conversation.settle(await self._ask(client, batch), time.monotonic())
+                except MemoryFull:
+                    if conversation.is_closing or not was_logged_on:
+                        raise
+                    # A reject would have to be kept. The member resends what was not taken.
+                    self.close(NO_ROOM, log_out=True, at_once=True)
                 if conversation.is_logged_on and not was_logged_on:
                     self.acceptor.logged_on(self)
         except (ClientError, Rejected) as error:

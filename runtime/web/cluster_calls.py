@@ -1,8 +1,9 @@
 """The web server's own requests to the cluster, and those of HTTP clients.
 
 Each is sent again on every new connection, and after a refusal, until it is answered or its task is
-cancelled; only an HTTP client's command fails if the cluster has no room for it. A command has a session of its own, so it is applied once. Nothing is ever sent that would
-make a replica close the shared connection.
+cancelled; only an HTTP client's command fails if the cluster has no room for it. A command has a
+session of its own, so it is applied once. Nothing is ever sent that would make a replica close the
+shared connection.
 """
 
 import asyncio
@@ -17,7 +18,6 @@ from attrs import define, field
 from ...actors.message import Command, message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ...actors.protocol.system_requests import NO_KEY, SYSTEM
-from ...actors.protocol.web_requests import RunOnce
 from ...actors.schema.routes import encode_body, reply_types
 from ..client.session import DISK_FULL, MEMORY_FULL, why
 from ..protocol import client_frames as frames
@@ -49,10 +49,9 @@ class Call:
 
     frames: bytes
     answer: "asyncio.Future[Response]"
-    may_fail: bool = False
-    """Whether it ends with NoRoom rather than waiting for room."""
     stand_in: bytes = b""
-    """The frames of an empty command with the same number, if the session may be used up."""
+    """The frames of an empty command with the same number, if it ends with NoRoom rather than
+    waiting for room."""
     retry: asyncio.TimerHandle | None = None
     was_resent: bool = False
     no_room: NoRoom | None = None
@@ -90,18 +89,26 @@ class ClusterCalls:
         return await self._call((self._session, self._last_number), frame)
 
     async def command(
-        self, id: int, version: int, key: bytes, body: bytes, caller: bytes, session: bytes = b""
+        self,
+        id: int,
+        version: int,
+        key: bytes,
+        body: bytes,
+        caller: bytes,
+        session: bytes = b"",
+        *,
+        may_fail: bool = False,
     ) -> Response:
         """The reply to a command. An explicit `session` stays open, and keeps that reply.
-        Raises TooLarge and NoRoom."""
+        Raises TooLarge, and NoRoom if it `may_fail`."""
         self._check_size(key, len(body))
         used = session or secrets.token_bytes(16)
         opening = frames.open_session(used, caller)
         sent = opening + frames.command(id, used, 1, 1, key, body, version)
-        may_fail = id != SYSTEM or version == message_version(RunOnce)
-        stand_in = b"" if session else opening + frames.command(SYSTEM, used, 1, 1, NO_KEY, b"")
+        assert not (session and may_fail), "an earlier call may have run in that session"
+        stand_in = opening + frames.command(SYSTEM, used, 1, 1, NO_KEY, b"") if may_fail else b""
         try:
-            return await self._call((used, 1), sent, may_fail=may_fail, stand_in=stand_in)
+            return await self._call((used, 1), sent, stand_in)
         finally:
             if not session:
                 self.send(frames.close_session(used))
@@ -112,10 +119,12 @@ class ClusterCalls:
         answer = await self.query(SYSTEM, number, NO_KEY, encode_body(request), b"")
         return answer.index, system_reply(type(request), answer)
 
-    async def system_command(self, request: Command[Any], caller: bytes = b"") -> Response:
+    async def system_command(
+        self, request: Command[Any], caller: bytes = b"", *, may_fail: bool = False
+    ) -> Response:
         """The reply, for `system_reply`."""
-        number = message_version(type(request))
-        return await self.command(SYSTEM, number, NO_KEY, encode_body(request), caller)
+        number, body = message_version(type(request)), encode_body(request)
+        return await self.command(SYSTEM, number, NO_KEY, body, caller, may_fail=may_fail)
 
     def _check_size(self, key: bytes, body_bytes: int) -> None:
         if len(key) > self.key_bytes_max:
@@ -124,14 +133,12 @@ class ClusterCalls:
         if size > self.frame_bytes_max:
             raise TooLarge(f"The request takes {size} bytes; {self.frame_bytes_max} are allowed.")
 
-    async def _call(
-        self, name: tuple[bytes, int], sent: bytes, *, may_fail: bool = False, stand_in: bytes = b""
-    ) -> Response:
+    async def _call(self, name: tuple[bytes, int], sent: bytes, stand_in: bytes = b"") -> Response:
         while (earlier := self._calls.get(name)) is not None:
             await asyncio.wait([earlier.answer])  # It has the same idempotency key.
             await asyncio.sleep(0)
         answer: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        call = self._calls[name] = Call(sent, answer, may_fail, stand_in)
+        call = self._calls[name] = Call(sent, answer, stand_in)
         self.send(sent)
         try:
             return await call.answer
@@ -171,12 +178,12 @@ class ClusterCalls:
             call.answer.set_result(response)
 
     def _take_refused(self, call: Call, refusal: frames.Refused) -> None:
-        if call.may_fail and refusal.reason in (DISK_FULL, MEMORY_FULL) and refusal.request:
+        if call.stand_in and refusal.reason in (DISK_FULL, MEMORY_FULL) and refusal.request:
             if not call.was_resent:
                 call.answer.set_exception(NoRoom(refusal))
                 return
             # An earlier leader may have executed it. If so, the stand-in gets its reply.
-            if refusal.reason == MEMORY_FULL and call.stand_in:
+            if refusal.reason == MEMORY_FULL:
                 call.frames, call.no_room = call.stand_in, NoRoom(refusal)
         later = asyncio.get_running_loop().call_later
         call.retry = call.retry or later(RETRY_S, self._send_again, call)

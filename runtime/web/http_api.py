@@ -214,7 +214,7 @@ class HttpApi:
             raise too_many("This caller has created too many actors.", 60)
         plain = command.message_id, command.version, key, command.body, caller
         if not idempotency_key:
-            return _outcome(await server.calls.command(*plain))
+            return _outcome(await server.calls.command(*plain, may_fail=True))
         # Programs with different shared tokens share one key space. The token is in the
         # fingerprint, so that none of them gets another's reply.
         token = client.token if server.config.tokens and not name else ""

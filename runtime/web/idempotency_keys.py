@@ -4,16 +4,20 @@ The cluster keeps the keys and enforces the quota. Once it has refused a caller,
 first looked up, many in one query. A key that the cluster knows is passed on, so a retry gets its
 stored reply, whichever web server ran the command. Of the unknown keys, one per second is passed on,
 to learn whether the caller has room again; the others are refused here.
+
+A cluster without room refuses a retry like any other command, although the first attempt may have run.
+So that key is looked up too, and its stored reply is fetched.
 """
 
 import asyncio
 import contextlib
 from collections import OrderedDict
 
-from attrs import define, field
+from attrs import define, evolve, field
 
+from ...actors.protocol.slot_layout import Status
 from ...actors.protocol.web_requests import DIGEST_BYTES, NO_KEYS_LEFT, FindKeys, RunOnce
-from .cluster_calls import ANSWER_S_MAX, ClusterCalls, Response, system_reply
+from .cluster_calls import ANSWER_S_MAX, ClusterCalls, NoRoom, Response, system_reply
 
 PROBE_S = 1.0
 EXHAUSTED_MAX = 50_000
@@ -33,14 +37,14 @@ class IdempotencyKeys:
     """The keys of the next lookup, and the task that will send it."""
 
     async def run_once(self, request: RunOnce, caller: bytes) -> Response | None:
-        """The cluster's reply; None if the caller has no keys left. Raises TooLarge."""
+        """The cluster's reply; None if the caller has no keys left. Raises TooLarge and NoRoom."""
         loop, is_probe = asyncio.get_running_loop(), False
         if caller in self._probe_at_s and not await self.may_be_used(request.key):
             if loop.time() < self._probe_at_s.get(caller, 0):
                 return None
             self._postpone_probe(caller)
             is_probe = True
-        reply = await self.calls.system_command(request, caller)
+        reply = await self._run_or_recall(request, caller)
         outcome = system_reply(RunOnce, reply)
         if outcome is not None and outcome.status == NO_KEYS_LEFT:
             self._postpone_probe(caller)
@@ -48,6 +52,20 @@ class IdempotencyKeys:
         if is_probe:
             self._probe_at_s.pop(caller, None)
         return reply
+
+    async def _run_or_recall(self, request: RunOnce, caller: bytes) -> Response:
+        try:
+            return await self.calls.system_command(request, caller, may_fail=True)
+        except NoRoom:
+            if not await self.may_be_used(request.key):
+                raise
+            # No actor takes an empty command, so full memory does not refuse it.
+            empty = evolve(request.command, message_id=0, body=b"")
+            reply = await self.calls.system_command(evolve(request, command=empty), caller)
+            outcome = system_reply(RunOnce, reply)
+            if outcome is not None and outcome.status == Status.UNKNOWN_MESSAGE:
+                raise  # The key has just expired.
+            return reply
 
     def _postpone_probe(self, caller: bytes) -> None:
         self._probe_at_s[caller] = asyncio.get_running_loop().time() + PROBE_S

@@ -9,6 +9,9 @@ from functools import partial
 import pytest
 import redis
 from apps.albums import Photo
+from fix_desk import Member
+from fix_engines.acceptors import acceptor
+from fix_engines.peers import SocketPeer
 from processes.cluster import STEADY, Cluster
 from processes.command import leftfold
 from processes.replica import DEADLINE_S, RunningReplica, read_metric, refusal, replica, wait_until
@@ -183,7 +186,11 @@ def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
         BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client,
         plain_browser(web) as page,
     ):
-        stored, body = fill(client, LARGE), json.dumps({"size": 1}).encode()
+        body = json.dumps({"size": 1}).encode()
+        early = partial(request, web, "POST", "/ask/Photo/45000/store", body, Idempotency_Key="a")
+        assert early()[0] == 200
+        stored = fill(client, LARGE)
+        assert early()[0] == 200, "a retry gets the reply of the command that has run"
         for headers in ({}, {"Idempotency_Key": "once"}):
             status, problem = request(web, "POST", "/ask/Photo/40000/store", body, **headers)
             assert (status, problem["title"]) == (503, "MemoryFull")
@@ -204,6 +211,30 @@ def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
             request, web, "POST", "/ask/Photo/40000/store", body, Idempotency_Key="once"
         )
         wait_until(lambda: retry()[0] == 200, "a refusal does not use up the key")
+
+
+def test_a_fix_member_stays_until_it_sends_an_order_and_is_then_told_why(tmp_path):
+    app = "photo_desk:app"
+    with (
+        replica(tmp_path / "data", app, memory_bytes_max=OPTION_BYTES) as running,
+        acceptor(tmp_path, f"127.0.0.1:{running.port}", "--comp-id", "VENUE", app=app) as server,
+        BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client,
+        SocketPeer(server.port) as peer,
+    ):
+        peer.log_on()
+        stored = fill(client, LARGE)
+        peer.send("1", "112=still there|")
+        assert peer.next(35, 112) == ("0", "still there")
+
+        peer.send("D", "11=order|")
+        assert peer.next(35, 58) == ("5", "The venue has no room for messages: log on again later")
+        assert client.query("BANK", Member.counts()) == (0, 0, 1, 1)
+
+        client.ask_many((key, Photo.remove()) for key in stored)
+        wait_until(lambda: is_accepted(client, 0, LARGE), "commands are accepted again")
+        with SocketPeer(server.port, number=peer.number) as again:
+            again.log_on()
+            assert again.next(35, 7) == ("2", "3"), "the order has not used up its number"
 
 
 def test_the_cache_answers_oom_and_still_reads_and_deletes(tmp_path):

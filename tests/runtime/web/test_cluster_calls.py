@@ -13,7 +13,7 @@ async def outcome(reason, stand_in_status=None):
     """With `stand_in_status`, the command was also sent to an earlier leader."""
     sent = []
     calls = ClusterCalls(sent.append)
-    task = asyncio.create_task(calls.command(7, 0, b"key", b"arguments", b""))
+    task = asyncio.create_task(calls.command(7, 0, b"key", b"arguments", b"", may_fail=True))
     await asyncio.sleep(0)
     session = sent[0][8:24]
     if stand_in_status is not None:
