@@ -33,7 +33,12 @@ def _log_lines(world):
 def _logged_runs(world):
     """A repeat is in the log too. What runs when a user has left is not, like a timer."""
     copies = {"idempotency_key": 2, "on_leave": 0}
-    return [run for run in world.runs if run.is_command for _ in range(copies.get(run.via, 1))]
+
+    def count(run):
+        is_sent_once = run.via == "idempotency_key" and run.status == "FORBIDDEN"
+        return 1 if is_sent_once else copies.get(run.via, 1)
+
+    return [run for run in world.runs if run.is_command for _ in range(count(run))]
 
 
 def _check_command(model, run, line):
