@@ -5,6 +5,7 @@ etcd.py  pysyncobj.py             three nodes each
 redis_server.py  redis_bgsave.py  a Redis that syncs before each answer, and its snapshots
 nats_server.py                    a NATS server
 click_servers.js                  rooms in Colyseus and in Socket.IO
+quickfix.py                       compiles and runs quickfix_acceptor.cpp
 iceoryx.py                        iceoryx2 between two Python processes
 ring_native.py                    compiles and runs ring_native.c and DisruptorOneToOne.java
 """
