@@ -11,6 +11,7 @@ formats.py          the ways in which values are written
 names.py            awkward names
 routes.py           how a command leads to a write: at once, or by a timer, an effect or a post
 app_source.py       writes the app's module
+fix_orders.py       writes its FIX messages and their session
 model.py            the oracle
 findings.py         what is reported
 

@@ -4,6 +4,7 @@ from itertools import count
 from textwrap import indent
 
 from .cases import CONFIDANT, REASON
+from .fix_orders import SESSION, fix_definitions
 from .routes import ROUTES, command_type, later_type, method_name, refusal_type, reply_type
 from .values import source
 
@@ -78,7 +79,11 @@ def app_source(case, version=0, *, rejects_all=False):
     for number, (actor, former) in enumerate(zip(actors, case.actors, strict=True)):
         calls = [call for call in case.calls if call.actor == number]
         _Actor(module, actor, former, calls).write()
-    lists = {"actors": [actor.name for actor in actors], "web": module.web}
+    names = [actor.name for actor in actors]
+    if definitions := fix_definitions(actors, case.calls):
+        module.definitions += definitions
+        names.append(SESSION)
+    lists = {"actors": names, "web": module.web}
     options = [
         f"{name}=[{', '.join(items)}]"
         for name, items in (lists | {"imports": module.imports}).items()

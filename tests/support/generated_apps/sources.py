@@ -5,14 +5,22 @@ A source's function sends a call, and returns the `Answer` if the sender gets on
 
 import json
 import re
+import time
 from collections.abc import Callable
 
 from attrs import frozen
+from fix_engines.peers import SocketPeer
 
 from leftfold import BlockingClient
+from leftfold.actors.fix.messages import layout_of
+from leftfold.runtime.fix.wire import frame
+from leftfold.testing import FixMember
 
 from .cases import CONFIDANT
 from .findings import expect
+from .fix_orders import FIX, call_number, fix_can_carry
+from .programs import Program
+from .replicas import READY
 from .routes import ROUTES, command_type
 from .values import source as source_of
 from .web_clients import USER, actor_expression, key_text, may_be_refused
@@ -164,3 +172,27 @@ def _post(world, call):
         with BlockingClient.connect(world.far.address) as client:
             client.ask(call.key, message)
         world.carry(outward=False)
+
+
+@source(FIX, "post", modes=("in-process", "replicas"), can_carry=fix_can_carry)
+def _fix(world, call):
+    number = call_number(world.case.calls, call)
+    order = world.evaluate(f"FixOrder{number}(value={source_of(call.value)})")
+    if world.case.mode == "in-process":
+        member = FixMember(world.far_cluster(), f"M{number}")
+        member.send(order)
+        expect("rejects", member.receive(), [])
+        world.carry()
+        return
+    layout = layout_of(type(order))
+    acceptor = Program("fix", world.app_name, "--connect", world.far.address, "--port", 0)
+    try:
+        with SocketPeer(int(acceptor.wait_for(READY)[2]), name=f"M{number}") as peer:
+            peer.log_on()
+            body = layout.write(order)
+            peer.write(frame(layout.type, 2, peer.name, peer.venue, time.time_ns(), body))
+            peer.send("5", number=3)
+            expect("answer to the Logout", peer.next(35, 34), ("5", "2"))
+    finally:
+        acceptor.stop()
+    world.carry(outward=False)

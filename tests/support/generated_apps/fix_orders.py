@@ -1,0 +1,62 @@
+"""FIX as a source of commands: a value travels in a field of a FIX message.
+
+The session is in the other cluster, and its handler posts the command. So the log that the readers
+compare with the model has no logons or heartbeats.
+"""
+
+from datetime import datetime
+from decimal import Decimal
+
+from .routes import command_type
+from .values import source
+
+FIX, SESSION = "FIX", "FixCounterparty"
+TYPES = ("str", "int", "bool", "Decimal", "datetime", "date", "bytes")
+BYTES_MAX = 10_000
+
+
+def fix_can_carry(call, field):
+    """By the manual: FIX has no empty values, exponents or microseconds, and its text is Latin-1."""
+    if call.route != "put" or field.type.annotation().rpartition(".")[2] not in TYPES:
+        return False
+    match value := call.value:
+        case str():
+            return 0 < len(value) < BYTES_MAX and "\x01" not in value and max(value) <= "\xff"
+        case bytes():
+            return 0 < len(value) < BYTES_MAX
+        case int():
+            return abs(value) < 10**18
+        case Decimal():
+            return value.is_finite() and "E" not in str(value) and len(str(value)) <= 40
+        case datetime():
+            return value.microsecond % 1_000 == 0
+    return True
+
+
+def call_number(calls, call):
+    return next(number for number, other in enumerate(calls) if other is call)
+
+
+def fix_definitions(actors, calls):
+    """A message class and a handler for each call that comes by FIX, and the session."""
+    classes, methods, puts = [], [], {}
+    for call in (call for call in calls if call.source == FIX):
+        number, field = call_number(calls, call), actors[call.actor].fields[call.field]
+        put = command_type(actors[call.actor], field, "put").name
+        length = ", length=5001" * isinstance(call.value, bytes)
+        classes.append(
+            f'@fix.message("U{number}")\nclass FixOrder{number}:\n'
+            f"    value: {field.type.annotation()} = fix.tag(5002{length})"
+        )
+        command = f"{put}(order.value, {call.ending!r})"
+        methods.append(
+            f"    @fix.on(FixOrder{number})\n"
+            f"    def take_{number}(self, order: FixOrder{number}) -> None:\n"
+            f'        self.context.post("near", {source(call.key)}, {command})'
+        )
+        puts[put] = (
+            f"    @returned({put})\n"
+            f"    def back_{number}(self, sent, why: Returned) -> None:\n        pass"
+        )
+    session = f"class {SESSION}(fix.Session):\n" + "\n\n".join([*methods, *puts.values()])
+    return ["from leftfold import fix", *classes, session] if classes else []
