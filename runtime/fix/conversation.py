@@ -73,7 +73,8 @@ class Conversation:
     _early: dict[int, Request] = field(factory=dict[int, Request], init=False)
     _highest: int = field(default=0, init=False)
     _requested: int = field(default=0, init=False)
-    """The highest number that had arrived at the last ResendRequest."""
+    """The highest number that the last ResendRequest is known to cover."""
+    _requested_from: int = field(default=0, init=False)
     _resends: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
     _next_out: int = field(default=0, init=False)
     _heartbeat_s: int = field(default=0, init=False)
@@ -222,6 +223,8 @@ class Conversation:
             self._advanced_s = now_s
             if self._early:
                 self._early = {n: each for n, each in self._early.items() if n >= self._expected}
+        if self._expected == self._requested_from:  # The member has not begun to resend.
+            self._requested = self._highest
         if self._has_gap() and self._requested < self._expected:
             self._request_resend(now_s)
 
@@ -230,12 +233,12 @@ class Conversation:
         if expected == ENDED:
             return self._end()
         if not request.is_ordered:  # The numbers may have started again.
-            self._highest = self._requested = 0
+            self._highest = self._requested = self._requested_from = 0
             self._early.clear()
         self._expected = expected
         if request.complaint and expected == number + 1:
             self.report("rejected_by_member", request.complaint)
-        if request.resend is not None:
+        if request.resend is not None and not self.is_closing:
             self._resends.append(request.resend)
         if number >= expected and (request.is_ordered or request.type == "A"):
             if request.resend is not None or not request.is_ordered:  # Only its number is left.
@@ -300,7 +303,8 @@ class Conversation:
         return is_missing and self.is_logged_on and not self.is_closing
 
     def _request_resend(self, now_s: float) -> None:
-        self._requested, self._advanced_s = self._highest, now_s
+        self._requested_from, self._requested = self._expected, self._highest
+        self._advanced_s = now_s
         self._prompt("2")
 
     def _prompt(self, type: str) -> None:

@@ -7,21 +7,24 @@ import signal
 import socket
 import ssl
 import time
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
-from fix_desk import Member
+from fix_desk import Member, NewOrder, app
 from fix_engines.acceptors import DESK, acceptor
 from fix_engines.cases import CASES, DICTIONARY, MEMBER, VENUE, needs_cases, run_case
 from fix_engines.peers import SocketPeer
 from paths import APPS
 from processes.cluster import cluster
 from processes.command import leftfold, start
+from processes.console_server import console, save_log
 from processes.replica import DEADLINE_S, replica, wait_until
 from services.certificates import Authority
 
-from leftfold import BlockingClient
+from leftfold import BlockingClient, Folded
 from leftfold.runtime.replica.host_address import address_text
+from leftfold.testing import FixMember
 from leftfold.tools.metrics.prometheus import Collector
 from leftfold.tools.replicas.fix_record import fix_status
 
@@ -118,6 +121,18 @@ def test_orders_before_a_half_close_are_answered(desk, tmp_path):
         assert [peer.next(35)[0] for _ in range(5)] == [*"Ajjj8"] and peer.receive() is None
 
 
+@pytest.mark.parametrize("others", [0, 2])
+def test_an_order_that_outgrows_a_command_is_rejected(desk, tmp_path, others):
+    with acceptor(tmp_path, desk) as server, SocketPeer(server.port, name=f"BIG{others}") as peer:
+        peer.log_on()
+        orders = ["11=big|453=4900|" + "448=ÿ|" * 4_900, *["11=small|"] * others]
+
+        peer.write(b"".join(peer.message("D", order) for order in orders))
+
+        assert peer.next(35, 379) == ("j", "big")
+        assert [peer.next(11) for _ in range(others)] == [("small",)] * others
+
+
 def test_a_flood_is_slowed_to_the_rate_and_loses_nothing(desk, tmp_path):
     with acceptor(tmp_path, desk, "--rate", 1_000) as server:
         with SocketPeer(server.port, name="FLOOD") as peer:
@@ -173,6 +188,24 @@ def test_a_change_of_leader_keeps_the_connection_and_every_order(tmp_path):
             reports = [first, *(peer.next(34, 11) for _ in range(1_999))]
             assert reports == [(str(id + 2), str(id)) for id in range(2_000)]
             assert counts(addresses, "BANK") == (2_000, 2_000, 1, 0)
+
+
+def test_the_console_shows_an_order_as_it_does_any_command(tmp_path):
+    fold = Folded(app)
+    FixMember(fold, "BANK").send(NewOrder(client_id="a1", price=Decimal("1.0850")))
+
+    with console(save_log(fold, DESK, tmp_path / "data")) as running:
+        step = running.indexed(2)["steps"]
+        row, explanation = (
+            running.api("steps", at=step)["rows"][0],
+            running.api("explain", step=step),
+        )
+
+    print(row, explanation)
+    assert row["key"] == "BANK" and row["text"].startswith("Member.order(")
+    assert all(word in row["text"] for word in ("client_id", "a1", "EUR/USD"))
+    lines = [line["text"].strip() for call in explanation["calls"] for line in call["lines"]]
+    assert 'Book.at("main").take(self.key, order)' in lines
 
 
 def test_an_app_without_a_session_is_refused():

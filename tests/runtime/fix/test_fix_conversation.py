@@ -85,6 +85,17 @@ def test_messages_beyond_those_held_are_requested_again(fold, bank, monkeypatch)
     assert fold.at(Member, "BANK").counts()[:2] == (3, 3)
 
 
+def test_one_request_covers_all_gaps_before_the_resend_begins(bank):
+    for number in (3, 5):
+        bank.send("D", f"11={number}|", number)
+    assert bank.next(35, 7, 16) == ("2", "2", "0")
+
+    for number in (2, 4):
+        bank.send("D", f"11={number}|", number)
+
+    assert [bank.next(11)[0] for _ in range(4)] == [*"2345"] and bank.is_quiet()
+
+
 def test_a_member_continues_at_another_acceptor_and_the_old_connection_is_ignored(fold, bank):
     bank.send("D", "11=a|")
     again = FoldedPeer(fold, TRANSLATOR, number=bank.number)

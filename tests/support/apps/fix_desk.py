@@ -17,6 +17,7 @@ class Side(Enum):
 @fix.group
 class Party:
     id: str = fix.tag(448)
+    source: str = fix.tag(447, default="")
     role: int | None = fix.tag(452, default=None)
 
 
