@@ -17,8 +17,8 @@ unchecked  lets measurements read the clock within a handler
 Table      a dict for large state (table/)
 Returned, @on_returned  commands for other clusters (post.py)
 
-testing.py (`Folded`) runs an App in a test, without a replica. There are four example applications:
-ledger.py (accounts), tickets.py (timers), exchange/ (events) and cache/ (Redis's commands).
+testing.py (`Folded`) runs an App in a test, without a replica. The example applications include
+ledger.py (accounts), tickets.py (timers), exchange/ (events), fx/ (FIX) and cache/ (Redis's commands).
 
 The modules at this level are public, and the sources that logs store may import them: limits.py,
 errors.py, access.py (`allow=`) and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy

@@ -99,6 +99,7 @@ class Session(Actor[str]):
                 self.logons += 1
 
     A subclass may have fields and commands like any actor. Names that begin with `fix` are taken.
+    Put `allow=` on methods: on the class, it would also apply to the acceptor.
     """
 
     fix: SessionState = SessionState()

@@ -49,6 +49,7 @@ SHIPPED = {
         ("cache", 5),
         ("webhook", 1),
         ("fix", 1),
+        ("fx", 1),
     )
 } | {f"{OWN}.fix": 1}
 """The apps that come with leftfold. The number must be raised when an app's answers or state

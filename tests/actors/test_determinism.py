@@ -35,6 +35,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("cards/__init__.py", "datetime"),
     ("fix/session.py", "datetime"),
     ("fix/values.py", "datetime"),
+    ("fx/__init__.py", "datetime"),
+    ("fx/messages.py", "datetime"),
     ("clock/instants.py", "datetime"),
     ("clock/schedules.py", "datetime"),
     ("clock/zones.py", "datetime"),

@@ -6,7 +6,8 @@ before and after: every order book, as clients see it; the digest of all outputs
 old log and reported by the restarted replica; and the digest of the whole state, replayed from the
 log.
 
-With `--web` there is a page to trade on instead (demo_web.py).
+With `--web` there is a page to trade on instead (demo_web.py), and with `--fx` an FX venue
+with its own page (demo_fx.py).
 
 All processes and files are removed at the end, even after Ctrl-C; `--keep` keeps the data. If a
 demo is itself killed with -9, the next one cleans up its temporary directory.
@@ -68,12 +69,13 @@ def demo(
     replicas: Literal[1, 3] = 3,
     keep: Path | None = None,
     web: bool = False,
+    fx: bool = False,
     host: str = "127.0.0.1",
     port: Port = 8080,
 ) -> int:
     """Send orders to an exchange, kill -9 its leader or only replica, and check the result.
 
-    With --web, it runs until Ctrl-C and serves a page on which you can trade and kill the leader.
+    With --web or --fx, it runs until Ctrl-C and serves a page on which you can trade and kill the leader.
 
     Exit code 0: nothing was lost. 1: something was, or the demo could not run.
 
@@ -90,13 +92,18 @@ def demo(
         Keep the data in this directory, which must be empty or not exist yet.
     web
         Serve a trading page with simulated order flow instead.
+    fx
+        Serve the dealing page of an FX venue instead, on which simulated members trade over FIX.
     host
-        With --web: the address to listen on for browsers. To reach it from a phone on the same
+        With --web or --fx: the address to listen on for browsers. To reach it from a phone on the same
         network, use this machine's own address.
     port
-        With --web: the port for browsers; 0 picks a free one.
+        With --web or --fx: the port for browsers; 0 picks a free one.
     """
-    if web:
+    if web and fx:
+        raise OperatorError("--web and --fx are two demos: choose one.")
+    if web or fx:
+        from .demo_fx import demo_fx
         from .demo_web import demo_web
 
         with (
@@ -105,7 +112,7 @@ def demo(
             if keep is None
             else _keep_directory(keep) as directory,
         ):
-            return demo_web(directory, host, port)
+            return (demo_fx if fx else demo_web)(directory, host, port)
     flow = _orders(file, orders, seed)
     with (
         sigterm_as_interrupt(),

@@ -9,7 +9,10 @@ import asyncio
 import os
 import random
 import threading
+from collections.abc import Callable, Coroutine
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from ...runtime.client import Client
 from ...runtime.client.errors import ClientError
@@ -26,26 +29,33 @@ SYMBOL = "BTC"
 """The book that the page shows."""
 RESTART_S = 2.0
 REPORT_S = 0.1
+Work = Callable[[Client], Coroutine[Any, Any, None]]
 
 
 def demo_web(directory: Path, host: str, port: int) -> int:
     """Run the exchange and its page until Ctrl-C, and return the exit code."""
-    pages = directory / "pages"
-    pages.mkdir()
-    (pages / "index.html").write_text(PAGE.read_text())
     layout = Layout.bootstrap(directory / "cluster", APP, 3, 0)
+    trade = partial(make_market, symbol=SYMBOL, rng=random.Random())
+    return serve_page(layout, PAGE, "An exchange for browsers", host, port, trade)
+
+
+def serve_page(layout: Layout, page: Path, title: str, host: str, port: int, work: Work) -> int:
+    """Run a cluster whose app has the actor `Cluster`, with this page and this client's work."""
+    pages = layout.directory.with_name("pages")
+    pages.mkdir()
+    (pages / "index.html").write_bytes(page.read_bytes())
     addresses = ",".join(map(address_text, layout.addresses))
     options = ["--static", str(pages), "--host", host, "--config", os.devnull]
     if not is_loopback(host):
         options.append("--insecure-i-know")
-    with web_sidecar(APP, addresses, port, options=options) as server:
-        print(f"An exchange for browsers: open {server.wait_until_ready()['url']}", flush=True)
-        threading.Thread(target=lambda: asyncio.run(_drive_demo(layout)), daemon=True).start()
+    with web_sidecar(layout.app, addresses, port, options=options) as server:
+        print(f"{title}: open {server.wait_until_ready()['url']}", flush=True)
+        threading.Thread(target=lambda: asyncio.run(_drive_demo(layout, work)), daemon=True).start()
         with (layout.directory / "output.txt").open("ab") as errors:
             return ClusterRunner(Members(layout, errors=errors), RESTART_S, as_json=False).run()
 
 
-async def _drive_demo(layout: Layout) -> None:
+async def _drive_demo(layout: Layout, work: Work) -> None:
     """Trade, report the state of the replicas, and kill the leader on request."""
     while True:
         try:
@@ -53,7 +63,7 @@ async def _drive_demo(layout: Layout) -> None:
                 Client.connect(layout.addresses, connect_s=60.0, deadline_s=60.0) as client,
                 asyncio.TaskGroup() as tasks,
             ):
-                tasks.create_task(make_market(client, SYMBOL, random.Random()))
+                tasks.create_task(work(client))
                 tasks.create_task(_report(client, layout))
                 tasks.create_task(_kill_on_request(client, layout))
         except* ClientError:

@@ -12,4 +12,6 @@ order_source.py    the orders to send: a file or a generated flow, which can be 
 send_orders.py     sends a flow as clients do, and measures the replies
 market_maker.py    trades forever, for the demo's page
 live_exchange.py   the exchange with which that page can kill the leader
+fx_flow.py         the price feed and the FIX members of the FX demo
+live_fx.py         its venue, with what its page shows and sends
 """

@@ -1,0 +1,39 @@
+"""`leftfold demo --fx` in a real browser, including killing the leader from the page."""
+
+import subprocess
+import sys
+
+import pytest
+from browsers.chromium import browser
+from processes.replica import DEADLINE_S
+
+
+@pytest.mark.campaign
+def test_a_user_deals_and_the_sessions_survive_the_leader(tmp_path):
+    command = (sys.executable, "-P", "-m", "leftfold.tools", "demo", "--fx", "--port", "0")
+    keep = ("--keep", tmp_path / "demo")
+    with subprocess.Popen([*command, *keep], stdout=subprocess.PIPE, text=True) as demo:
+        try:
+            url = demo.stdout.readline().split()[-1]
+            with browser() as chromium:
+                page = chromium.open(url)
+                page.wait("document.querySelectorAll('#sessions .buy').length === 6")
+                page.wait("document.querySelectorAll('#trades tr').length > 1")
+                page.wait(  # The price may move before the order arrives.
+                    "document.querySelector('#tiles .buy').click(), answer.value.startsWith('Bought')"
+                )
+                page.wait("credit.textContent.includes('YOU') && !kill.disabled")
+
+                page.run("kill.click()")
+
+                page.wait("story.textContent.includes('took over')")
+                assert "6 of 6 FIX sessions stayed connected" in page.run("story.textContent")
+                page.emulate_phone(375, 667)
+                page.wait("innerHeight === 667")
+                assert page.run("document.documentElement.scrollWidth <= 375")
+                assert page.errors == []
+            demo.terminate()
+            assert demo.wait(DEADLINE_S) == 0
+        finally:
+            demo.kill()
+    assert "Traceback" not in (tmp_path / "demo/cluster/output.txt").read_text()
