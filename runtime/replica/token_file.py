@@ -34,8 +34,10 @@ COMMENT = re.compile(r"^\s*#.*|\s+#(\s.*|$)")
 NOT_A_SECRET = re.compile(
     r"""
       [\W_]+ (\s.*)?                              # a rule, or text after a marker: ---, // note
-    | (//+|;+|--+|==+|\*\*+|/\*|<!--|```) [A-Za-z][a-z]* (\s.*|[\W_]*)  # the same without a space
+    | (//+|;+|--+|==+|\*\*+|/\*|<!--|```) (\S*\s.* | [A-Za-z][a-z]*[\W_]*)  # the same: //note
     | \[ [\w\s."\[\]-]* \] (\s.*)? | </? [\w\s-]+ >  # a section, or a placeholder
+    | \$[A-Z_]+ | \$? [{(]+ [\w\s.:/-]+ [})]+     # a variable that was not expanded
+    | (?i: (.*[\s_])? (token|secret) \s* = )      # one that was empty
     | [A-Za-z][A-Za-z\s_-]* :                     # a heading
     | (?i: (\W* (names?|roles?|tokens)\b)+ (\W+ (tokens?|secrets?))? \W* )  # the names of columns
     | (?i: (.*[\W_])? (name|role|token) ["']? \s* (=\s*[^=\s] | :[\s"']) .* )  # fields, miswritten

@@ -66,6 +66,8 @@ def test_a_replica_uses_the_least_privileged_token_that_suffices():
         *("== Ops ==", "tokens:", "Read only:", "<your token>", "name,role,token", "TOKENS"),
         *("Name=dash Role=read Token=7f3a9c41", "token: 7f3a9c41", '{"token":"7f3a9c41"}'),
         *("export LEFTFOLD_TOKEN=7f3a9c41", "// " + "a long comment " * 10),
+        *("token=", "LEFTFOLD_TOKEN=", "${TOKEN}", "$LEFTFOLD_TOKEN", "{{token}}"),
+        *("$(cat token)", "//TODO remove", ";FIXME: rotate", "-----BEGIN TOKENS-----"),
     ],
 )
 def test_a_line_that_is_no_token_grants_nothing_and_is_reported_by_number(tmp_path, line):
@@ -87,6 +89,7 @@ def test_generated_secrets_and_passphrases_stay_tokens(tmp_path):
     encodings = (base64.b64encode, base64.urlsafe_b64encode, base64.b32encode, base64.b16encode)
     secrets = [encode(rng.randbytes(16)).decode() for encode in encodings for _ in range(10)]
     secrets += ["//8Kq3ZxT0vB1w==", "--Zk3_a9QpLm2Xw7", "secret", "token", "correct horse", "a:b"]
+    secrets += ["$k3Vq9xZ", "$2b$12$Vq9xZk3", "c2VjcmV0dG9rZW4=", "Zk3QpLm2token="]
     path.write_text("\n".join(secrets))
 
     assert [token.secret for token in read_token_file(path, pytest.fail)] == secrets
