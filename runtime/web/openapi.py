@@ -41,6 +41,7 @@ FAILURES = {
 }
 COMMAND_FAILURES = {
     "409": "The handler rejected the command",
+    "410": "The command was executed, but its reply is no longer kept",
     "413": "The request is too large",
     "422": "The Idempotency-Key was used for another request",
     "504": "The outcome is unknown; retry with the same Idempotency-Key",
