@@ -117,6 +117,7 @@ class Schedule:
             for backup in retention.too_old(stored, now):
                 self.store.remove(backup.name)
                 stored.remove(backup)
+            self.store.remove_unfinished(now_s - retention.max_age_s + retention.margin_s)
         except OperatorError as error:
             self.warn(f"Backups that are too old could not be removed. {error}")
             return

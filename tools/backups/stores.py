@@ -9,7 +9,7 @@ import hashlib
 import os
 import shutil
 from collections.abc import Generator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -24,6 +24,7 @@ from ..replicas.temporary_directory import sibling_directory
 
 S3 = "s3://"
 CHUNK_BYTES = 1 << 20
+WRITING = "writing"
 
 
 class Store(Protocol):
@@ -43,6 +44,10 @@ class Store(Protocol):
 
     def remove(self, name: str) -> None:
         """Remove a file, unless another writer already has."""
+        ...
+
+    def remove_unfinished(self, before_s: float) -> None:
+        """Remove what writers that began before this time have left when they were killed."""
         ...
 
 
@@ -97,7 +102,7 @@ class Folder:
         writer = self.path / os.uname().nodename
         with self._errors():
             create_directory(self.path, private=True)
-            with sibling_directory(writer, "writing") as scratch:
+            with sibling_directory(writer, WRITING) as scratch:
                 (scratch / name).touch(PRIVATE_FILE)
                 shutil.copyfile(source, scratch / name)
                 with (scratch / name).open("rb") as copy:
@@ -115,6 +120,14 @@ class Folder:
         """Remove a file."""
         with self._errors():
             (self.path / name).unlink(missing_ok=True)
+
+    def remove_unfinished(self, before_s: float) -> None:
+        """By age, since the writer's machine may never come back, or never write again."""
+        with self._errors():
+            for path in self.path.glob(f".*.[0-9]*.{WRITING}"):
+                with suppress(FileNotFoundError):  # Its writer has just finished.
+                    if path.stat().st_mtime < before_s:
+                        shutil.rmtree(path)
 
     @contextmanager
     def _errors(self) -> Generator[None]:
@@ -168,6 +181,9 @@ class Bucket:
         """Remove an object."""
         with self._client() as client:
             client.delete_object(Bucket=self.bucket, Key=self.prefix + name)
+
+    def remove_unfinished(self, before_s: float) -> None:
+        """An interrupted upload is not an object: that takes a lifecycle rule of the bucket."""
 
     @contextmanager
     def _client(self) -> Generator[Any]:

@@ -48,7 +48,7 @@ from ..history.log_reader import History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.open_files import OpenFile
 from ..history.start_point import snapshot_content
-from ..replicas.temporary_directory import temporary_directory
+from ..replicas.temporary_directory import remove_abandoned, temporary_directory
 from ..terminal.option_ranges import Pid
 from ..terminal.periods import parse_period
 from ..terminal.progress_bar import Advance, progress
@@ -56,6 +56,7 @@ from ..terminal.sigterm import sigterm_as_interrupt
 from .restore import ENCRYPTED_NAME, restore_history, unpacked
 
 CHUNK_BYTES = 1 << 20
+SCRATCH = "leftfold-backup"
 
 
 def backup(
@@ -176,7 +177,7 @@ def _write_encrypted(
 def _scratch_directory() -> Generator[Path]:
     """A private directory, in which a backup is checked before it is stored."""
     try:
-        with temporary_directory("leftfold-backup") as scratch:
+        with temporary_directory(SCRATCH) as scratch:
             yield scratch
     except (OSError, JournalFailed) as error:
         reason = error.strerror if isinstance(error, OSError) else error.sentence.partition(". ")[0]
@@ -209,6 +210,7 @@ def _series(
     if every is None:
         take()
         return
+    remove_abandoned(SCRATCH)  # It is not encrypted, and this replica may take no other backup.
     schedule = Schedule(directory, store, parse_period(every), take, warn, retention)
     with contextlib.suppress(KeyboardInterrupt), sigterm_as_interrupt():
         schedule.start(time.time())
@@ -263,6 +265,15 @@ def add_backup(
     expired = _expired(retention, existing, new)
     for stored in expired:
         store.remove(stored.name)
+    if retention.max_age_s is not None:
+        store.remove_unfinished(taken.timestamp() - retention.max_age_s + retention.margin_s)
+    if existing and existing[-1].encrypted and not recipients:
+        print(
+            f"leftfold: The backup {new.name} is not encrypted, unlike the one before it. If that "
+            "is a mistake, remove it, and give every writer of this series the public keys.",
+            file=sys.stderr,
+            flush=True,
+        )
     if difference:
         raise UnverifiedBackup(
             f"The backup {new.name} is stored, but is not verified, and displaces no verified one. "

@@ -93,8 +93,9 @@ def deploy(
     hosts = host or tuple(f"{name}-{number}" for number in (1, 2, 3))
     if platform == "kubernetes":
         hosts = tuple(f"{name}-{number}.{name}.{namespace}.svc" for number in range(3))
-    services = tuple(services_of(SettingsFile.find().tables, {"web": web, "fix": fix}))
-    deployment = Deployment(app, name, hosts, backup, services)
+    tables = SettingsFile.find().tables
+    services = tuple(services_of(tables, {"web": web, "fix": fix}))
+    deployment = Deployment(app, name, hosts, backup, services, tables.get("run", {}))
     match platform:
         case "systemd":
             files = deployment.systemd()

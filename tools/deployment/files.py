@@ -9,8 +9,10 @@ import json
 import os
 import re
 import secrets
+from collections.abc import Mapping
 from pathlib import Path
 from string import Template
+from typing import Any
 
 from attrs import field, frozen
 
@@ -20,7 +22,9 @@ from .services import FIX, FIX_MEMBERS, Service
 
 HERE = Path(__file__).parent
 IMAGE_USER = 10001
-EXTRAS = "s3,prometheus"
+EXTRAS = "age,s3,prometheus"
+PRIVACY_SETTINGS = ("backup-max-age", "backup-encrypt-to", "forget-after")
+"""The settings of [run] that are carried over, since without them data would be exposed or kept."""
 LABEL = re.compile(r"[a-z]([a-z0-9-]{0,29}[a-z0-9])?")
 """Names that are valid for a user, a unit, a host and a service alike."""
 FROM_ENVIRONMENT = "# Each replica has its address and its certificate in LEFTFOLD_* variables."
@@ -41,6 +45,8 @@ class Deployment:
     hosts: tuple[str, ...]
     backup: str
     services: tuple[Service, ...] = ()
+    run_settings: Mapping[str, Any] = field(factory=dict[str, Any])
+    """The project's own [run]."""
     cluster: str = field(factory=lambda: secrets.token_hex(16))
 
     def __attrs_post_init__(self) -> None:
@@ -171,6 +177,11 @@ class Deployment:
             members=json.dumps(members),
             serving=json.dumps([address_text((host, 7700)) for host in self.hosts]),
             backup=f'"{self.backup or backups}"',
+            privacy="".join(
+                f"{name} = {json.dumps(self.run_settings[name], ensure_ascii=False)}\n"
+                for name in PRIVACY_SETTINGS
+                if name in self.run_settings
+            ),
         )
         return text.replace('"0.0.0.0"', '"::"') if ":" in "".join(self.hosts) else text
 

@@ -8,6 +8,7 @@ uses the member's last start or the default.
 
 import difflib
 import os
+import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, cast, get_args, get_origin
@@ -136,7 +137,7 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
             continue
         value: object = text
         if _is_list(option):
-            value = [text] if name == "token" else text.replace(",", " ").split()
+            value = _items(name, text)
         else:
             kind = _kind(option)
             try:
@@ -144,6 +145,16 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
             except (KeyError, ValueError):
                 raise OperatorError(f"{variable} is {text!r}: write {KINDS[kind]}.") from None
         yield name, _checked(name, option, value, variable)
+
+
+def _items(name: str, text: str) -> list[str]:
+    """The values in the variable of a list."""
+    if name == "token":
+        return [text]
+    if name == "backup-encrypt-to":
+        # An SSH key has spaces. Text without any key is kept, to be refused rather than ignored.
+        return re.findall(r"ssh-[^,\n]+|[^,\s]+", text) or [text]
+    return text.replace(",", " ").split()
 
 
 def _from_file(

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,10 @@ from samples.age_keys import new_key
 from samples.written_log import LAST, written_deposits
 from services.s3 import mock_bucket
 
+from leftfold.runtime.replica.identity import load_identity
 from leftfold.tools.backups import encryption, stores
+from leftfold.tools.backups.schedule import Schedule
+from leftfold.tools.backups.series import StoredBackup
 from leftfold.tools.cli import call
 from leftfold.tools.history.log_reader import open_history
 
@@ -198,3 +202,24 @@ def test_the_example_of_the_manual_and_the_program_age_in_both_directions():
     for options in ("", "--armor"):
         shell(f"age {options} -r $(age-keygen -y key.txt) plain.tar > theirs.tar.age")
         assert restores("theirs.tar.age", "--identity", "key.txt")
+
+
+@pytest.mark.campaign
+def test_plain_text_in_an_encrypted_series_is_reported(capsys):
+    cluster, now = load_identity(Path("data")).cluster_id.hex(), datetime.now(UTC)
+    encrypted = StoredBackup(now, now, 1, cluster, 2, encrypted=True)
+    stores.Folder(Path("series")).put(Path(__file__), encrypted.name)
+
+    assert call(["backup", "data", "series", "--keep", "2"]) == 0
+
+    assert "is not encrypted, unlike the one before it" in capsys.readouterr().err
+
+
+def test_a_schedule_removes_the_plain_text_that_a_killed_backup_has_left(monkeypatch):
+    Path("tmp/leftfold-backup-killed").mkdir()
+    Path("tmp/leftfold-backup-killed/backup.tar").write_text("plain")
+    monkeypatch.setattr(Schedule, "run", lambda _: None)  # A leader may never take another.
+
+    assert call(["backup", "data", "series", "--every", "1h"]) == 0
+
+    assert not os.listdir("tmp")

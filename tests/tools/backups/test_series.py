@@ -89,6 +89,23 @@ def test_backups_expire_in_time_even_while_none_can_be_taken(
     assert "OVERDUE, it stays until" in "".join(backup_lines(status))
 
 
+def test_what_a_killed_writer_has_left_expires_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(schedule, "health_of", lambda _: Health(True, False, False, "cut off"))
+    data, folder = tmp_path / "data", tmp_path / "backups"
+    open_identity(data, "a:b")
+    for name, age in ((".gone.7.writing", 4), (".busy.7.writing", 0), ("unrelated", 4)):
+        (folder / name).mkdir(parents=True)
+        (folder / name / at_hour(0).name).touch()
+        os.utime(folder / name, (0, (MONDAY - age * HOUR).timestamp()))
+    retention = Retention.parse("all", "3h")
+
+    schedule.Schedule(data, stores.Folder(folder), 60, int, str, retention).poll(MONDAY.timestamp())
+
+    assert sorted(os.listdir(folder)) == [".busy.7.writing", "unrelated"]
+
+
 def test_a_restore_takes_the_backup_that_holds_the_moment_or_the_one_before() -> None:
     series = [at_hour(1), at_hour(5), at_hour(6)]
 

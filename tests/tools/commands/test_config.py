@@ -307,3 +307,18 @@ def test_every_switch_that_is_on_by_default_can_be_turned_off():
     assert parsed("a:b", "--fast-path=false")["fast_path"] is False
     for option in cli["run"].assemble_argument_collection():
         assert option.field_info.default is not True or option.negatives, option.name
+
+
+@pytest.mark.parametrize(
+    ("text", "keys"),
+    [
+        ("age1a, age1b age1c", ("age1a", "age1b", "age1c")),
+        ("ssh-ed25519 AAAA a laptop, age1b", ("ssh-ed25519 AAAA a laptop", "age1b")),
+        ("ssh-rsa AAAA\nssh-rsa BBBB\n", ("ssh-rsa AAAA", "ssh-rsa BBBB")),
+        (",", (",",)),
+    ],
+)
+def test_a_variable_neither_splits_nor_loses_a_key_for_backups(monkeypatch, text, keys):
+    monkeypatch.setenv("LEFTFOLD_BACKUP_ENCRYPT_TO", text)
+
+    assert parsed("stepping:app")["backup_encrypt_to"] == keys

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -156,3 +157,20 @@ def test_wrong_options_write_nothing(
     assert call(["deploy", *arguments.split(), "--to", "d"]) == 1
     assert expected in capsys.readouterr().err
     assert os.listdir() == []
+
+
+@pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
+def test_encryption_and_the_periods_of_forgetting_are_carried_over(platform, capsys):
+    Path("leftfold.toml").write_text(
+        '[run]\nport = 1\nforget-after = "14d"\nbackup-max-age = "7d"\n'
+        'backup-encrypt-to = ["age1a", "ssh-ed25519 AAAA ops@bank"]\n'
+    )
+
+    assert call(["deploy", platform, "bank:app", "--json"]) == 0
+
+    files = json.loads(capsys.readouterr().out)["files"]
+    config = next(text for name, text in files.items() if name.endswith("leftfold.toml"))
+    run = tomllib.loads(config)["run"]
+    assert (run["port"], run["forget-after"], run["backup-max-age"]) == (7700, "14d", "7d")
+    assert run["backup-encrypt-to"] == ["age1a", "ssh-ed25519 AAAA ops@bank"]
+    assert platform == "systemd" or "leftfold[age," in files["Containerfile"]
