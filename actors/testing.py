@@ -14,7 +14,7 @@ author (app_warnings.py) are issued as Python warnings once their entry is in th
 """
 
 import warnings
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
@@ -126,6 +126,10 @@ _shown: dict[Any, Any] = {}
 def _issuing_warnings() -> Generator[None]:
     with Listener() as listener:
         yield
+    _issue(listener)
+
+
+def _issue(listener: Listener) -> None:
     for warning in listener.take():
         warnings.warn_explicit(warning, AppWarning, warning.file, warning.line, registry=_shown)
 
@@ -222,8 +226,7 @@ class Folded:
 
     def _send(self, slot: bytes, caller: str) -> Any:
         if slot[4] == SlotType.QUERY:
-            with self._watching():
-                answer = self.machine.query(slot, self.machine.state.index)
+            answer = self._watched(self.machine.query, slot, self.machine.state.index)
             return self._reply(answer, HEADER.unpack_from(slot)[2])
         self._requests[caller] += 1
         reply = slots_of(self.apply(EntryKind.COMMANDS, slot))[-1]
@@ -401,22 +404,23 @@ class Folded:
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry at the current time; returns its outputs."""
-        with self._watching():
-            return self._apply(kind, body)
+        return self._watched(self._apply, kind, body)
 
-    @contextmanager
-    def _watching(self) -> Generator[None]:
-        """Around code that runs handlers."""
-        hidden = HiddenState.of(self.machine.app)
-        with _issuing_warnings():
+    def _watched(self, run: Callable[..., bytes], *arguments: object) -> bytes:
+        """Call what runs handlers, and then issue their warnings."""
+        app = self.machine.app
+        with Listener() as listener:
             if self._is_strict:
-                hidden.forget_changes()
-            yield
+                HiddenState.of(app).forget_changes()
+            outputs = run(*arguments)
             if self._is_strict:
                 self.machine.collect_garbage(0)
-                hidden.report_changes()
-            if (upgraded := HiddenState.of(self.machine.app)) is not hidden:
-                upgraded.report_definitions()
+                HiddenState.of(app).report_changes()
+            if self.machine.app.written is not app.written:
+                HiddenState.of(self.machine.app).report_definitions()
+        if listener.notes:
+            _issue(listener)
+        return outputs
 
     def _apply(self, kind: EntryKind, body: bytes) -> bytes:
         egress = self.machine.apply_entry(self.machine.state.index + 1, self.time_ns, kind, body)
