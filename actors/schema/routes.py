@@ -99,6 +99,12 @@ class ActorType:
         repr=False,
     )
 
+    has_text_keys: bool = attrs.field(
+        default=attrs.Factory(lambda self: text_key_of(self.cls) is not None, takes_self=True),
+        init=False,
+        repr=False,
+    )
+    """Whether its keys are tuples or enums, which not every string stands for."""
     create: Callable[[], Any] = attrs.field(init=False, repr=False)
     """Makes a new actor. Its fields without a default are unset."""
 
@@ -118,12 +124,8 @@ class ActorType:
 
     def decode_key(self, encoded: bytes) -> Any:
         """A key as its actor sees it. Raises ValueError if the bytes are not one."""
-        return decode_key(text_key_of(self.cls) or self.key, encoded)
-
-    @property
-    def has_text_keys(self) -> bool:
-        """Whether its keys are tuples or enums, which not every string stands for."""
-        return text_key_of(self.cls) is not None
+        text_key = text_key_of(self.cls) if self.has_text_keys else None
+        return decode_key(text_key or self.key, encoded)
 
     def blank(self) -> Any:
         """An actor in place of one whose state is lost."""
