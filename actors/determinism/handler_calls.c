@@ -70,9 +70,10 @@ PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObje
         return NULL;
     int mode = running.mode;
     running.mode = 0;
-    int limit = allow_stack(STACK_CALLS_MIN); /* It may import a module on first use, which the handler must not notice. */
+    /* It may import a module on first use, which the handler must not notice. */
+    struct stack_limits limits = allow_stack(STACK_CALLS_MIN);
     PyObject *new_result = PyObject_Call(function, new_arguments, named);
-    restore_stack(limit);
+    restore_stack(limits);
     running.mode = mode;
     Py_DECREF(new_arguments);
     return new_result;

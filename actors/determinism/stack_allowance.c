@@ -18,6 +18,9 @@ struct recursion_counter {
 };
 
 static size_t counter_offset;
+/* The highest limit that a handler has set. A module that a handler imports sets it only once in each process, so
+ * taking it back would make the first command after a restart differ from all others. */
+static int raised_calls;
 
 static struct recursion_counter counter_at(size_t offset)
 {
@@ -40,27 +43,37 @@ static int find_counter(void)
     return counter_offset || refuse_python("its threads have an unknown layout");
 }
 
-int allow_stack(int calls)
+struct stack_limits allow_stack(int calls)
 {
     if (!calls)
-        return 0;
+        return (struct stack_limits){0, 0};
+    calls = calls < raised_calls ? raised_calls : calls;
     struct recursion_counter counter = counter_at(counter_offset);
-    int depth = counter.limit - counter.remaining, before = Py_GetRecursionLimit();
-    Py_SetRecursionLimit(calls < INT_MAX - depth ? depth + calls : INT_MAX);
-    return before;
+    int depth = counter.limit - counter.remaining;
+    struct stack_limits limits = {Py_GetRecursionLimit(), calls < INT_MAX - depth ? depth + calls : INT_MAX};
+    Py_SetRecursionLimit(limits.allowed);
+    return limits;
 }
 
-void restore_stack(int limit)
+void restore_stack(struct stack_limits limits)
 {
-    if (limit)
-        Py_SetRecursionLimit(limit);
+    if (limits.before)
+        Py_SetRecursionLimit(limits.before);
+}
+
+void end_allowance(struct stack_limits limits)
+{
+    int limit = Py_GetRecursionLimit();
+    if (limits.before && limit > limits.allowed)
+        raised_calls = limit;
+    restore_stack(limits);
 }
 
 PyObject *call_with_stack(int calls, PyObject *function, PyObject *const *arguments, size_t count)
 {
-    int limit = allow_stack(calls);
+    struct stack_limits limits = allow_stack(calls);
     PyObject *new_result = PyObject_Vectorcall(function, arguments, count, NULL);
-    restore_stack(limit);
+    restore_stack(limits);
     return new_result;
 }
 

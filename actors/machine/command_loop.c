@@ -119,9 +119,9 @@ int apply_commands(struct command_loop *self, struct execution *execution, const
     self->has_failures = 0;
     self->running = 1;
     *thread = begin_handlers();
-    int limit = allow_stack(((struct handler_times *)self->handlers)->calls_max);
+    struct stack_limits limits = allow_stack(((struct handler_times *)self->handlers)->calls_max);
     int done = apply_slots(self, execution, slots, bytes, skips);
-    restore_stack(limit);
+    end_allowance(limits);
     end_handlers(thread);
     self->sessions->table.current = NULL;
     self->running = 0;

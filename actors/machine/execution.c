@@ -527,9 +527,9 @@ PyObject *answer_query(PyObject *self, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "y*K", &slot, &index))
         return NULL;
     struct command_loop *loop = (struct command_loop *)self;
-    int limit = allow_stack(loop->executor ? ((struct handler_times *)loop->handlers)->calls_max : 0);
+    struct stack_limits limits = allow_stack(loop->executor ? ((struct handler_times *)loop->handlers)->calls_max : 0);
     PyObject *new_answer = answer_slot(loop, slot.buf, (size_t)slot.len, index);
-    restore_stack(limit);
+    end_allowance(limits);
     PyBuffer_Release(&slot);
     return new_answer;
 }

@@ -74,9 +74,9 @@ static PyObject *call_from_python(PyObject *object, PyObject *arguments)
         PyErr_SetString(PyExc_ValueError, "there is no such row");
         return NULL;
     }
-    int limit = allow_stack(self->calls_max);
+    struct stack_limits limits = allow_stack(self->calls_max);
     PyObject *new_result = call_handler(self, (size_t)row, call, (PyObject *[]){instance, message, context}, 3, NULL);
-    restore_stack(limit);
+    end_allowance(limits);
     return new_result;
 }
 

@@ -73,9 +73,9 @@ PyObject *answer_queries(PyObject *object, PyObject *arguments)
     } else if (self->executor && self->transaction != Py_None && !self->slow) {
         struct handler_thread *thread = &((struct transaction *)self->transaction)->query_times->thread;
         *thread = begin_handlers();
-        int limit = allow_stack(((struct handler_times *)self->handlers)->calls_max);
+        struct stack_limits limits = allow_stack(((struct handler_times *)self->handlers)->calls_max);
         answer_all(self, &loop);
-        restore_stack(limit);
+        end_allowance(limits);
         end_handlers(thread);
     }
     PyObject *new_error = PyErr_Occurred() ? take_raised() : Py_NewRef(Py_None);

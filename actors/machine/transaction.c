@@ -484,9 +484,9 @@ static PyObject *run(PyObject *object, PyObject *arguments)
         return NULL;
     if (number < 0 || number >= self->routes_count)
         return PyErr_Format(PyExc_ValueError, "there is no such route");
-    int limit = allow_stack(self->times->calls_max);
+    struct stack_limits limits = allow_stack(self->times->calls_max);
     PyObject *new_reply = run_checked(self, &self->routes[number], key, message);
-    restore_stack(limit);
+    end_allowance(limits);
     return new_reply;
 }
 
@@ -495,9 +495,9 @@ static PyObject *read_with(PyObject *object, PyObject *function)
     struct transaction *self = (struct transaction *)object;
     if (!is_active(self))
         return NULL;
-    int limit = allow_stack(self->times->calls_max);
+    struct stack_limits limits = allow_stack(self->times->calls_max);
     PyObject *new_result = call_in_mode(self->times->mode, function, NULL, 0, NULL);
-    restore_stack(limit);
+    end_allowance(limits);
     return new_result;
 }
 
@@ -507,8 +507,9 @@ static PyObject *prepare(PyObject *object, PyObject *unused)
     struct transaction *self = (struct transaction *)object;
     if (!is_active(self))
         return NULL;
-    int limit = allow_stack(self->times->calls_max), done = prepare_commit(self);
-    restore_stack(limit);
+    struct stack_limits limits = allow_stack(self->times->calls_max);
+    int done = prepare_commit(self);
+    end_allowance(limits);
     return none_if(done);
 }
 

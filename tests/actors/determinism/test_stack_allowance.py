@@ -1,6 +1,7 @@
 """A handler has the same room on the stack, wherever and however it is called."""
 
 import math
+import subprocess
 import sys
 from datetime import timedelta
 
@@ -90,6 +91,30 @@ def test_an_app_keeps_the_limit_that_it_sets_at_import() -> None:
     finally:
         sys.setrecursionlimit(limit)
     assert Folded(deep).at(Probe, "a").measure() == 3000
+
+
+IMPORTS_LATE = """
+from leftfold import Actor, App, Folded, command
+
+class Solver(Actor[str]):
+    @command
+    def solve(self) -> int:
+        import deep
+        return deep.count(3000)
+
+for rules in (6, 7):
+    solver = Folded(App(actors=[Solver]), rules=rules).at(Solver, "a")
+    assert [solver.solve(), solver.solve()] == [3000, 3000]
+"""
+
+
+@pytest.mark.campaign
+def test_a_limit_that_a_late_import_sets_holds_for_later_commands(tmp_path) -> None:
+    """It lasts as long as the process, so this one must not have it."""
+    module = "import sys\nsys.setrecursionlimit(5000)\ncount = lambda n: n and count(n - 1) + 1"
+    (tmp_path / "deep.py").write_text(module)
+    (tmp_path / "solver.py").write_text(IMPORTS_LATE)
+    subprocess.run([sys.executable, tmp_path / "solver.py"], check=True)
 
 
 def test_the_limit_in_the_log_takes_precedence() -> None:
