@@ -70,6 +70,15 @@ class Path:
             last += 1
         return (first, last) if last > self.fixed_count or last == len(names) else None
 
+    def has_whole(self, order: Order) -> bool:
+        """Whether each range is in exactly this order, so that no ties are left to sort."""
+        first, last = self.sorted_fields(order) or (0, 0)
+        return (
+            last == len(self.declared.names)
+            and last - first == len(order.fields)
+            and order.descending[-1] == order.descending[0]
+        )
+
     def walk(
         self,
         within: Range,

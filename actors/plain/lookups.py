@@ -169,12 +169,16 @@ class Lookup:
         ordered = list[Path]()
         narrowed = list[Path]()
         for path in self._paths(search.conditions, search.order):
+            if path.is_exact and path.has_whole(search.order):
+                return self._in_order(path, search, self.scan_max)
             if path.sorted_fields(search.order):
-                if path.is_exact:
-                    return self._in_order(path, search, self.scan_max)
                 ordered.append(path)
             if path.is_narrowed:
                 narrowed.append(path)
+        # An index with only a part of the order, or with further fields, must read all ties.
+        ordered.sort(key=lambda path: not path.has_whole(search.order))
+        if exact := next((path for path in ordered if path.is_exact), None):
+            return self._in_order(exact, search, self.scan_max)
         size, smallest = self._smallest(narrowed)
         ordered_size, in_order = self._smallest(ordered)
         if in_order and (smallest is None or size > self.scan_max or ordered_size <= size):
@@ -240,11 +244,7 @@ class Lookup:
         """The first actors of each range, merged."""
         _, order, limit, after = search
         first, last = path.sorted_fields(order) or (0, 0)
-        is_total = (
-            last == len(path.declared.names)
-            and last - first == len(order.fields)
-            and order.descending[-1] == order.descending[0]
-        )
+        is_total = path.has_whole(order)
         is_backward, budget, found = order.descending[0], [examined_max], list[Any]()
         for within in path.ranges:
             if after is not None:

@@ -172,6 +172,24 @@ def test_a_compound_index_and_a_count_examine_nothing_else():
     assert wager.total("new") == 400
 
 
+@pytest.mark.parametrize("conditions", [{}, {"score": 0.0}])
+@pytest.mark.parametrize("step", [1, -1])
+def test_a_longer_index_does_not_displace_one_that_has_the_whole_order(conditions, step):
+    cls = wagers([Index("market"), Index("market", "placed", "score"), Index("market", "score")])
+    fold = Folded(App(actors=[cls]), strict=False)
+    for key in range(20):
+        fold.at(cls, key).place("same", 0)
+    context = fold.machine._executor.context
+
+    def first(*order_by):
+        found = context._own_lookup(cls)
+        found.scan_max = 5
+        return [one.key for one in found.find(conditions, order_by, 2, None)]
+
+    sign = "-" * (step < 0)
+    assert fold.machine.read(lambda: first(f"{sign}market")) == [*range(20)][::step][:2]
+
+
 def test_a_value_without_an_order_fails_its_command():
     cls = wagers([Index("market", "score")])
     fold = Folded(App(actors=[cls]), strict=False)
