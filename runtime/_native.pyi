@@ -129,6 +129,7 @@ class Lib:
     REFUSED_DISK_FULL: Final[int]
     REFUSED_DRAINING: Final[int]
     REFUSED_MEMORY_FULL: Final[int]
+    REFUSED_DEPOSED: Final[int]
     WIRE_HELLO_BYTES: Final[int]
     WIRE_WELCOME_BYTES: Final[int]
     WIRE_PING_BYTES: Final[int]

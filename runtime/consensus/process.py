@@ -626,10 +626,8 @@ class Consensus:
         self.log_clock.stop()
         self._set_timer()
         self.feed.unfed_bytes = 0
-        refusal = self.queries.refusal()
-        assert refusal is not None
         for body, count in self.proposals.take_back():
-            self.queries.refuse(refusal, body, count)
+            self.queries.refuse_logged(body, count)
         self.queries.refuse_waiting()
 
     def _start_term(self) -> None:

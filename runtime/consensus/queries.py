@@ -99,6 +99,11 @@ class Queries:
         if self.send.write(refusal.of_each(run, count)):
             self.counters.counters["refused"].add(count)
 
+    def refuse_logged(self, body: bytes, count: int) -> None:
+        """Give up on an entry's requests, since this replica has stepped down."""
+        hint = self.peers.leader_serves
+        self.refuse(Refusal.of(slots.REFUSED_DEPOSED, hint, self.send.slot_bytes_max), body, count)
+
     def refuse_waiting(self) -> None:
         """Refuse the queries that wait for Raft, since this replica has stepped down."""
         for run in self.waiting.values():

@@ -130,15 +130,18 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
 static void deliver(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
     uint32_t length = connection->reads_details ? wire_length(slot) : wire_without_details(slot);
-    if (length == wire_length(slot)) {
+    uint16_t tag = wire_u16(slot + WIRE_TAG_AT);
+    if (wire_type(slot) == WIRE_REFUSED && (tag & 0xff) == REFUSED_DEPOSED) {
+        tag = (uint16_t)((tag & 0xff00) | REFUSED_NOT_LEADER);
+    } else if (length == wire_length(slot)) {
         connection_send(gateway, connection, slot, length);
         return;
     }
-    uint8_t shortened[WIRE_REPLY_BYTES + UINT16_MAX];
-    length = length < sizeof shortened ? length : sizeof shortened;
-    memcpy(shortened, slot, length);
-    wire_header(shortened, length, wire_type(slot), wire_u16(slot + WIRE_TAG_AT));
-    connection_send(gateway, connection, shortened, length);
+    uint8_t changed[WIRE_REPLY_BYTES + UINT16_MAX];
+    length = length < sizeof changed ? length : sizeof changed;
+    memcpy(changed, slot, length);
+    wire_header(changed, length, wire_type(slot), tag);
+    connection_send(gateway, connection, changed, length);
 }
 
 static uint32_t write_error(uint8_t *at, int error, const char *reason)

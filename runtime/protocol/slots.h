@@ -81,7 +81,10 @@ enum refusal_reason {
     REFUSED_NOT_READY = 2,
     REFUSED_DISK_FULL = 3,
     REFUSED_DRAINING = 4,
-    REFUSED_MEMORY_FULL = 5
+    REFUSED_MEMORY_FULL = 5,
+    /* The request is in the log of a leader that has stepped down, so it may yet be applied. Only the gateway sees
+     * this: a client with a session gets REFUSED_NOT_LEADER, and resends. */
+    REFUSED_DEPOSED = 6
 };
 
 /* The kinds of log entries; EntryKind in actors/protocol/slot_layout.py says what each does to the state. */

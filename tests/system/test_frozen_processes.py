@@ -3,13 +3,15 @@
 import json
 import os
 import signal
+import socket
 import time
 from pathlib import Path
 
 import pytest
+import redis
 from apps.stalling import Look, Work
 from processes.cluster import LEADER, cluster
-from processes.replica import replica, wait_until
+from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
@@ -80,6 +82,22 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(
         os.kill(running.replicas[frozen].pid("logic"), signal.SIGCONT)
         running.agree()
         wait_until(lambda: health_of(running.path(frozen)).is_serving, "it is ready again")
+
+
+def test_a_leader_that_hands_over_does_not_tell_redis_clients_that_their_writes_failed(tmp_path):
+    with cluster(tmp_path, "leftfold.actors.cache:app", resp_port=0) as running:
+        frozen = running.leader()
+        address = "127.0.0.1", running.replicas[frozen].status()["resp_port"]
+        with socket.create_connection(address, DEADLINE_S) as client:
+            client.sendall(b"INCR visits\r\n")
+            assert client.recv(100) == b":1\r\n"
+            os.kill(running.replicas[frozen].pid("logic"), signal.SIGSTOP)
+            client.sendall(b"INCR visits\r\n")
+            answer = client.recv(100)
+        os.kill(running.replicas[frozen].pid("logic"), signal.SIGCONT)
+        leader = running.replicas[running.leader({1, 2, 3} - {frozen})]
+        with redis.Redis(port=leader.status()["resp_port"]) as cache:
+            assert (answer, cache.get("visits")) == (b"", b"2")
 
 
 @pytest.mark.parametrize("process", ["gateway", "consensus", "journal", "logic"])

@@ -81,6 +81,11 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
     const uint8_t *reason_text = slot + WIRE_REFUSED_BYTES;
     uint32_t length = wire_length(slot) - WIRE_REFUSED_BYTES;
     client->close_after_reply |= reason == REFUSED_DRAINING;
+    if (reason == REFUSED_DEPOSED) { /* Any error would say that it was not applied. */
+        part->state = PART_ANSWERED;
+        connection_hang_up(gateway, connection);
+        return;
+    }
     if (part->kind == RESP_STATUS) {
         resp_answer_status(gateway, connection, part, reason == REFUSED_DISK_FULL, reason_text, length, NULL,
                            0);

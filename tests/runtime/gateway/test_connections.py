@@ -163,6 +163,17 @@ def test_closing_a_connection_removes_its_sessions_and_frees_its_number() -> Non
     assert connections.report.unrouted == 1 and connections.take(first) == b""
 
 
+def test_clients_see_a_deposed_leader_as_any_replica_that_does_not_lead() -> None:
+    def refused(reason: int) -> bytes:
+        return struct.pack("<IHH16sQ", 40, 22, reason | 3 << 8, session_id(1), 1) + b"host:123"
+
+    connections = SocketlessConnections()
+    number = connections.open()
+    connections.feed(number, request(3, session_id(1), 1))
+    connections.deliver(refused(lib.REFUSED_DEPOSED))
+    assert connections.take(number) == refused(lib.REFUSED_NOT_LEADER)
+
+
 def test_replies_are_routed_correctly_among_a_hundred_thousand_sessions() -> None:
     connections = SocketlessConnections(sessions_max=150_000)
     left, right = connections.open(), connections.open()
