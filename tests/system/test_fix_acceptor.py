@@ -201,11 +201,9 @@ def test_the_console_shows_an_order_as_it_does_any_command(tmp_path):
             running.api("explain", step=step),
         )
 
-    print(row, explanation)
     assert row["key"] == "BANK" and row["text"].startswith("Member.order(")
     assert all(word in row["text"] for word in ("client_id", "a1", "EUR/USD"))
-    lines = [line["text"].strip() for call in explanation["calls"] for line in call["lines"]]
-    assert 'Book.at("main").take(self.key, order)' in lines
+    assert [call["name"] for call in explanation["calls"]] == ["Member.order", "Book.take"]
 
 
 def test_an_app_without_a_session_is_refused():

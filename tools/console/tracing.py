@@ -17,6 +17,8 @@ from ...actors import Actor, App, Context
 from ...actors.simulation.source import is_record
 from .values import Row, children, is_container, label_of, text_of
 
+FIX_PACKAGE = "leftfold.actors.fix."
+"""The log keeps its sources, but its calls would bury those of the app."""
 CALLS_MAX = 200
 LINES_MAX = 20_000
 VALUE_MAX = 160
@@ -59,7 +61,8 @@ class Tracer:
         self._classes = frozenset(actor.cls for actor in self.app.actor_types.values())
         routes = (*self.app.commands.values(), *self.app.timers.values())
         owners = (*self._classes, *(route.method.function for route in routes))
-        self._modules = frozenset({*self.sources, *(owner.__module__ for owner in owners)})
+        modules = {*self.sources, *(owner.__module__ for owner in owners)}
+        self._modules = frozenset(name for name in modules if not name.startswith(FIX_PACKAGE))
 
     def start(self) -> None:
         """Trace the calls that begin from now on."""

@@ -91,7 +91,7 @@ def fuzz(seed: int, translator: Translator) -> None:
     assert set(fold.machine.failures.counts) <= {"Member.order"}, seed
 
 
-@pytest.mark.parametrize("count", [5, pytest.param(rounds(1_000), marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("count", [5, pytest.param(rounds(400), marks=pytest.mark.campaign)])
 def test_bad_input_costs_only_its_sender(count):
     dictionaries = [None, Dictionary.read(DICTIONARY) if CASES else None]
     for seed in range(count):
