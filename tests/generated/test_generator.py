@@ -51,6 +51,7 @@ def test_every_supported_type_is_drawn():
     assert {type_.flavor for type_ in types if type_.kind == "class"} == FLAVORS.keys()
     keys = {row.name for row in FIELD_TYPES if row.can_be_actor_key}
     assert {actor.key.kind for actor in actors} == keys == set(ACTOR_KEYS)
+    assert {actor.declared_key.kind for actor in actors} - keys == {"tuple", "NamedTuple", "enum"}
 
 
 def test_every_command_that_shows_values_has_a_reader():

@@ -3,7 +3,7 @@
 from itertools import count
 from textwrap import indent
 
-from .cases import CONFIDANT, REASON
+from .cases import CONFIDANT, CREATE, REASON
 from .fix_orders import SESSION, fix_definitions
 from .routes import ROUTES, command_type, later_type, method_name, refusal_type, reply_type
 from .values import source
@@ -23,7 +23,8 @@ from uuid import UUID
 import annotated_types
 import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
-from leftfold import Index, Unbounded, migration
+from leftfold import Index as CompoundIndex
+from leftfold import Unbounded, migration
 from leftfold import actor as actor_class
 from leftfold import command, effect, event, handler, index, invariant, message, on_result
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
@@ -74,7 +75,9 @@ def app_source(case, version=0, *, rejects_all=False):
     """With `rejects_all`, a variant of the app in which no command succeeds."""
     module = _Module(case.readers, rejects_all)
     actors = case.versions[version]
-    types = (type_ for actor in actors for field in actor.fields for type_ in field.type.walk())
+    outermost = [actor.declared_key for actor in actors]
+    outermost += [field.type for actor in actors for field in actor.fields]
+    types = (type_ for outer in outermost for type_ in outer.walk())
     module.definitions += dict.fromkeys(filter(None, (type_.definition() for type_ in types)))
     for number, (actor, former) in enumerate(zip(actors, case.actors, strict=True)):
         calls = [call for call in case.calls if call.actor == number]
@@ -157,6 +160,10 @@ class _Actor:
         for number, field in enumerate(actor.fields):
             self._field(field, self.former.fields[number], number)
         self._ticks()
+        if actor.needs_creating:
+            lines = [f"self.{field.name} = {_default(field)}" for field in actor.fields]
+            lines[:0] = ['raise Rejected("closed")'] * module.rejects_all
+            self._member("@command(creates=True)", CREATE, [], "None", "\n".join(lines))
         self.members.append(
             _function("@invariant", "holds", ["self"], "bool", "return self.is_sound")
         )
@@ -167,12 +174,13 @@ class _Actor:
             # It keeps another order among equal values, which must not show in any result.
             ordered = [field.name for field in actor.fields if field.index == "ordered"]
             if ordered and len(actor.fields) % 2:
-                options += f"{options and ', '}indexes=[Index({ordered[0]!r}, 'ticks')]"
-            head = f"class {actor.name}(Actor[{actor.key.kind}]{options and ', '}{options}):"
+                options += f"{options and ', '}indexes=[CompoundIndex({ordered[0]!r}, 'ticks')]"
+            key = actor.declared_key.annotation()
+            head = f"class {actor.name}(Actor[{key}]{options and ', '}{options}):"
         else:
             options = f"id={id}, key={actor.key.kind}, emits=[{', '.join(self.events)}]"
             head = f"@actor_class({options}, version={version})\nclass {actor.name}:"
-        fields = "\n".join(map(_declaration, actor.all_fields))
+        fields = "\n".join(map(self._declaration, actor.all_fields))
         if actor.has_mixin:
             module.definitions.append(f"class FieldsOf{actor.name}:\n" + indent(fields, "    "))
             head, fields = head.replace("(Actor[", f"(FieldsOf{actor.name}, Actor["), ""
@@ -328,7 +336,7 @@ class _Actor:
         is_ordered = field.index == "ordered"
         condition = f"order_by={field.name!r}" if is_ordered else f"{field.name}=self.{field.name}"
         body = f"return [found.key for found in {self.actor.name}.find({condition})]"
-        returns, was = f"list[{self.actor.key.kind}]", f"{former.method}_found"
+        returns, was = f"list[{self.actor.declared_key.annotation()}]", f"{former.method}_found"
         self._method("query", f"{field.method}_found", body, (), returns, was)
 
     def _ticks(self):
@@ -374,13 +382,19 @@ class _Actor:
         self.members.append(_function(decorator, "lift", ["stored: Fields"], "Fields", body))
         return 1
 
+    def _declaration(self, field):
+        annotation, default = field.type.annotation(), _default(field)
+        if field.type.kind == "Table":
+            annotation = "Table" + annotation.removeprefix("dict")
+        if field.is_constrained:
+            annotation = f"Annotated[{annotation}, ANY_VALUE]"
+        if field.index:
+            default = f"index({default}{INDEXES[field.index]})"
+        elif self.actor.needs_creating and field.method:
+            return f"{field.name}: {annotation}"
+        return f"{field.name}: {annotation} = {default}"
 
-def _declaration(field):
-    annotation, default = field.type.annotation(), source(field.default)
-    if field.type.kind == "Table":
-        annotation, default = "Table" + annotation.removeprefix("dict"), f"Table({default})"
-    if field.is_constrained:
-        annotation = f"Annotated[{annotation}, ANY_VALUE]"
-    if field.index:
-        default = f"index({default}{INDEXES[field.index]})"
-    return f"{field.name}: {annotation} = {default}"
+
+def _default(field):
+    default = source(field.default)
+    return f"Table({default})" if field.type.kind == "Table" else default

@@ -6,6 +6,7 @@ from functools import cached_property
 from attrs import evolve, frozen
 
 from .field_types import BOOL, INT, Class, Items, Scalar, Type
+from .text_keys import key_of_text
 
 
 @frozen
@@ -34,6 +35,7 @@ class Field:
 
 
 CONFIDANT = "ann"
+CREATE = "set_up"
 GUARDS = {
     "": lambda caller, is_sound: True,
     '"anyone"': lambda caller, is_sound: True,
@@ -73,6 +75,18 @@ class ActorType:
     """The fields that the upgrade has added, each with the number of the field that it copies."""
     has_mixin: bool = False
     """Whether it inherits its fields from an ordinary class."""
+    text_key: Type | None = None
+    """A tuple or an enum that it declares as its key. Then `key` is `str`, as in every tool."""
+    needs_creating: bool = False
+    """Whether its fields lack defaults, and get them from the command `CREATE`."""
+
+    @property
+    def declared_key(self):
+        return self.text_key or self.key
+
+    def python_key(self, key):
+        """A key as the app's own code has it."""
+        return key if self.text_key is None else key_of_text(self.text_key, key)
 
     @property
     def all_fields(self):

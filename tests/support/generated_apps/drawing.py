@@ -9,6 +9,7 @@ from .field_types import (
     FLAVORS,
     INT,
     NONE,
+    STR,
     Choice,
     Class,
     Enumeration,
@@ -28,6 +29,7 @@ from .readers import READERS
 from .routes import ROUTES
 from .scalars import SCALARS
 from .sources import SOURCES
+from .text_keys import PARTS, text_of_key
 
 FIELD, NESTED, KEY, MEMBER = "a field", "a nested value", "a dict's key", "a set's member"
 """The places in which a type may stand."""
@@ -71,6 +73,17 @@ class TypeDrawer:
         scope, types = [], [self.draw(place, depth) for _ in range(self.rng.randint(1, 3))]
         fields = tuple((self.names.of_member(scope), type_) for type_ in types)
         return cls(self.names.of_class(), fields)
+
+    def text_key(self):
+        kinds = self.rng.choices([*PARTS, "enum"], k=self.rng.randint(1, 3))
+        parts = tuple(self.enum(KEY, 0) if kind == "enum" else Scalar(kind) for kind in kinds)
+        if parts[0].kind == "enum" and parts[0].family == "text":
+            return parts[0]
+        if self.rng.random() < 0.7:
+            return Tuple(parts)
+        scope = []
+        fields = tuple((self.names.of_member(scope), part) for part in parts)
+        return NamedTuple(self.names.of_class(), fields)
 
     def union(self, place, depth):
         wanted = self.rng.choice([1, 1, 2, 3])
@@ -142,7 +155,7 @@ def draw_case(seed, mode):
     rng = Random(f"{mode} {seed}")
     names, (fields_max, steps_max) = Names(rng), SIZES[mode]
     actors = tuple(_draw_actor(rng, names, fields_max) for _ in range(rng.randint(1, 2)))
-    keys = [[_draw_key(rng, actor.key) for _ in range(3)] for actor in actors]
+    keys = [[_draw_key(rng, actor) for _ in range(3)] for actor in actors]
     count = rng.randint(steps_max // 2, steps_max)
     steps = [_draw_call(rng, mode, actors, keys) for _ in range(count)]
     for name, interruption in INTERRUPTIONS.items():
@@ -152,9 +165,11 @@ def draw_case(seed, mode):
     return Case(mode, actors, tuple(steps), tuple(readers), seed)
 
 
-def _draw_key(rng, type_):
-    key = type_.draw(rng)
-    return key if type_.kind != "int" or -(2**63) <= key < 2**63 else _draw_key(rng, type_)
+def _draw_key(rng, actor):
+    key = actor.declared_key.draw(rng)
+    if actor.text_key:
+        return text_of_key(actor.text_key, key)
+    return key if actor.key.kind != "int" or -(2**63) <= key < 2**63 else _draw_key(rng, actor)
 
 
 def _draw_actor(rng, names, fields_max):
@@ -162,7 +177,10 @@ def _draw_actor(rng, names, fields_max):
     count = rng.randint(1, fields_max)
     fields = tuple(_draw_field(rng, names, scope, is_plain) for _ in range(count))
     actor = ActorType(name, Scalar(rng.choice(ACTOR_KEYS)), is_plain, fields, rng.random() < 0.3)
-    return evolve(actor, has_mixin=is_plain and rng.random() < 0.3)
+    if is_plain and rng.random() < 0.3:
+        actor = evolve(actor, key=STR, text_key=TypeDrawer(rng, names).text_key())
+    has_mixin, needs_creating = (is_plain and rng.random() < 0.3 for _ in range(2))
+    return evolve(actor, has_mixin=has_mixin, needs_creating=needs_creating)
 
 
 def _draw_field(rng, names, scope, is_plain):
@@ -200,7 +218,9 @@ def _draw_call(rng, mode, actors, keys):
         route = rng.choice(["put", "merge"] if rng.random() < 0.4 else list(ROUTES))
         ending = "succeed" if rng.random() < 0.55 else rng.choice(ROUTES[route].endings)
         call = Call(source, route, number, rng.choice(keys[number]), field_number, value, ending)
-        if is_possible(call, field):
+        # The command that signals a user's leaving needs the actor.
+        is_gone = actors[number].needs_creating and (source, route) == ("onLeave", "delete")
+        if is_possible(call, field) and not is_gone:
             return call
 
 

@@ -48,11 +48,12 @@ def fix_definitions(actors, calls):
             f'@fix.message("U{number}")\nclass FixOrder{number}:\n'
             f"    value: {field.type.annotation()} = fix.tag(5002{length})"
         )
+        key = actors[call.actor].python_key(call.key)
         command = f"{put}(order.value, {call.ending!r})"
         methods.append(
             f"    @fix.on(FixOrder{number})\n"
             f"    def take_{number}(self, order: FixOrder{number}) -> None:\n"
-            f'        self.context.post("near", {source(call.key)}, {command})'
+            f'        self.context.post("near", {source(key)}, {command})'
         )
         puts[put] = (
             f"    @returned({put})\n"

@@ -10,6 +10,7 @@ from leftfold.actors.protocol.system_requests import RetryDropped
 from leftfold.testing import BrokenInvariant, Scenario, carry
 from leftfold.tools.simulation.replay_worker import AppName, Log, save
 
+from .cases import CONFIDANT
 from .findings import expect
 from .routes import ROUTES, reply_of
 from .values import source
@@ -35,6 +36,9 @@ class InProcess(World):
         warnings.filterwarnings("ignore", "W202")  # The model knows what is dropped.
         self.load_next_version()
         self.scenario, self.far = Tolerant(self.modules[0].app), None
+
+    def ask(self, *request):
+        return self.scenario.ask(*request, caller=CONFIDANT)
 
     def far_cluster(self):
         self.far = self.far or Folded(self.modules[-1].app)
@@ -73,7 +77,8 @@ class InProcess(World):
     def check_state(self):
         model = self.model
         for (number, key), values in model.state.items():
-            actor = self.scenario.actor(self.evaluate(model.actors[number].name), key)
+            type_ = model.actors[number]
+            actor = self.scenario.actor(self.evaluate(type_.name), self.python_key(type_, key))
             expect("state", source(actor), source(model.record(number, values)[1]))
         expect("dropped results", len(self.scenario.dropped), len(model.dropped))
         expect("verdict of the invariant", self.scenario.is_sound, model.is_sound(model.state))

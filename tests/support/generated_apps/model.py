@@ -2,7 +2,7 @@
 
 from attrs import define, field, frozen
 
-from .cases import ENDINGS, GUARDS, REASON, Call
+from .cases import CONFIDANT, CREATE, ENDINGS, GUARDS, REASON, Call
 from .field_types import NONE, Class, Type
 from .routes import ROUTES, command_type, later_type, reply_of, route_reply_type
 from .values import Member, Record, source
@@ -111,7 +111,7 @@ class Model:
         """The type of a call's command, and the command."""
         actor = self.actors[call.actor]
         type_ = command_type(actor, actor.fields[call.field], call.route)
-        key = [call.key] * ROUTES[call.route].is_function
+        key = [actor.python_key(call.key)] * ROUTES[call.route].is_function
         return type_, type_.of(*key, call.value, call.ending)
 
     def is_forbidden(self, call, via, caller):
@@ -165,10 +165,20 @@ class Model:
         message = type_, type_.of(call.value, call.ending)
         self._log(before, LATER[later], None, (call.actor, call.key), message, status, reason)
 
+    def is_missing(self, call):
+        """Whether the call's actor has yet to be created by a command of its own."""
+        return self.actors[call.actor].needs_creating and (call.actor, call.key) not in self.state
+
+    def create(self, call):
+        self._run_without_arguments(call, "client", CONFIDANT, CREATE, {})
+
     def tick(self, call, via, caller, method):
-        actor, before = self.actors[call.actor], self.state
-        self._update(call, {len(actor.fields) + 1: (self.ticks(call) or 0) + 1})
-        type_ = Class(actor.message_name(method), ())
+        changes = {len(self.actors[call.actor].fields) + 1: (self.ticks(call) or 0) + 1}
+        self._run_without_arguments(call, via, caller, method, changes)
+
+    def _run_without_arguments(self, call, via, caller, method, changes):
+        type_, before = Class(self.actors[call.actor].message_name(method), ()), self.state
+        self._update(call, changes)
         self._log(before, via, caller, (call.actor, call.key), (type_, type_.of()), "OK")
 
     def _log(self, before, via, caller, address, message, *outcome):

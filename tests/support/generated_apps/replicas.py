@@ -103,6 +103,9 @@ class Replicas(World):
 
         return self.loop.run_until_complete(connect())
 
+    def ask(self, *request):
+        return self.blocking.ask(*request)
+
     def in_asyncio(self, use):
         """The result of a function that takes the asyncio client and returns an awaitable."""
         client = self.asyncio_client

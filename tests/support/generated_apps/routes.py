@@ -75,7 +75,7 @@ def command_type(actor, field, route):
     """The message of a route's command."""
     if route in ROUTES and ROUTES[route].is_function:
         name = f"{actor.name}_{method_name(field, route)}"
-        return Class(name, (("actor_key", actor.key), *_carrying("", field).fields))
+        return Class(name, (("actor_key", actor.declared_key), *_carrying("", field).fields))
     return _carrying(actor.message_name(method_name(field, route)), field)
 
 

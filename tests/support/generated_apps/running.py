@@ -57,6 +57,9 @@ def _end_step(world):
 
 def _send(world, call):
     source, answer = SOURCES[call.source], None
+    if world.model.is_missing(call):
+        world.ask(*world.creation(call))
+        world.model.create(call)
     with world.checking():
         try:
             answer = source.send(world, call)

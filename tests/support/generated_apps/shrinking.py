@@ -101,7 +101,7 @@ def _with_string_keys(case, number):
             return call
         return evolve(call, key=keys.setdefault(call.key, "abc"[len(keys) % 3]))
 
-    actors = _replaced(case.actors, number, evolve(actor, key=STR))
+    actors = _replaced(case.actors, number, evolve(actor, key=STR, text_key=None))
     return _with_calls(evolve(case, actors=actors), change)
 
 

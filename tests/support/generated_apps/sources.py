@@ -54,7 +54,7 @@ def source(name, via, caller=None, modes=("replicas",), can_carry=lambda call, f
 
 @source("Folded", "client", CONFIDANT, modes=("in-process",))
 def _folded(world, call):
-    return attempt(world.scenario.ask, *world.request(call), caller=CONFIDANT)
+    return attempt(world.ask, *world.request(call))
 
 
 @source("blocking client", "client", CONFIDANT)
@@ -165,12 +165,18 @@ def _post(world, call):
     actor = world.model.actors[call.actor]
     relay = command_type(actor, actor.fields[call.field], "post")
     message = world.evaluate(source_of(relay.of(call.value, call.ending)))
+
+    def send(far):
+        if actor.needs_creating:
+            attempt(far.ask, *world.creation(call))  # It may exist already.
+        far.ask(world.python_key(actor, call.key), message)
+
     if world.case.mode == "in-process":
-        world.far_cluster().ask(call.key, message)
+        send(world.far_cluster())
         world.carry()
     else:
         with BlockingClient.connect(world.far.address) as client:
-            client.ask(call.key, message)
+            send(client)
         world.carry(outward=False)
 
 

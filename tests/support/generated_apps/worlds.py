@@ -16,6 +16,7 @@ from attrs import frozen
 from leftfold import ActorFailed, Forbidden, Rejected
 
 from .app_source import app_source
+from .cases import CREATE
 from .field_types import Items
 from .findings import Finding, Wrong, expect, gist
 from .formats import Format
@@ -77,7 +78,7 @@ def rejection_of(shown):
 
 
 class World(ExitStack):
-    """A subclass has `start`, `settle`, `check_state`, `index`, `upgrade` and `directory`."""
+    """A subclass has `start`, `ask`, `settle`, `check_state`, `index`, `upgrade` and `directory`."""
 
     def __init__(self, case, servers):
         super().__init__()
@@ -133,11 +134,20 @@ class World(ExitStack):
     def evaluate(self, expression):
         return eval(expression, vars(self.modules[self.model.version]))
 
+    def python_key(self, actor, key):
+        return self.evaluate(source(actor.python_key(key)))
+
     def request(self, call):
         """The arguments of a Python client's `ask`."""
         type_, message = self.model.message(call)
-        key = [call.key] * ("actor_key" not in dict(type_.fields))
+        key = [self.python_key(self.model.actors[call.actor], call.key)]
+        key *= "actor_key" not in dict(type_.fields)
         return *key, self.evaluate(source(message))
+
+    def creation(self, call):
+        """The arguments of the `ask` that creates a call's actor."""
+        actor = self.model.actors[call.actor]
+        return self.python_key(actor, call.key), self.evaluate(f"{actor.message_name(CREATE)}()")
 
     def check_queries(self, query):
         """Ask for every field of every actor. `query` takes the actor type, a key and a method."""
@@ -155,10 +165,12 @@ class World(ExitStack):
                     keys = (
                         model.ordered(number, at) if is_ordered else model.find(number, at, value)
                     )
-                    query(actor, key, f"{field.method}_found").check(Items("list", actor.key), keys)
+                    query(actor, key, f"{field.method}_found").check(
+                        Items("list", actor.declared_key), [*map(actor.python_key, keys)]
+                    )
 
     def python_query(self, send):
         """A `query` for `check_queries`, from a Python client's."""
         return lambda actor, key, method: attempt(
-            send, key, self.evaluate(f"{actor.message_name(method)}()")
+            send, self.python_key(actor, key), self.evaluate(f"{actor.message_name(method)}()")
         )
