@@ -153,7 +153,8 @@ static inline struct angle angle_of(double x)
     return angle;
 }
 
-/* The sine after so many more quarter turns. The error is below 2 ** -67 of it, plus 2 ** -108 if x was reduced. */
+/* The sine after so many more quarter turns. The error is below 2 ** -66 of it, plus 2 ** -108 if x was reduced. That
+ * bound is tight at ANGLE_MAX. */
 static inline struct wide sine_of(const struct angle *angle, int quarters)
 {
     int64_t steps = angle->steps + quarters * QUARTER_STEPS;
