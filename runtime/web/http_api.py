@@ -149,7 +149,7 @@ class HttpApi:
                         index, outcome = await self._ask(client, route, key, body, idempotency_key)
                     else:
                         index, outcome = await self._query(client, route, key, request)
-                    if outcome.status not in (Status.OK, Status.REJECTED):
+                    if outcome.status not in (Status.OK, Status.REJECTED, KEY_REUSED):
                         tracing.note_failure(Status(outcome.status).name)
                 return await self._respond(index, outcome)
         except TooLarge as error:

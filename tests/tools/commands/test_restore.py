@@ -18,7 +18,7 @@ from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.errors import SnapshotRefused, StateNotEncodable
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.receipts import Receipt
-from leftfold.actors.machine_state.timers import Parked, Schedule
+from leftfold.actors.machine_state.timers import Dropped, Parked, Schedule
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -102,6 +102,8 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     state.timers.parked[timer.id] = Parked(timer.id, timer.deadline_ns, "a bug")
     state.timers.schedules[timer.id] = Schedule(timer.id, 10**9, "", "UTC", True)
     state.creations[timer.actor_type, timer.key] = 3, 0
+    state.timers.dropped[1] = Dropped(attrs.evolve(timer, id=1), "rejected")
+    state.forgetting.period_ns = 10**15
     state.random_key = bytes(range(32))
     state.receipts.by_key[b"key"] = Receipt(b"key", b"", "ann", 10**18, 0, 0, 0, b"")
     state.wills.add(b"owner", "ann", EncodedCommand("str", b"a", 1, 0, b"\x80"), 10**18)
