@@ -40,6 +40,11 @@ class Type:
         """The source of the class that this type needs, if any."""
         return ""
 
+    def fits_json(self, value):
+        """Whether a request can hold the value. By the manual, an array that could be a list or
+        the pairs of a dict is the list."""
+        return all(type_.fits_json(item) for type_, item in self.children(value))
+
     def to_javascript(self, value):
         return json.dumps(self.to_json(value))
 
@@ -488,6 +493,12 @@ class Union(Type):
 
     def smaller(self, value):
         return self.member(value).smaller(value)
+
+    def fits_json(self, value):
+        member = self.member(value)
+        is_pairs = member.family == "object" and isinstance(member.to_json(value), list)
+        has_list = any(part.family == "array" for part in self.parts)
+        return not (is_pairs and has_list) and member.fits_json(value)
 
     def _is_tagged(self, value):
         kinds = [part.kind for part in self.parts]

@@ -80,11 +80,15 @@ def web_name(type_):
     return type_.name.rpartition(".")[2]
 
 
-def _is_admitted(call, field):
-    return not may_be_refused(call, field)
+def _fits_json(call, field):
+    return field.type.fits_json(call.value)
 
 
-@source("HTTP", "client", USER, can_carry=_is_admitted)
+def _fits_http(call, field):
+    return _fits_json(call, field) and not may_be_refused(call, field)
+
+
+@source("HTTP", "client", USER, can_carry=_fits_http)
 def _http(world, call, headers=None):
     type_, message = world.model.message(call)
     address = world.model.actors[call.actor].name, key_text(call.key)
@@ -92,7 +96,7 @@ def _http(world, call, headers=None):
     return world.web.request("ask", names, type_.to_json(message), headers)
 
 
-@source("HTTP with an idempotency key", "idempotency_key", USER, can_carry=_is_admitted)
+@source("HTTP with an idempotency key", "idempotency_key", USER, can_carry=_fits_http)
 def _http_twice(world, call):
     headers = {"Idempotency-Key": f"step {len(world.model.history)}"}
     answer = _http(world, call, headers)
@@ -114,7 +118,7 @@ def _fits_javascript(call, field):
     unions = (type_ for type_ in field.type.walk() if type_.kind == "union")
     is_mixed = any({"int", "float"} <= {part.family for part in union.parts} for union in unions)
     is_ambiguous = is_mixed and re.search(r"\.0\b", source_of(call.value))
-    return not is_ambiguous and _is_admitted(call, field)
+    return not is_ambiguous and not may_be_refused(call, field)
 
 
 @source("JavaScript", "client", USER, can_carry=_fits_javascript)
@@ -147,7 +151,7 @@ def _on_leave(world, call):
         }}""")
 
 
-@source("import", "import")
+@source("import", "import", can_carry=_fits_json)
 def _import(world, call):
     type_, message = world.model.message(call)
     line = {"message": type_.name, "fields": type_.to_json(message)}

@@ -4,6 +4,7 @@ import http.client
 import json
 import re
 import subprocess
+import time
 from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote
@@ -72,7 +73,10 @@ class Web:
         with closing(connection):
             connection.request("GET", f"/events/{quote(actor)}/{quote(event)}", headers=headers)
             response, events = connection.getresponse(), []
-            while len(events) < count and (line := response.readline()):
+            deadline_s = time.monotonic() + DEADLINE_S  # A quiet stream still has comments.
+            while len(events) < count and time.monotonic() < deadline_s:
+                if not (line := response.readline()):
+                    break
                 if line.startswith(b"data: "):
                     events.append(parse_json(line.removeprefix(b"data: ").decode()))
         return events

@@ -57,7 +57,8 @@ def _parameters(world):
             texts = [_parameter(*child) for child in inner.children(call.value)]
         elif inner.family == "array":
             continue  # Left out, it would be None.
-        if keys and None not in texts and not may_be_refused(call, field):
+        is_admitted = field.type.fits_json(call.value) and not may_be_refused(call, field)
+        if keys and None not in texts and is_admitted:
             names = [actor.name, key_text(keys[0]), _web_method(actor, f"{field.method}_echo")]
             query = "?" + urlencode([(field.argument, text) for text in texts])
             with world.checking():
