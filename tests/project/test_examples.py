@@ -267,7 +267,7 @@ def test_simulation(reader: Reader):
     reader.follow()
 
 
-@follows("clients")
+@follows("clients", "python-clients")
 def test_clients(reader: Reader):
     reader.follow()
 

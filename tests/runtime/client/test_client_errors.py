@@ -10,9 +10,10 @@ from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.client.errors import NEVER_APPLIED, ClientError, ReplyTooLarge, failure
 
 ROW = re.compile(r"^\| (`\w+`(?:, `\w+`)*) \| .* \| `(\w+)` \| `(\w+)` \|$", re.MULTILINE)
+PAGE = ROOT / "docs/reference/python-clients.md"
 ROWS = [
     (name, applied, may_retry)
-    for names, applied, may_retry in ROW.findall((ROOT / "docs/guides/clients.md").read_text())
+    for names, applied, may_retry in ROW.findall(PAGE.read_text())
     for name in re.findall(r"\w+", names)
 ]
 
