@@ -262,6 +262,14 @@ def test_message_classes_and_versions(reader: Reader):
     assert scenario.at(users.Address, "ann").show() == "Oslo"
 
 
+@pytest.mark.campaign
+@follows("recipes")
+def test_recipes(reader: Reader):
+    reader.follow()
+
+    assert state(reader, "Race", "monza")["speed"] == 25
+
+
 @follows("simulation")
 def test_simulation(reader: Reader):
     reader.follow()
