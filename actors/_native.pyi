@@ -169,7 +169,7 @@ class Shape:
 
 class TrackedAttribute:
     def __init__(
-        self, name: str, owner: type | None, logs_reads: bool, default: object = ..., /
+        self, name: str, owner: type | None, logs_reads: int, default: object = ..., /
     ) -> None: ...
 
 class Transaction:

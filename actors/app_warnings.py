@@ -9,6 +9,7 @@ as in the tools that replay a log, they are dropped.
 import dis
 import inspect
 import sys
+import warnings
 from collections.abc import Container
 from types import CodeType, FrameType
 from typing import Any, ClassVar, NamedTuple, Self
@@ -20,6 +21,8 @@ WARNINGS_MAX = 256
 """A listener ignores whatever follows this many different warnings."""
 MACHINE = __name__.replace("app_warnings", "machine.machine")
 NOT_THE_APP = frozenset({"leftfold", "attr", "attrs", "msgspec", *sys.stdlib_module_names})
+_ISSUED: dict[Any, Any] = {}
+"""Lets Python's default filter show each of a client's warnings once."""
 
 
 class Place(NamedTuple):
@@ -82,13 +85,14 @@ class Listener:
     def take(self) -> list[AppWarning]:
         """The new warnings. Call it outside of handlers, since it may read source files."""
         notes, self.notes = self.notes, []
-        taken: list[AppWarning] = []
-        for code, text, at in notes:
-            warning = AppWarning(f"{code} {one_line(text)}")
-            warning.code = code
-            warning.file, warning.line = place_of(at)
-            taken.append(warning)
-        return taken
+        return [_warning(*note) for note in notes]
+
+
+def _warning(code: str, text: str, at: object) -> AppWarning:
+    warning = AppWarning(f"{code} {one_line(text)}")
+    warning.code = code
+    warning.file, warning.line = place_of(at)
+    return warning
 
 
 def warn(code: str, problem: str, remedy: str, *, at: object = None, about: object = None) -> None:
@@ -107,6 +111,12 @@ def warn(code: str, problem: str, remedy: str, *, at: object = None, about: obje
     if (code, at, about) not in listener.known:
         listener.known.add((code, at, about))
         listener.notes.append((code, f"{problem}. {remedy}.", at))
+
+
+def warn_in_client(code: str, problem: str, remedy: str) -> None:
+    """Issue a Python warning for the caller's line. A client has threads, and so no listener."""
+    warning = _warning(code, f"{problem}. {remedy}.", running_line())
+    warnings.warn_explicit(warning, AppWarning, warning.file, warning.line, registry=_ISSUED)
 
 
 def running_line() -> object:

@@ -28,7 +28,7 @@ from attrs import define, frozen
 from .app import App
 from .app_warnings import AppWarning, Listener, warn
 from .clock.instants import datetime_of, instant_ns
-from .codec.subclasses import encode_request, may_hold_subclasses
+from .codec.subclasses import may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
 from .effect import Effect, GaveUp
 from .errors import ActorsError
@@ -368,7 +368,6 @@ class Folded:
         """The padded slot in which a client would send this as its next request."""
         id, body = self.app.encode(command)
         if may_hold_subclasses(type(command)):
-            encode_request(command)  # It raises as a client does.
             with _issuing_warnings():
                 warn_of_subclasses(command)
         encoded = self.app.route_for(type(command)).actor.encode_key(key)

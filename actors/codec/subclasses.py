@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any, cast
 
+from ..app_warnings import warn_in_client
 from .integers import encode
 from .records import field_names, is_record
 from .unions import UNTOUCHED
@@ -36,15 +37,21 @@ def subclasses_in(message: object) -> Iterator[tuple[type, type]]:
             waiting += (getattr(value, name, None) for name in field_names(base))
 
 
+def describe_subclass(message: object, sent: type, base: type) -> tuple[str, str]:
+    """The problem and the remedy for W103."""
+    lost = ", ".join(name for name in field_names(sent) if name not in field_names(base))
+    return (
+        f"A {sent.__name__} in {type(message).__qualname__} arrives as a {base.__name__}"
+        + (lost and f", without {lost}"),
+        f"Declare `{base.__name__} | {sent.__name__}`, or send a {base.__name__}",
+    )
+
+
 def encode_request(message: object) -> bytes:
-    """Encode a client's command or query. Raises TypeError if fields would be lost on the way."""
+    """Encode a client's command or query, with a warning if fields will be lost on the way."""
     body = encode(message)
     if "__record_types__" in vars(type(message)):
         for sent, base in subclasses_in(message):
-            if lost := [name for name in field_names(sent) if name not in field_names(base)]:
-                raise TypeError(
-                    f"{type(message).__qualname__}: a {sent.__name__} would arrive as a "
-                    f"{base.__name__}, without {', '.join(lost)}; declare `{base.__name__} | "
-                    f"{sent.__name__}`, or send a {base.__name__}"
-                )
+            if not {*field_names(sent)} <= {*field_names(base)}:
+                warn_in_client("W103", *describe_subclass(message, sent, base))
     return body

@@ -135,8 +135,8 @@ class Rules:
     """`__post_init__` runs on inner objects first, keeps what a handler wrote to a field that it only
     initializes, and does not run on a restore (schema/hooks.py). Before, it always had its way."""
     all_writes_undone = Rule(7)
-    """A rollback covers finalizers, `vars(obj)`, and what a new container gets from a call of its
-    method that spans a savepoint. Before, these writes stayed."""
+    """A rollback covers finalizers, `vars(obj)`, a new deque, defaultdict or Counter, and what a new
+    container gets from a call of its method that spans a savepoint. Before, these writes stayed."""
     typed_rejections = Rule(7)
     """A rejection's reply names the subclass of `Rejected` and holds its fields, with the values that
     they had before the rollback (rejection.py). Before, it held only the reason."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from contextlib import contextmanager
 from enum import Enum, auto
 from functools import cached_property, partial
-from types import FunctionType, MethodType
+from types import FunctionType, MemberDescriptorType, MethodType
 from typing import Any, ClassVar, NoReturn, cast
 
 import attrs
@@ -82,6 +82,12 @@ class _Unreadable:
     __bool__ = __eq__ = __ne__ = __repr__ = __getattribute__ = _refuse
 
 
+def _has_other_slots(cls: type) -> bool:
+    attributes = (item for base in cls.__mro__ for item in vars(base).items())
+    slots = {name for name, value in attributes if isinstance(value, MemberDescriptorType)}
+    return not slots <= {*field_names(cls)}
+
+
 class Hook:
     """The hook of one class."""
 
@@ -93,8 +99,8 @@ class Hook:
         code = dis.get_instructions(function) if isinstance(function, FunctionType) else ()
         self.assigned = {each.argval for each in code if each.opname == "STORE_ATTR"}
         """The attributes that it is known to assign."""
-        # Such a hook may compute attributes that are not fields.
-        self.is_needed = attrs.has(cls) and cls.__dictoffset__ != 0
+        self.is_needed = (attrs.has(cls) and cls.__dictoffset__ != 0) or _has_other_slots(cls)
+        """Whether it may compute attributes that are not fields, which no snapshot holds."""
 
     @cached_property
     def decode(self) -> Callable[[Any], Any]:
@@ -165,6 +171,16 @@ class Hook:
             about=name,
         )
 
+    def warn_of_removing(self, name: str, count: int) -> None:
+        """It has removed items from a container in place."""
+        warn(
+            "W104",
+            f"{self.function.__qualname__} ran again, and removed {count} of the items in {name}",
+            "Limit a container where it is written, or use a deque with a maxlen",
+            at=self.function,
+            about=name,
+        )
+
 
 def hook_of(cls: type) -> Hook | None:
     """The hook of a record class, if it has one."""
@@ -187,6 +203,7 @@ class _HookMethod(staticmethod):  # pyright: ignore[reportMissingTypeArgument]
             return MethodType(partial(_on_construction, function), instance)
         decoded: Any = partial(_on_decoding, function, owner)
         decoded.written, decoded.__qualname__ = function, function.__qualname__
+        decoded.__name__ = function.__name__
         return decoded
 
 

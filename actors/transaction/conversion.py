@@ -19,7 +19,7 @@ from ..codec.field_types import BY_NAME
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS
 from ..codec.records import field_names, is_record
-from ..codec.subclasses import subclasses_in
+from ..codec.subclasses import describe_subclass, subclasses_in
 from ..protocol.plain_text import shown
 from ..schema.default_values import DefaultValue
 from ..table import Table
@@ -86,13 +86,7 @@ def _judge(value: Any, decoded: Any) -> None:
 def warn_of_subclasses(message: object, at: object = None) -> None:
     """Tell the author if a message's receiver will get other classes than it holds."""
     for sent, base in subclasses_in(message):
-        warn(
-            "W103",
-            f"A {sent.__name__} in {type(message).__qualname__} arrives as a {base.__name__}",
-            f"Declare `{base.__name__} | {sent.__name__}`, or send a {base.__name__}",
-            at=at,
-            about=(sent, base),
-        )
+        warn("W103", *describe_subclass(message, sent, base), at=at, about=(sent, base))
 
 
 def changes(value: Any, decoded: Any) -> Iterator[tuple[Any, Any]]:

@@ -8,7 +8,7 @@ can be seen from the object alone, so a restored replica decides the same.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import attrs
 
@@ -147,14 +147,17 @@ def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
                 if baseline.was_written(name, old) and not _is_reordered(old, instance, name):
                     hook.warn_of_overwriting(instance, name, old, "the handler wrote")
             _native.unlogged(baseline.rebase, [*changed])
-        if not changed and sizes == _sizes(before):
+        sizes_after = _sizes(before)
+        for name in (name for name in sizes if sizes_after[name] < sizes[name]):
+            hook.warn_of_removing(name, sizes[name] - sizes_after[name])
+        if not changed and sizes == sizes_after:
             return run > 0
     raise _never_settles(hook)
 
 
-def _sizes(values: dict[str, Any]) -> list[int]:
-    """Shows whether a hook has added to a container in place."""
-    return [len(value) for value in values.values() if hasattr(value.__class__, "__len__")]
+def _sizes(values: dict[str, Any]) -> dict[str, int]:
+    """Shows whether a hook has added to a container in place, or removed from it."""
+    return {name: len(each) for name, each in values.items() if hasattr(each.__class__, "__len__")}
 
 
 def _is_reordered(old: Any, instance: object, name: str) -> bool:
@@ -195,10 +198,25 @@ def _rerun_up_to_version_6(hook: Hook, instance: object) -> None:
 
 
 def is_validated(cls: type, name: str) -> bool:
-    """Whether code of the class may read this field when an instance is decoded. A validator is
-    assumed to read only its own field."""
+    """Whether the field has a validator, or its class has a hook."""
     has_validator = attrs.has(cls) and attrs.fields_dict(cls)[name].validator is not None
     return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
+
+
+def may_be_validated_by_others(cls: type) -> bool:
+    """Whether a validator of one field may read another. Those of attrs itself do not."""
+    fields = attrs.fields(cls) if attrs.has(cls) else ()
+    return any(_is_own_code(field.validator) for field in fields if field.validator)
+
+
+def _is_own_code(validator: Any) -> bool:
+    if isinstance(validator, tuple | list):
+        return any(map(_is_own_code, cast(Any, validator)))
+    cls = cast(type[Any], type(validator))
+    if not (attrs.has(cls) and cls.__module__.startswith("attr.")):
+        return callable(validator)
+    inner = (name for name in field_names(cls) if "validator" in name)  # as in `optional`
+    return any(_is_own_code(getattr(validator, name)) for name in inner)
 
 
 def validator(cls: type) -> Callable[[Any], None] | None:

@@ -15,8 +15,11 @@ enum { SMALL_MAX = 1024 };
 enum { PROVISIONAL_MAX = 6 };
 static struct shape *provisional[PROVISIONAL_MAX + 1], *provisional_table;
 
-static struct shape *provisional_shape(PyObject *value)
+/* Under older rules, a deque, a defaultdict or a Counter keeps the writes of a failed call. */
+static struct shape *provisional_shape(const struct undo_log *log, PyObject *value)
 {
+    if (!log->covers_all_writes && !PyList_CheckExact(value) && !PyDict_CheckExact(value) && !PySet_CheckExact(value))
+        return NULL;
     for (struct shape **shape = provisional; *shape; shape++)
         if (Py_TYPE(value) == (*shape)->type)
             return *shape;
@@ -75,7 +78,7 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
     if (PyTuple_Check(value))
         return track_all(log, value, depth);
     int is_table = PyObject_TypeCheck(value, table_type) && !((struct table *)value)->shape;
-    struct shape *shape = is_table ? provisional_table : provisional_shape(value);
+    struct shape *shape = is_table ? provisional_table : provisional_shape(log, value);
     if (shape) {
         if (!log_change(log, &tracked, value))
             return 0;

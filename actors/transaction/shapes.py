@@ -34,11 +34,13 @@ from ..schema.hooks import hook_of
 from ..table import Table, table_hint
 from . import tracked
 from .conversion import converter, has_own_behavior
-from .hook_runs import is_validated, validator
+from .hook_runs import is_validated, may_be_validated_by_others, validator
 
 Kind = IntEnum(
     "Kind", "ANYTHING PLACE LEAF LIST DICT SET FROZENSET TABLE TUPLE SEQUENCE OBJECT DEQUE", start=0
 )
+Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
+"""When the reads of a field are logged; see tracked_fields.c."""
 IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE = 1, 2, 4
 CONTAINERS: dict[type, Kind] = {
     list: Kind.LIST,
@@ -133,8 +135,12 @@ class Shapes:
         """Log writes to the fields of all these classes from now on, in the whole process."""
         for cls, fields in self._fields.items():
             for declared, name, owner in fields:
-                is_watched = bool(self._flags[declared] & IS_MUTABLE) and is_validated(cls, name)
-                track_field(cls, name, owner, is_watched)
+                reads = Reads.NEVER
+                if self._flags[declared] & IS_MUTABLE and is_validated(cls, name):
+                    reads = Reads.ALWAYS
+                elif self._flags[declared] & IS_MUTABLE and may_be_validated_by_others(cls):
+                    reads = Reads.WITH_HOOK_RUNS
+                track_field(cls, name, owner, reads)
             if cls.__dictoffset__:
                 setter = _native.track_instance_dicts(cls, _is_undeclared)
                 if cls.__setattr__ is object.__setattr__:
@@ -372,12 +378,12 @@ def slot_owner(cls: type, name: str) -> type | None:
     return None
 
 
-def track_field(cls: type, name: str, owner: type | None, is_watched: bool = False) -> None:
-    """Log the writes to a field; if it is watched, its reads too."""
+def track_field(cls: type, name: str, owner: type | None, reads: Reads = Reads.NEVER) -> None:
+    """Log the writes to a field; if it is validated, its reads too."""
     attribute = vars(cls).get(name)
     if isinstance(attribute, _native.TrackedAttribute):
         return
-    if owner is not None and not is_watched:
+    if owner is not None and not reads:
         slot = next(vars(base)[name] for base in cls.__mro__ if name in vars(base))
         if isinstance(slot, MemberDescriptorType):
             _native.track_slot(slot)
@@ -385,4 +391,4 @@ def track_field(cls: type, name: str, owner: type | None, is_watched: bool = Fal
     if owner is not None:
         cls.__watched_slots__ = {**vars(cls).get("__watched_slots__", {}), name: owner}  # type: ignore[attr-defined]
     default = [getattr(cls, name)] if owner is None and hasattr(cls, name) else []
-    setattr(cls, name, _native.TrackedAttribute(name, owner, is_watched, *default))
+    setattr(cls, name, _native.TrackedAttribute(name, owner, reads, *default))

@@ -208,6 +208,9 @@ static PyObject *track_slot(PyObject *module, PyObject *descriptor)
 
 /* Fields with a descriptor of their own */
 
+/* WITH_HOOK_RUNS: under the rule `hooks_keep_writes`, for a field that the validator of another may read. */
+enum { NEVER, ALWAYS, WITH_HOOK_RUNS };
+
 struct attribute {
     PyObject_HEAD
     struct part field;
@@ -229,7 +232,8 @@ static PyObject *attribute_get(PyObject *object, PyObject *instance, PyObject *c
     struct attribute *self = (struct attribute *)object;
     if (!instance && self->owner)
         return Py_NewRef(object);
-    if (instance && (!applies_to(self, instance) || (self->logs_reads && active_log && !log_read(active_log, instance))))
+    int logs_read = active_log && (self->logs_reads == WITH_HOOK_RUNS ? hook_runs_of(active_log) != NULL : self->logs_reads);
+    if (instance && (!applies_to(self, instance) || (logs_read && !log_read(active_log, instance))))
         return NULL;
     PyObject *value = instance ? get_field(instance, &self->field) : NULL;
     if (!value && !self->default_value)
@@ -251,7 +255,7 @@ static PyObject *attribute_new(PyTypeObject *type, PyObject *arguments, PyObject
     (void)names;
     PyObject *name, *owner, *default_value = NULL;
     int logs_reads;
-    if (!PyArg_ParseTuple(arguments, "UOp|O", &name, &owner, &logs_reads, &default_value))
+    if (!PyArg_ParseTuple(arguments, "UOi|O", &name, &owner, &logs_reads, &default_value))
         return NULL;
     size_t offset = 0;
     if (PyType_Check(owner) && !(offset = slot_offset((PyTypeObject *)owner, PyUnicode_AsUTF8AndSize(name, NULL))))
@@ -277,7 +281,7 @@ static void attribute_end(PyObject *object)
 int add_tracked_fields(PyObject *module)
 {
     static PyType_Slot parts[] = {
-        {Py_tp_doc, "(name, class with its slot or None, whether reads are logged[, default]): a tracked field."},
+        {Py_tp_doc, "(name, class with its slot or None, when reads are logged[, default]): a tracked field."},
         {Py_tp_new, attribute_new},
         {Py_tp_dealloc, attribute_end},
         {Py_tp_descr_get, attribute_get},

@@ -3,9 +3,10 @@
 
 from dataclasses import dataclass, field
 
+import attrs
 import pytest
 
-from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
+from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query, state
 from leftfold.testing import AppWarning, Scenario, UpgradeRefused
 
 
@@ -194,3 +195,70 @@ def test_an_upgrade_keeps_it_computes_new_fields_and_refuses_wrong_values():
     [order] = scenario.actor(desk, "d").orders
 
     assert (order.left, order.fills, order.double) == (5, [5], 20)
+
+
+@dataclass
+class Square:
+    __slots__ = ("area", "side")
+    side: int
+
+    def __post_init__(self) -> None:
+        self.area = self.side**2
+
+
+@dataclass
+class Recent:
+    items: list[int]
+
+    def __post_init__(self) -> None:
+        del self.items[:-2]
+
+
+def holds_the_guests(table, _, seats):
+    if seats < len(table.guests):
+        raise ValueError("too many guests")
+
+
+@state
+class Booth:
+    seats: int = attrs.field(default=1, validator=attrs.validators.optional(holds_the_guests))
+    guests: list[str] = []
+
+
+class Room(Actor[str]):
+    floor: Square = Square(3)
+    recent: Recent = Recent([])
+    booth: Booth = Booth()
+
+    @command
+    def run(self, code: str) -> None:
+        exec(code, {"self": self})  # noqa: S102
+
+
+rooms = App(actors=[Room])
+
+
+def test_a_restore_computes_a_slot_that_is_not_a_field():
+    scenario = Scenario(rooms)
+    scenario.at(Room, "r").run("self.floor.side = 4")
+    scenario.restart()
+
+    assert scenario.actor(Room, "r").floor.area == 16
+
+
+def test_a_hook_that_removes_items_in_place_gets_a_warning():
+    room = Folded(rooms).at(Room, "r")
+    room.run("self.recent.items += [1, 2]")
+    with pytest.warns(AppWarning, match="W104 Recent.__post_init__ .* removed 1 of the items"):
+        room.run("self.recent.items.append(3)")
+
+
+def test_a_validator_sees_a_change_inside_another_field():
+    old, new = (Folded(rooms, rules=rules, strict=False) for rules in (6, 7))
+    for fold in (old, new):
+        fold.at(Room, "r").run("self.booth.guests.append('ann')")
+    old.at(Room, "r").run("self.booth.guests.append('bob')")
+    with pytest.raises(ActorFailed, match="too many guests"):
+        new.at(Room, "r").run("self.booth.guests.append('bob')")
+
+    new.check_replay()

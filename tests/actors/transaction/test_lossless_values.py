@@ -145,10 +145,23 @@ def test_a_value_that_will_behave_differently_gets_a_warning(code):
     assert [each.lineno for each in caught] == [inspect.getsourcelines(Book.run.function)[1]]
 
 
-def test_a_client_refuses_an_argument_that_would_lose_fields():
+def test_a_client_warns_of_an_argument_that_loses_fields():
     for send in (Folded(app).ask, call):
-        with pytest.raises(TypeError, match="LimitOrder would arrive as a Order, without limit"):
+        with pytest.warns(AppWarning, match="W103 A LimitOrder .* Order, without limit") as caught:
             send("b", Book.place(LimitOrder(1)))
+
+        assert [each.filename for each in caught] == [__file__]
+
+
+@pytest.mark.filterwarnings("ignore:W102")
+@pytest.mark.parametrize(("rules", "counts"), [(6, {"a": 1}), (NEWEST, {})])
+@pytest.mark.parametrize("new", ["Counter()", "defaultdict(int)"])
+def test_up_to_version_6_a_failed_call_keeps_its_writes_to_a_new_counter(new, rules, counts):
+    fold = Folded(app, rules=rules, strict=False)
+    attempt = "try: self.run('self.counts[\"a\"] += 1; 1 / 0')\nexcept ZeroDivisionError:"
+    fold.at(Book, "b").run(f"self.counts = {new}\n{attempt} self.counts = dict(self.counts)")
+
+    assert fold.actor(Book, "b").counts == counts
 
 
 @pytest.mark.parametrize("strict", [True, False])
