@@ -54,14 +54,14 @@ class Wallet(Actor[str]):
             raise Rejected("not enough chips")
 
 
-class CardTable(Actor[str]):
+class CardTable(Actor[str], allow="anyone"):  # Spectators need no login.
     seats: dict[str, Seat] = {}
     turns: list[str] = []  # Who has yet to act in this hand, in order.
     pot: int = 0
     deadline: datetime | None = None
     timer_id: int | None = None
 
-    @command(web=True)
+    @command(web=True, allow="users")
     def sit(self) -> None:
         self.seats.setdefault(player(self.context), Seat())
         if len(self.seats) > SEATS_MAX:
@@ -69,7 +69,7 @@ class CardTable(Actor[str]):
         if not self.turns:
             self.restart_timer(IDLE_TIMEOUT)
 
-    @command(web=True)
+    @command(web=True, allow="users")
     def deal(self) -> None:
         if self.turns or player(self.context) not in self.seats:
             raise Rejected("sit down, and wait for the end of the hand")
@@ -83,7 +83,7 @@ class CardTable(Actor[str]):
             self.stake(name, ANTE)
         self.restart_timer(TURN_TIMEOUT)
 
-    @command(web=True)
+    @command(web=True, allow="users")
     def bet(self, raise_by: int = 0) -> None:
         """Match the highest stake, and optionally raise it."""
         name = player(self.context)
@@ -98,13 +98,13 @@ class CardTable(Actor[str]):
         self.turns = playing[position + 1 :] + playing[:position] if raise_by else self.turns[1:]
         self.advance()
 
-    @command(web=True)
+    @command(web=True, allow="users")
     def fold(self) -> None:
         if not self.seats:  # A rejection also undoes the creation of the table.
             raise Rejected("nobody sits at this table")
         self.drop_out(player(self.context))
 
-    @command(web=True)
+    @command(web=True, allow="users")
     def leave(self) -> None:
         name = player(self.context)
         self.drop_out(name)
@@ -167,19 +167,19 @@ class CardTable(Actor[str]):
         self.timer_id = self.context.set_timer(CardTable.time_out(), at=self.deadline)
 
 
-@query(web=True)
+@query(web=True, allow="users")
 def chips(context: Context) -> int:
     name = player(context)
     return Wallet.at(name).chips if Wallet.exists(name) else WELCOME_CHIPS
 
 
-@query(web=True)
+@query(web=True, allow="anyone")
 def lobby() -> dict[str, list[str]]:
     """The players of up to 20 tables."""
     return {table.key: list(table.seats) for table in CardTable.find(limit=20)}
 
 
-@query(web=True)
+@query(web=True, allow="anyone")
 def leaderboard() -> list[tuple[str, int]]:
     return [(wallet.key, wallet.chips) for wallet in Wallet.find(order_by="-chips", limit=10)]
 

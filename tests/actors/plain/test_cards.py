@@ -6,9 +6,10 @@ from random import Random
 
 import pytest
 
-from leftfold import Folded, NoSuchActor, Rejected
+from leftfold import Folded, Forbidden, NoSuchActor, Rejected
 from leftfold.actors import cards
 from leftfold.actors.cards import CardTable, Wallet, Won, app, chips, leaderboard, lobby, strength
+from leftfold.runtime.web.exposure import Exposure
 
 
 @pytest.fixture
@@ -31,6 +32,14 @@ def test_a_player_sees_only_their_own_cards(fold):
     for viewer in (*hands, "stranger", ""):
         seen = {name: player.cards for name, player in seat(fold, viewer).view().seats.items()}
         assert seen == {name: hands[name] if name == viewer else ["??"] * 3 for name in hands}
+
+
+def test_anyone_may_watch_and_only_users_may_play(fold):
+    exposure = Exposure(app)
+    assert exposure.unguarded() == exposure.public_events() == []
+    assert fold.query(lobby()) == {"oak": ["ann", "bob", "eve"]}
+    with pytest.raises(Forbidden, match="logged in"):
+        seat(fold, "").sit()
 
 
 def test_a_raise_must_be_answered_and_the_best_hand_takes_the_pot(fold):
