@@ -340,8 +340,8 @@ class Session(Actor[str]):
         if is_kept:
             fix.kept[number] = type, body, context.time_ns
             while len(fix.kept) > self.kept_max:
-                fix.forgotten += 1
-                fix.kept.pop(fix.forgotten, None)
+                fix.forgotten = next(iter(fix.kept))  # Millions of prices may lie between two.
+                del fix.kept[fix.forgotten]
 
     def _fill_gap(self, first: int, end: int, now_ns: int) -> None:
         if first < end:

@@ -107,7 +107,7 @@ class Member(fix.Session):
         pair = pair_of(request.symbol)
         try:  # Both are commands, so a rejection undoes whatever they have done.
             if request.quote_id:
-                Rfq.at(request.quote_id.rpartition(":")[0]).accept(order)
+                rfq_of(request.quote_id.rpartition(":")[0]).accept(order)
             else:
                 pair.place(order)
         except Rejected as rejected:
@@ -137,7 +137,7 @@ class Member(fix.Session):
     @fix.on(Quote)
     def quote(self, quote: Quote) -> None:
         check_id(quote.quote_id)
-        Rfq.at(quote.request_id).add_quote(self.key, quote)
+        rfq_of(quote.request_id).add_quote(self.key, quote)
 
     def fill(self, order: Order, quantity: Decimal, price: Decimal) -> None:
         order.filled, order.paid = order.filled + quantity, order.paid + quantity * price
@@ -422,6 +422,12 @@ def pair_of(symbol: str) -> Pair:
     if symbol not in PAIRS:
         raise Rejected(f"the pairs are {', '.join(PAIRS)}")
     return Pair.at(symbol)
+
+
+def rfq_of(key: str) -> Rfq:
+    if len(key) > 4 * ID_MAX:  # It would be too long for a key.
+        raise Rejected("unknown request for quotes")
+    return Rfq.at(key)
 
 
 def credit_between(one: str, other: str) -> Credit:

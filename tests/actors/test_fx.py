@@ -218,3 +218,13 @@ def test_the_invariants_hold_in_histories_that_trade():
     )
 
     assert any(at_the_limit)
+
+
+def test_an_overlong_id_of_a_quote_is_the_members_mistake(fold):
+    (bank,), id, price = members(fold, "A"), "x" * 2_000, Decimal("1.085")
+
+    bank.send(order("t", BUY, 1, price, kind="D", quote_id=f"{id}:1"))
+    bank.send(Quote(request_id=id, quote_id="q", symbol=EUR, bid=price, offer=price))
+
+    report, reject = bank.receive()
+    assert report.text == reject[58] == "unknown request for quotes"

@@ -98,6 +98,20 @@ def test_only_so_many_messages_are_kept(fold, monkeypatch):
     assert ids(bank.receive()) == [*"de"]
 
 
+def test_dropping_a_message_takes_one_step_however_many_numbers_came_before(monkeypatch):
+    fold = Folded(app)
+    monkeypatch.setattr(Member, "kept_max", 1)
+    member(fold).disconnect()
+    state = fold.actor(Member, "BANK").fix
+    state.next_out = first = 10**15  # As if prices had used up the others.
+
+    for id in "abc":
+        fold.at(Member, "BANK").order(NewOrder(client_id=id))
+
+    state = fold.actor(Member, "BANK").fix
+    assert (state.forgotten, list(state.kept)) == (first + 1, [first + 2])
+
+
 def test_published_messages_are_conflated_by_topic(fold):
     bank, desk = member(fold), fold.at(Member, "BANK")
 

@@ -120,8 +120,8 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "590bbec48e90037e",
-    "fix": "96861a9e8885895e",
-    "fx": "fd37b2958e6fe316",
+    "fix": "afd0c3819fb49a7c",
+    "fx": "f152ea5416d1b784",
 }
 
 
