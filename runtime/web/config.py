@@ -110,11 +110,6 @@ class WebConfig:
             )
         if self.prefix and not self.prefix.startswith("/"):
             raise OperatorError(f"A prefix begins with a slash: write --prefix /{self.prefix}.")
-        if self.tokens and self.caller_of is not None:
-            raise OperatorError(
-                "A browser sends one token, so --caller cannot be combined with --token or "
-                "--token-file: check the secret in the caller function."
-            )
         if self.private_openapi and not self.tokens and self.caller_of is None:
             raise OperatorError("--private-openapi needs a login: give --caller or --token.")
         if not all(self.tokens):

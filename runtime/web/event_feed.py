@@ -125,6 +125,10 @@ class EventFeed:
         frame = b""
         try:
             if event.message_id in stream.listed:
+                if (audience := self.exposure.audience_of(event)) is None:
+                    stream.lost(event.position)
+                    return
+                event.audience = audience
                 frame = self.exposure.event_frame(event, may_be_old=may_be_old)
         except Unreadable as error:
             if not self.may_skip(event.position[0], error):

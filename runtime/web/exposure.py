@@ -10,9 +10,10 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
-from ...actors.access import USERS, class_guard
+from ...actors.access import OWNER, USERS, class_guard
 from ...actors.app import App
 from ...actors.message import is_boxed
+from ...actors.private_events import encode_audience
 from ...actors.protocol.rejection import details_in, without_details
 from ...actors.protocol.slot_layout import EVENT, SlotType, Status
 from ...actors.rejections import boxes_of, read_fields
@@ -84,6 +85,16 @@ class Exposure:
         actor = self.app.actor_types[actor_type]
         guard = class_guard(actor.cls)
         return actor.audience is None and guard is not None and guard.allow == USERS
+
+    def audience_of(self, event: EventFrame) -> bytes | None:
+        """Who may receive it; None if nobody can tell. The cluster retains the public events that
+        a class emitted before an upgrade gave it `allow=`, and these must not stay public."""
+        actor = self.app.actor_types[event.actor_type]
+        if event.audience or actor.audience is None or (guard := class_guard(actor.cls)) is None:
+            return event.audience
+        if guard.allow == OWNER:
+            return encode_audience([str(self.app.decode_key(event.actor_type, event.key))])
+        return None if guard.is_function else b""
 
     def refusal(self, route: Route, version: int, body: bytes) -> str | None:
         """Why a page may not send this body, although the cluster would accept it."""

@@ -8,6 +8,7 @@ import dataclasses
 import math
 from collections.abc import Collection, Iterable, Mapping
 from decimal import Decimal
+from enum import Flag
 from functools import lru_cache
 from typing import Any, cast, get_args, get_type_hints
 
@@ -42,7 +43,7 @@ def extreme_number(message: object) -> str | None:
 def _find(value: Any) -> tuple[str, float | Decimal] | None:
     """The first extreme number in a value, and the names of the fields that lead to it."""
     cls = cast(type[Any], type(value))
-    if cls in PLAIN:
+    if cls in PLAIN or issubclass(cls, Flag):  # A flag is a collection that contains itself.
         return None
     if isinstance(value, float | Decimal):
         return ("", value) if _is_extreme(value) else None

@@ -1,4 +1,4 @@
-"""Who is calling: the shared tokens, or the application's caller function.
+"""Who is calling: the shared tokens, the application's caller function, or both.
 
     def who(token: str) -> str | None
     async def who(token: str, request: LoginRequest) -> tuple[str, float] | None
@@ -94,11 +94,12 @@ class Logins:
     async def check(self, token: str, request: LoginRequest) -> Login | None:
         """The login for this token; None if it is not accepted. Raises LoginFailed."""
         function, tokens = self.config.caller_of, self.config.tokens
+        offered = token.encode(errors="replace")
+        if tokens and not sum(hmac.compare_digest(offered, known.encode()) for known in tokens):
+            return None
+        may_write = token not in self.config.read_tokens
         if function is None:
-            offered = token.encode(errors="replace")
-            matches = sum(hmac.compare_digest(offered, known.encode()) for known in tokens)
-            may_write = token not in self.config.read_tokens
-            return Login("", may_write=may_write) if matches or not tokens else None
+            return Login("", may_write=may_write)
         call, parameter = partial(function, token), self._request_parameter
         if parameter is not None and parameter.kind is parameter.POSITIONAL_ONLY:
             call = partial(call, request)
@@ -115,7 +116,9 @@ class Logins:
         except Exception as error:
             self.warn(f"--caller failed on a token: {error!r}")
             raise LoginFailed("The login could not be checked: try again.") from error
-        return login if login is not None and login.expires_s > time.time() else None
+        if login is None or not login.expires_s > time.time():
+            return None
+        return evolve(login, may_write=may_write)
 
 
 def _takes_request(parameter: inspect.Parameter) -> bool:

@@ -225,6 +225,12 @@ def _notices(exposure: Exposure, config: WebConfig) -> Iterator[tuple[str, dict[
         ):
             yield "--caller-connections, --caller-keys and --caller-actors need --caller.", {}
         return
+    if config.tokens:
+        notice = (
+            "A page sends one token, which must be a shared secret before --caller is asked. If "
+            "users have tokens of their own, remove --token and --token-file."
+        )
+        yield notice, {}
     if unguarded := exposure.unguarded():
         notice = (
             f"Every user may call {', '.join(unguarded)}, for every key. Say who may with allow= on "

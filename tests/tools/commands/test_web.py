@@ -26,7 +26,6 @@ EXCHANGE = "leftfold.actors.exchange:app"
         ([EXCHANGE, "--connect", "here"], "'here' is not a valid address: write host:port"),
         ([EXCHANGE, "--caller", "guestbook:nobody"], "is not a function: write module:function"),
         ([EXCHANGE, "--caller", "nowhere:who"], "There is no module nowhere"),
-        ([EXCHANGE, "--caller", "whispers:who", "--token", "staging"], "cannot be combined"),
         ([EXCHANGE, "--private-openapi"], "needs a login"),
     ],
 )

@@ -1,0 +1,93 @@
+"""What the web server admits and passes on: tokens, numbers, and events from before a guard."""
+
+import asyncio
+from enum import Flag
+
+import pytest
+
+from leftfold import Actor, App, command, event
+from leftfold.runtime.protocol.client_frames import BEFORE_ALL, EventFrame
+from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.event_feed import EventFeed
+from leftfold.runtime.web.event_stream import Cursor
+from leftfold.runtime.web.exposure import Exposure
+from leftfold.runtime.web.extreme_numbers import extreme_number
+from leftfold.runtime.web.logins import Login, LoginRequest, Logins
+
+
+class Days(Flag):
+    SATURDAY = 1
+    SUNDAY = 2
+
+
+@event(web=True)
+class Wrote:
+    text: str
+
+
+class Writer(Actor[str]):
+    @command(web=True)
+    def write(self, text: str) -> None:
+        self.context.emit(Wrote(text))
+
+
+class Diary(Writer, allow="owner"):
+    @command(web=True)
+    def plan(self, days: Days, hours: float) -> None: ...
+
+
+class Club(Writer, allow=lambda club: club.members):
+    members: frozenset[str] = frozenset()
+
+
+class Square(Writer, allow="anyone"): ...
+
+
+app = App(actors=[Diary, Club, Square])
+
+
+@pytest.mark.parametrize("days", [Days.SUNDAY, Days.SATURDAY | Days.SUNDAY])
+def test_a_flag_holds_no_extreme_number(days):
+    assert extreme_number(Diary.plan(days, 1.0)) is None
+    assert "`hours` must be a finite number" in extreme_number(Diary.plan(days, float("nan")))
+
+
+@pytest.mark.parametrize(
+    ("token", "user", "expected"),
+    [
+        ("staging", "ann", Login("ann")),
+        ("board", "ann", Login("ann", may_write=False)),
+        ("staging", "", None),
+        ("wrong", "ann", None),
+        ("", "ann", None),
+    ],
+)
+def test_a_shared_token_and_a_caller_function_both_apply(token, user, expected):
+    config = WebConfig(
+        app="",
+        tokens=("staging", "board"),
+        read_tokens=("board",),
+        caller_of=lambda token, request: request.cookies["user"],
+    )
+    request = LoginRequest({"user": user}, {})
+
+    assert asyncio.run(Logins(config, pytest.fail).check(token, request)) == expected
+
+
+@pytest.mark.parametrize(
+    ("actor", "readers", "is_gap"),
+    [("Diary", [b"ann"], False), ("Club", [], True), ("Square", [b"ann", b"bob", b""], False)],
+)
+def test_a_guard_covers_the_public_events_of_an_earlier_build(actor, readers, is_gap):
+    exposure = Exposure(app)
+    feed = EventFeed(exposure, WebConfig(app=""), lambda frame: None, pytest.fail, lambda: None)
+    actor_type, id = exposure.events[actor, "Wrote"]
+    stream = feed.streams[actor_type]
+    feed.resume()
+    stream.live = True
+
+    feed.take(EventFrame(id, (5, 0, 1), actor_type, 0, b"ann", app.encode(Wrote("dear"))[1]))
+
+    cursors = [Cursor.after(stream, (id, None), BEFORE_ALL, each) for each in (b"ann", b"bob", b"")]
+    assert [cursor.skip_gap() for cursor in cursors] == [is_gap] * 3
+    assert [cursor.caller for cursor in cursors if cursor.read(1024)[1]] == readers
