@@ -187,6 +187,9 @@ class Context:
     _starts: Counter[object] = attrs.field(factory=Counter[object], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
     _secure_rng: SecureRandom | None = attrs.field(default=None, init=False, repr=False)
+    _timer_routes: dict[type, Route] = attrs.field(
+        factory=dict[type, Route], init=False, repr=False
+    )
 
     @property
     def position(self) -> tuple[int, int]:
@@ -349,9 +352,12 @@ class Context:
             raise ContextMisuse("set_timer takes exactly one of at, after, at_ns and after_ns")
         at_ns = at_ns if at is None else instant_ns(at, "at")
         after_ns = after_ns if after is None else duration_ns(after, "after")
-        if self._actor is not None and self._rules.bases_stand_for_subclasses:
-            message = as_inherited(message, self._actor.cls)
-        route = self._timer_route(message)
+        route = self._timer_routes.get(type(message))
+        if route is None or route.actor is not self._actor or self._mode == "query":
+            if self._actor is not None and self._rules.bases_stand_for_subclasses:
+                message = as_inherited(message, self._actor.cls)
+            route = self._timer_route(message)
+            self._timer_routes[route.message] = route
         self._check_constraints(message)
         deadline_ns = at_ns if after_ns is None else self.time_ns + after_ns
         if type(deadline_ns) is not int:
@@ -466,8 +472,9 @@ class Context:
 
     def _count_start(self, origin: object) -> None:
         if self._starts_position != self.position:
-            self._starts, self._starts_position = Counter(), self.position
-        self._starts[origin] += 1
+            self._starts.clear()
+            self._starts_position = self.position
+        self._starts[origin] = self._starts.get(origin, 0) + 1
 
     def _encode_outgoing(self, message: object, kind: str) -> tuple[Route, bytes]:
         """The method that receives an outgoing message's outcome, and the message's bytes."""
@@ -543,7 +550,9 @@ def effect_key(state: State, origin: object) -> str:
     """A key for an effect with this origin that no pending effect uses. It is a UUID, since some
     services accept no other idempotency keys."""
     while True:
-        digest = blake2b(encode_64_bits(origin), digest_size=16).digest()
-        origin = key = str(UUID(bytes=digest, version=4))
+        # The text of a version 4 UUID with these bytes, in a third of the time that `UUID` takes.
+        text = blake2b(encode_64_bits(origin), digest_size=16).hexdigest()
+        variant = "89ab"[int(text[16], 16) % 4]
+        origin = key = f"{text[:8]}-{text[8:12]}-4{text[13:16]}-{variant}{text[17:20]}-{text[20:]}"
         if key not in state.timers.effects.by_key:
             return key

@@ -87,15 +87,15 @@ def _allowed_callers(guard: Guard | None) -> DefaultAudience | None:
 
 def encode_audience(callers: Iterable[object] | None) -> bytes:
     """The bytes of an audience. None and "" stand for an anonymous client, who is left out."""
-    if callers is None or isinstance(callers, str | bytes):
+    if callers is None or isinstance(callers, (str, bytes)):
         raise ContextMisuse('an audience is a list of callers, as in to=["alice"]')
     names: set[bytes] = set()
     for caller in callers:
-        if not isinstance(caller, str | None):
+        if caller is not None and not isinstance(caller, str):
             raise ContextMisuse(f"a caller is a str, not {type(caller).__name__}")
         if caller:
             names.add(caller.encode())
-    return SEPARATOR + b"".join(name + SEPARATOR for name in sorted(names))
+    return SEPARATOR.join((b"", *sorted(names), b""))
 
 
 def decode_audience(encoded: bytes) -> tuple[str, ...] | None:

@@ -62,6 +62,7 @@ from .witness import Witness
 
 T = TypeVar("T")
 OK = int(Status.OK)
+REJECTED = Status.REJECTED
 FATAL = (MemoryError, KeyboardInterrupt, StrictViolation)
 """These concern the process or the test, and are not the outcome of a command."""
 INDIRECT_MAX = 50_000
@@ -273,12 +274,7 @@ class Executor(ABC):
     ) -> Answer:
         if target is None:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d from a client" % id
-        decode, instances, actor, route = (
-            target.decode,
-            target.instances,
-            target.actor,
-            target.route,
-        )
+        decode, route = target.decode, target.route
         if version != route.versions.current:
             refusal = route.versions.refusal(version)
             if refusal is not None:
@@ -290,8 +286,8 @@ class Executor(ABC):
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return self.refuse_body(error)
-        if key not in instances or self._state.quarantined:
-            refusal = self._refusal(actor, key)
+        if key not in target.instances or self._state.quarantined:
+            refusal = self._refusal(target.actor, key)
             if refusal is not None:
                 return refusal
         return self._execute(target, key, message)
@@ -452,10 +448,10 @@ class Executor(ABC):
 
     def _refusal(self, actor: ActorType, key: bytes) -> Answer | None:
         """Why a command may not reach this actor: it is quarantined, or cannot be created."""
-        quarantine = self._state.quarantined.get((actor.id, key))
-        if quarantine is not None:
+        state = self._state
+        if state.quarantined and (quarantine := state.quarantined.get((actor.id, key))):
             return self._text(Status.QUARANTINED, quarantine)
-        if key in self._state.actors[actor.id]:
+        if key in state.actors[actor.id]:
             return None
         if len(key) > (0 if actor.is_keyless else self._limits.key_bytes_max):
             return self._text(Status.BAD_REQUEST, "the key is too long")
@@ -463,7 +459,7 @@ class Executor(ABC):
             decode_key(actor.key, key)
         except ValueError as error:
             return self._text(Status.BAD_REQUEST, describe_error(error))
-        if self._state.actors_count >= self._limits.actors_max:
+        if state.actors_count >= self._limits.actors_max:
             return self._text(Status.TOO_MANY_ACTORS, "there are too many actors")
         return None
 
@@ -546,9 +542,9 @@ class Executor(ABC):
 
     def _rejection(self, error: Rejected) -> Answer:
         if type(error) is Rejected or not self._rules.typed_rejections:
-            return self._text(Status.REJECTED, reason_of(error))
+            return REJECTED, 0, encoded_text(reason_of(error), self._limits.reason_bytes_max)
         bytes_max = min(self._limits.reply_bytes_max, OUTSIDE_BYTES_MAX)
-        return Status.REJECTED, 0, encode_rejection(error, self._limits.reason_bytes_max, bytes_max)
+        return REJECTED, 0, encode_rejection(error, self._limits.reason_bytes_max, bytes_max)
 
     def _text(self, status: Status, text: object) -> Answer:
         return status, 0, encoded_text(text, self._limits.reason_bytes_max)

@@ -38,7 +38,7 @@ from ..schema.routes import (
     encode_body,
     key_and_message,
 )
-from ..transaction.conversion import Creation, warn_of_subclasses
+from ..transaction.conversion import creation, warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from . import strict_mode
 from .creation_log import CreationLog
@@ -109,10 +109,10 @@ class TransactionContext(Context):
         instance = state.actors[actor.id].get(key)
         if instance is None:
             return
-        started = (output for output in self._outputs if type(output) is SetTimer)
         if self._starts_position == self.position and any(
-            (timer.actor_type, timer.key, timer.message_id) == (actor.id, key, EFFECT)
-            for timer in started
+            (output.actor_type, output.key, output.message_id) == (actor.id, key, EFFECT)
+            for output in self._outputs
+            if type(output) is SetTimer
         ):
             raise self._effect_would_be_lost()
         self._put(end := Lifetime(actor.id, key, False))
@@ -173,7 +173,7 @@ class TransactionContext(Context):
         return len(self._outputs) + _native.buffered_outputs()
 
     def _count_start(self, origin: object) -> None:
-        super()._count_start(origin)
+        Context._count_start(self, origin)
         _native.on_rollback(self._starts.subtract, (origin,))
 
     def _check_not_quarantined(self, actor: ActorType, key: bytes) -> None:
@@ -211,7 +211,7 @@ class TransactionContext(Context):
         return [listed for listed in self._app._types if cls in listed.__mro__]
 
     def _lookup(self, cls: type) -> Lookup | CombinedLookup:
-        if subclasses := self._subclasses(cls):
+        if cls not in self._app._types and (subclasses := self._subclasses(cls)):
             return CombinedLookup([self._own_lookup(subclass) for subclass in subclasses])
         return self._own_lookup(cls)
 
@@ -244,7 +244,8 @@ class TransactionContext(Context):
 
     def _admit(self, actor: ActorType, key: bytes, is_from_handler: bool) -> None:
         """Make sure that the actor exists and is in service."""
-        self._check_not_quarantined(actor, key)
+        if self._state.quarantined:
+            self._check_not_quarantined(actor, key)
         if key in self._state.actors[actor.id]:
             return
         if actor.is_created_explicitly:
@@ -252,8 +253,9 @@ class TransactionContext(Context):
         self._create(actor, key, is_from_handler)
 
     def _create(self, actor: ActorType, key: bytes, is_from_handler: bool) -> None:
-        self._check_not_quarantined(actor, key)
         state = self._state
+        if state.quarantined:
+            self._check_not_quarantined(actor, key)
         instances = state.actors[actor.id]
         if key in instances:
             self._exists_already(actor, key)
@@ -266,17 +268,18 @@ class TransactionContext(Context):
                 raise Rejected(str(error)) from None
         instance = _native.create_in_mode(self._call_mode, actor.create)
         shape = self._app.shapes.classes[actor.cls]
-        Creation.actor = actor.cls
+        creation.actor = actor.cls
         try:
             shape.adopt(instance)
         finally:
-            Creation.actor = None
+            creation.actor = None
         instances[key] = instance
         state.actors_count += 1
         if is_from_handler and (caller := self.caller):
             self._creations.add(self.position, caller, self._position[2])
             _native.on_rollback(CreationLog.undo, self._creations)
-        self._depths.pop((actor.id, key), None)
+        if self._depths:
+            self._depths.pop((actor.id, key), None)
         if actor.id in self._posting:
             self._outputs.append(Lifetime(actor.id, key, begins=True))
         if actor.indexes:
@@ -414,7 +417,8 @@ class ContextOf:
 
 def _encode_and_warn(message: object) -> bytes:
     body = encode_body(message)
-    if may_hold_subclasses(type(message)):
+    cls = type(message)
+    if "__record_types__" in cls.__dict__ and may_hold_subclasses(cls):
         with suppress(RecursionError):  # A warning changes no result.
             warn_of_subclasses(message)
     return body

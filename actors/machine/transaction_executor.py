@@ -222,8 +222,9 @@ class TransactionExecutor(Executor):
         transaction = self._transaction
         transaction.begin(False)
         try:
-            for route in earlier:
-                transaction.run(self._numbers[route], key, route.message())
+            if earlier:
+                for route in earlier:
+                    transaction.run(self._numbers[route], key, route.message())
             reply = transaction.run(self._numbers[target.route], key, message)
             reply_id = target.replies[type(reply)]
             # Before the sends, which may change what the reply refers to.
@@ -239,19 +240,22 @@ class TransactionExecutor(Executor):
             raise
         try:
             transaction.commit()
-            self.commit()
-        except FATAL:
-            raise
-        except Exception as error:
-            raise MemoryError("a commit has failed, and the state is unusable") from error
-        finally:
+            if self.outputs:
+                self.commit()
+        except BaseException as error:
             self.outputs.clear()
-            touched, self.context._before = self.context._before, {}
+            self.context._before.clear()
+            if isinstance(error, FATAL) or not isinstance(error, Exception):
+                raise
+            raise MemoryError("a commit has failed, and the state is unusable") from error
         if self._strict:
+            touched, self.context._before = self.context._before, {}
             strict_mode.check_committed(self._app, self._state, touched, reply_id, body)
         return reply_id, body
 
     def end_command(self, error: BaseException, id: int, key: bytes) -> Answer:
+        if type(error) is Rejected:  # The common case.
+            return self._rejection(error)
         return self._end(error, self.commands[id], key)
 
     def _end(self, error: BaseException, target: Target, key: bytes) -> Answer:

@@ -73,6 +73,8 @@ HOST_BYTES_MAX = 100
 
 def host_of(effect: PendingEffect) -> str:
     """The host and port in the effect's field `url`; empty if it has none."""
+    if b"://" not in effect.body:
+        return ""
     with suppress(msgspec.MsgspecError, ValueError, RecursionError):
         if match := HOST.match(_decode_url(effect.body).url):
             return match[1].lower().encode()[:HOST_BYTES_MAX].decode(errors="ignore")

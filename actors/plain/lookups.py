@@ -19,6 +19,7 @@ from ..schema.text_keys import text_of_key
 from ..transaction.shapes import field_names
 from .criteria import IN, OPERATORS, Condition, Cursor, Order, check_has_order, comparable
 from .index_paths import Exhausted, Path, path_of
+from .indexes import END
 
 SCAN_MAX = 100_000
 """The most actors that one lookup may examine. Changing it needs a new rule."""
@@ -69,11 +70,8 @@ class Lookup:
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
     ) -> list[Any]:
         """See `Actor.find`."""
-        if len(filters) == 1 and order_by is limit is after is None and self.is_planned:
-            # The most common lookup needs no plan.
-            ((name, value),) = filters.items()
-            index = self.indexes.get(name)
-            keys = index and index.keys_of(value, min(self.scan_max, COUNT_MAX) + 1)
+        if after is None and self.is_planned:
+            keys = self._keys_without_plan(filters, order_by, limit)
             if keys is not None and len(keys) <= self.scan_max:
                 return _native.reach_actors(self.actor.cls, keys)
         conditions = [self._condition(name, value) for name, value in filters.items()]
@@ -163,6 +161,25 @@ class Lookup:
             )
 
     # Plans
+
+    def _keys_without_plan(
+        self, filters: dict[str, Any], order_by: OrderBy, limit: int | None
+    ) -> list[bytes] | None:
+        """The most common lookups are one read of an index: of a value, or from either end."""
+        if limit is None:
+            limit = min(self.scan_max, COUNT_MAX) + 1
+        elif type(limit) is not int or not 0 < limit <= self.scan_max:
+            return None
+        if order_by is None and len(filters) == 1:
+            ((name, value),) = filters.items()
+            index = self.indexes.get(name)
+            return None if index is None else index.keys_of(value, limit)
+        if type(order_by) is str and not filters:
+            name = order_by.removeprefix("-")
+            declared = self.actor.indexes.get(name)
+            if declared and declared.is_ordered and len(declared.names) == 1 and name != "key":
+                return self.indexes[name].keys(b"", END, name != order_by, limit)
+        return None
 
     def _planned(self, search: Search) -> list[Any]:
         """Read an index that has the order, or else sort the smallest set of candidates."""

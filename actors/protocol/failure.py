@@ -78,6 +78,8 @@ def reason_of(rejected: BaseException) -> object:
 def encoded_text(text: object, bytes_max: int) -> bytes:
     """Encode a string for a reply: UTF-8, truncated to `bytes_max` at a character boundary."""
     encoded = str_of(text).encode("utf-8", "backslashreplace")
+    if len(encoded) <= bytes_max:
+        return encoded
     return encoded[:bytes_max].decode("utf-8", "ignore").encode()
 
 

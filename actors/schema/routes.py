@@ -7,7 +7,7 @@ and the machine, so none of those depends on the App.
 import sys
 from collections.abc import Callable
 from enum import Enum
-from functools import partial
+from functools import lru_cache, partial
 from types import NoneType, UnionType
 from typing import Any, Union, cast, get_args, get_origin
 from uuid import UUID
@@ -251,19 +251,26 @@ def _alternatives(hint: Any, *, through_aliases: bool) -> tuple[Any, ...]:
     return tuple(part for inner in parts for part in inner)
 
 
+FIXMAP = 0x80
+"""The first byte of a msgpack map with up to 15 entries, less their number."""
 _decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
+@lru_cache(256)  # `App.decode_whole` asks for each message.
 def known_fields_only(message: type, decode: Decode) -> Decode:
     """Wrap `decode` for clients' commands: refuse a field that the class lacks, since ignoring it
     would drop something that the sender intended.
     """
-    names = frozenset(field.name for field in attrs.fields(message))
+    fields = attrs.fields(message)
+    names = frozenset(field.name for field in fields)
+    # If each field is required, a map of that length has no room for another.
+    are_required = all(f.init and f.default is attrs.NOTHING and f.alias == f.name for f in fields)
+    full_head = bytes([FIXMAP | len(names)]) if are_required and len(names) < 16 else None
 
     def decode_known(body: bytes) -> Any:
         decoded = decode(body)
-        unknown = _decode_names(body).keys() - names
-        if unknown:
+        if body[:1] != full_head and not names.issuperset(sent := _decode_names(body)):
+            unknown = sent.keys() - names
             raise UnreadableVersion(
                 f"{message.__qualname__} has no field {min(unknown)} here: the sender's class is "
                 "newer, or names it otherwise"

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, time
 from enum import Enum
 from functools import cache
-from typing import Any, ClassVar, Union, cast, get_args, get_origin
+from typing import Any, Union, cast, get_args, get_origin
 
 import msgspec
 
@@ -31,7 +31,11 @@ PLAIN_CONTAINERS = (list, tuple, *SETS, *MAPPINGS)
 class Creation:
     """An actor's defaults are adopted outside of the undo log, and yet within its command."""
 
-    actor: ClassVar[type | None] = None
+    actor: type | None = None
+
+
+creation = Creation()
+"""An instance, since each write to a class would empty the interpreter's caches for it."""
 
 
 def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
@@ -60,7 +64,7 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
             )
         if type(value) in KINDS:
             return value if type(decoded) is type(value) else decoded
-        if is_state and (Creation.actor or running_handler()):  # Else no command is to blame.
+        if is_state and (creation.actor or running_handler()):  # Else no command is to blame.
             _judge(value, decoded)
         return decoded
 
@@ -78,7 +82,7 @@ def _judge(value: Any, decoded: Any) -> None:
                 f"{shown(before)}, of type {old.__name__}, is stored as the {new.__name__} "
                 f"{shown(after)}",
                 "Convert it yourself, or declare its type",
-                at=Creation.actor,
+                at=creation.actor,
                 about=(old, new),
             )
 

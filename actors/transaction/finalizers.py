@@ -20,6 +20,8 @@ def release_locals(error: BaseException, is_debugged: bool) -> None:
     `is_debugged`, frames without finalizers keep their variables."""
     spares = is_debugged and not isinstance(error, Rejected)
     _clear(error.__traceback__, spares)
+    if error.__context__ is error.__cause__ is None:
+        return
     for _ in range(CAUSES_MAX):
         cause = error.__context__ or error.__cause__
         if cause is None or cause.__traceback__ is None:

@@ -21,6 +21,7 @@ sql.py          `leftfold sql` over a million actors and their commands
 console.py      the console's three clicks        simulation.py   commands a second in `simulate`
 live_queries.py a click's latency, with idle live queries and on another release
 fix.py          orders over FIX, against QuickFIX
+everyday.py     Decimals, timers, effects, lookups and new actors, next to a deposit
 threads.py      threads that share a blocking client
 clicks.py       from a click to the other players, against Colyseus and Socket.IO
 

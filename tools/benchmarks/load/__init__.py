@@ -7,5 +7,6 @@ open_loop.py     commands are due at a given rate, regardless of replies
 click_players.js players in Node.js                 click_room.py  the app that they play
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
 plain_bank_app.py  the same app with plain methods
+everyday_app.py  the app of the benchmark of everyday handlers
 fix_app.py       the app of the FIX benchmark
 """
