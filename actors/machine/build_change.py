@@ -85,6 +85,13 @@ def convert(
     return converted
 
 
+def resets_fields(app: App, rules_before: int, rules: int) -> bool:
+    """Whether hooks get their way again with `init=False` fields. The state must then be converted
+    even for the same App, or no snapshot could hold it."""
+    goes_back = Rules(rules_before).hooks_keep_writes and not Rules(rules).hooks_keep_writes
+    return goes_back and any("__has_computed__" in vars(a.cls) for a in app.actor_types.values())
+
+
 def _without_unused_host(old: App, new: App, state: State) -> State:
     """The stand-in actor of functions has no fields, so it can go when the last of them does."""
     unused = [

@@ -290,7 +290,8 @@ class Machine:
             app = self._load(record)
             try:
                 check_zones(former, body)
-                if app.written is not self.app.written:
+                is_other = app.written is not self.app.written
+                if is_other or build_change.resets_fields(app, self.rules, record.rules):
                     may_refuse = Rules(record.rules).upcasters_tried
                     numbered = app.numbered(build_change.ids_with(app, self.app, former))
                     upgrade_checks.check_upcasters(self.app, numbered, may_refuse=may_refuse)

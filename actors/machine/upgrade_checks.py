@@ -1,5 +1,5 @@
 """What an upgrade would break although the new build can read the state: methods that clients can no
-longer call, and upcasters that compute with the text of a Decimal.
+longer call, and upcasters that compute with or compare the text of a Decimal.
 
 The results depend on the code of the two builds alone, so all replicas agree on them.
 """
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
 from ..app import App
 from ..app_warnings import warn
@@ -41,14 +41,34 @@ VARIANTS = 8
 DEPTH_MAX = 6
 
 
+class _Compared(Exception):
+    """An upcaster has asked which of two texts is greater."""
+
+
+class _DecimalText(str):
+    """Stands in for the text of a Decimal, to find out whether an upcaster orders it."""
+
+    def _refuse(self, other: object) -> NoReturn:
+        raise _Compared if isinstance(other, str) else TypeError
+
+    __lt__ = __le__ = __gt__ = __ge__ = _refuse
+
+
 def check_upcasters(old: App, new: App, *, may_refuse: bool) -> None:
     """Warn of an upcaster that would corrupt its data, or with `may_refuse` raise UpcastFailed."""
-    for name, upcaster in _repeating_upcasters(old.schema(), new):
-        problem = f"{name} multiplies or adds the text of a Decimal, so 2 * 10 would become 1010"
-        remedy = 'Name the type of that field, as in @upcast(..., types={"euros": Decimal})'
-        if may_refuse:
-            raise UpcastFailed(f"{problem}. {remedy}")
-        warn("W205", problem, remedy, at=upcaster)
+    schema = old.schema()
+    remedy = 'Name the type of that field, as in @upcast(..., types={"euros": Decimal})'
+    for was, now in _versioned(schema, new):
+        if step := _repeating_step(schema, was, now):
+            problem = (
+                f"{step[0]} multiplies or adds the text of a Decimal, so 2 * 10 would become 1010"
+            )
+            if may_refuse:
+                raise UpcastFailed(f"{problem}. {remedy}")
+            warn("W205", problem, remedy, at=step[1])
+        elif step := _comparing_step(schema, was, now):
+            problem = f"{step[0]} compares the text of a Decimal, so 9 would be greater than 10"
+            warn("W205", problem, remedy, at=step[1])
 
 
 def warn_of_broken_methods(old: App, new: App) -> None:
@@ -66,19 +86,20 @@ def warn_of_broken_methods(old: App, new: App) -> None:
             )
 
 
-def _repeating_upcasters(old: Schema, new: App) -> Iterator[tuple[str, object]]:
+def _versioned(old: Schema, new: App) -> Iterator[tuple[Schema, Versions]]:
+    """The classes that the new build upcasts, each with its old description."""
     versions = {
         "actors": {id: actor.versions for id, actor in new.actor_types.items()},
         "messages": {id: message_versions(cls) for id, cls in new.messages.items()},
     }
     for table, by_id in versions.items():
         for id, was in old[table].items():
-            if int(id) in by_id and (step := _repeating_step(old, was, by_id[int(id)])):
-                yield step
+            if (now := by_id.get(int(id))) and now.oldest <= was["version"] < now.current:
+                yield was, now
 
 
 def _repeating_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, object] | None:
-    for variant in range(VARIANTS if now.oldest <= was["version"] < now.current else 0):
+    for variant in range(VARIANTS):
         fields = _record(schema, was, variant, 0)
         with suppress(UpcastFailed):  # It need not cope with a sample.
             for step in range(was["version"], now.current):
@@ -86,6 +107,31 @@ def _repeating_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, ob
                 if _repeats(fields, 0):
                     return now.steps[step]
     return None
+
+
+def _comparing_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, object] | None:
+    for variant in range(VARIANTS):
+        fields = _record(schema, was, variant, 0)
+        for step in range(was["version"], now.current):
+            typed = getattr(now.steps[step][1], "__converts__", ())
+            watched = {n: each if n in typed else _watched(each) for n, each in fields.items()}
+            try:
+                now.lift_once(step, watched)
+                fields = now.lift_once(step, fields)
+            except UpcastFailed as failure:
+                if isinstance(failure.__cause__, _Compared):
+                    return now.steps[step]
+                break
+    return None
+
+
+def _watched(value: Any, depth: int = 0) -> Any:
+    """A copy of a sample, in which the text of each Decimal notices a comparison."""
+    if value.__class__ is dict and depth < 2 * DEPTH_MAX:
+        return {key: _watched(item, depth + 1) for key, item in value.items()}
+    if value.__class__ is list and depth < 2 * DEPTH_MAX:
+        return [_watched(item, depth + 1) for item in value]
+    return _DecimalText(value) if value.__class__ is str and value == DECIMAL else value
 
 
 def _record(schema: Schema, record: Schema, variant: int, depth: int) -> dict[str, Any]:

@@ -232,6 +232,15 @@ def test_one_that_computes_with_that_text_is_refused(build, total):
     assert fold.actor(new.User, "ann").total in (10001000, 10007)
 
 
+@pytest.mark.parametrize("types", [None, '{"opened": date | None}'])
+def test_one_that_compares_that_text_gets_a_warning(build, types):
+    total = 'max(fields["euros"], fields["holds"][0]["euros"])'
+    new = build(UPCAST.format(types=types, result=f'{{"total": {total}}}'))
+    scenario = Scenario(build(ACCOUNT).app)
+    with pytest.warns(AppWarning, match=r"W205 User\.convert compares the text of a Decimal"):
+        scenario.upgrade(new.app)
+
+
 def test_a_build_that_breaks_the_arguments_of_a_method_gets_a_warning(build):
     scenario = Scenario(build(USER).app)
     scenario.upgrade(build(USER.replace("city: str)", "city: str, street: str = '')")).app)

@@ -7,6 +7,7 @@ import attrs
 import pytest
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query, state
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import AppWarning, Scenario, UpgradeRefused
 
 
@@ -155,6 +156,16 @@ def test_version_6_runs_the_hook_as_it_did():
     fold = Folded(app, rules=6)
     fold.at(Desk, "d").run(PLACE)
     fold.at(Desk, "d").run(FILL)
+
+    assert fold.actor(Desk, "d").orders[0].left == 10
+    fold.check_replay()
+
+
+def test_a_rollback_to_version_6_leaves_a_state_that_a_snapshot_can_hold():
+    fold = Folded(app, rules=6)
+    fold.upgrade(app)
+    fold.at(Desk, "d").run(f"{PLACE}; {FILL}")
+    fold.apply(EntryKind.UPGRADE, b"")
 
     assert fold.actor(Desk, "d").orders[0].left == 10
     fold.check_replay()
