@@ -22,7 +22,7 @@ from .codec.json_values import to_plain
 from .codec.message_codec import CLASSES_MAX
 from .errors import Rejected, annotated_fields, is_field_name
 from .message import make_message
-from .protocol.failure import describe_error, encoded_text, reason_of
+from .protocol.failure import describe_error, encoded_text, reason_of, supply_reason
 from .protocol.rejection import DETAILS_FOLLOW, Details, details_in, reason_in
 from .protocol.rules import code_of_a_log
 from .schema.class_scope import signature_of
@@ -101,6 +101,7 @@ def _attribute_names(error: Rejected) -> list[str]:
 
 def encode_rejection(error: Rejected, reason_bytes_max: int, bytes_max: int) -> bytes:
     """The body of the reply."""
+    supply_reason(error)
     reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
     if cls is Rejected:
         return reason

@@ -329,9 +329,9 @@ static void release_locals(struct transaction *self)
 
 static int roll_back(struct transaction *self, size_t changes, Py_ssize_t outputs)
 {
+    keep_fields(self, changes); /* also with nothing to undo, since it supplies the reason */
     if (self->log.count == changes && Py_SIZE(self->outputs) == outputs)
         return 1;
-    keep_fields(self, changes);
     PyObject *new_type, *new_error, *new_traceback;
     PyErr_Fetch(&new_type, &new_error, &new_traceback);
     PyObject *new_dicts = active_log ? dicts_rearranged_since(&self->log, changes) : NULL; /* a caller may be in a loop */

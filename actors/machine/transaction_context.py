@@ -26,7 +26,7 @@ from ..message import is_boxed
 from ..plain import indexes
 from ..plain.lookups import SCAN_MAX, CombinedLookup, Lookup
 from ..plain.missing_actor import MissingActor
-from ..protocol.failure import Undecodable, WrongReply, WrongValue
+from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
 from ..schema.constraints import StateCheck
 from ..schema.required_fields import NOT_SET, UNSET
@@ -349,6 +349,7 @@ class TransactionContext(Context):
         calling actor may catch it, copy only those that lead to something that was `written`."""
         if not isinstance(error, Rejected) or not self._rules.typed_rejections:
             return
+        supply_reason(error)
         for name in filter(is_field_name, [*vars(error)]):
             value = vars(error)[name]
             if type(value) not in UNTOUCHED and (

@@ -75,6 +75,13 @@ def reason_of(rejected: BaseException) -> object:
         return rejected
 
 
+def supply_reason(rejected: BaseException) -> None:
+    """Give a `Rejected` whose `__init__` has set no reason, such as a dataclass, its text as the
+    reason, or else the name of its class."""
+    if reason_of(rejected) is rejected:
+        vars(rejected)["reason"] = str_of(rejected) or type(rejected).__name__
+
+
 def encoded_text(text: object, bytes_max: int) -> bytes:
     """Encode a string for a reply: UTF-8, truncated to `bytes_max` at a character boundary."""
     encoded = str_of(text).encode("utf-8", "backslashreplace")

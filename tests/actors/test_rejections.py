@@ -1,12 +1,13 @@
 """A subclass of `Rejected` arrives as that class, with its fields."""
 
 import pickle
+from dataclasses import dataclass
 from decimal import Decimal
 
 import pytest
 from refusing import Cart, CartError, Line, OverBudget, SoldOut, TooMany, app
 
-from leftfold import Actor, App, Folded, Rejected, command
+from leftfold import Actor, App, Folded, Rejected, command, query
 from leftfold.actors.protocol.rejection import reason_in
 from leftfold.actors.rejections import decode_rejection, describe_rejection, encode_rejection
 from leftfold.testing import AppWarning, CommandFailed
@@ -53,6 +54,42 @@ def test_a_dataclass_a_constructor_and_a_query():
     assert (sold_out.value.item, sold_out.value.reason) == ("unicorn", "no unicorn left")
     for error in (too_many.value, pickle.loads(pickle.dumps(too_many.value))):
         assert (str(error), error.allowed, error.surplus) == ("5 are too many", {1, 2, 3}, 2)
+
+
+@dataclass
+class Full(Rejected):
+    seats: int
+
+
+class Bus(Actor[str]):
+    @command
+    def board(self) -> None:
+        raise Full(seats=3)
+
+    @query
+    def free_seat(self) -> int:
+        raise Full(seats=3)
+
+    @command
+    def why_not(self, other: str) -> list[str]:
+        reasons = []
+        for method in (Bus.at(other).board, Bus.at(other).free_seat):
+            try:
+                method()
+            except Rejected as rejected:
+                reasons.append(rejected.reason)
+        return reasons
+
+
+def test_a_dataclass_without_a_text_has_its_name_as_the_reason():
+    bus = Folded(App(actors=[Bus])).at(Bus, "a")
+    assert bus.why_not("b") == ["Full", "Full"]
+    for method in (bus.board, bus.free_seat):
+        with pytest.raises(Full, match=r"^Full$"):
+            method()
+
+    with pytest.raises(Rejected, match=r"^$"):
+        Folded(App(actors=[Bus]), rules=6).at(Bus, "a").board()
 
 
 def test_version_6_answers_as_it_did():
