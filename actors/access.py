@@ -64,6 +64,12 @@ class Guard:
         return False
 
 
+def check_caller(caller: object) -> None:
+    """Raise TypeError unless a client or a test has named its caller with a string."""
+    if not isinstance(caller, str):
+        raise TypeError(f'`caller` is a str, or "" for an anonymous one, not {caller!r}')
+
+
 def guard_of(
     allow: object, where: str, key: type | None, *, internal: bool = False
 ) -> Guard | None:

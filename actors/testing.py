@@ -25,6 +25,7 @@ from typing import Any, TypeVar, overload
 import msgspec
 from attrs import define, frozen
 
+from .access import check_caller
 from .app import App
 from .app_warnings import AppWarning, Listener, warn
 from .clock.instants import datetime_of, instant_ns
@@ -358,6 +359,7 @@ class Folded:
 
     def _ensure_session(self, caller: str) -> None:
         """A session expires while a test advances the time, since no client keeps it alive."""
+        check_caller(caller)
         if caller in self._requests and self.machine.state.sessions.table.find(_session(caller)):
             return
         opening = pack_command(0, _session(caller), 0, 0, caller.encode(), b"", type_=SlotType.OPEN)

@@ -169,6 +169,11 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
                 cast(Any, value).declared.function if isinstance(value, _native.Method) else value
             )
             if isinstance(mark := getattr(functions[name], "__leftfold__", None), Mark):
+                if name in marks and marks[name].allow and not (mark.allow or mark.internal):
+                    refuse(
+                        f"{base.__name__}.{name} overrides a method that has `allow=`, and its "
+                        "decorator has none: repeat the option, or remove the decorator to inherit it"
+                    )
                 marks[name] = mark if base is cls else attrs.evolve(mark, id=None)
     for name, mark in marks.items():
         function = functions[name]

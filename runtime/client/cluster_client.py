@@ -13,6 +13,7 @@ from typing import Any, Self
 
 from attrs import define, field
 
+from ...actors.access import check_caller
 from ...actors.message import Command
 from ...actors.schema.routes import Key, key_and_message
 from ..protocol import client_frames as frames
@@ -99,6 +100,7 @@ class ClusterClient:
         self._liveness = Liveness(self.patience_s)
         self._tls = Credentials(self.authority, self.token).context()
         self._codec.ids = self.session.ids
+        check_caller(self.caller)
         self.session.caller = self.caller.encode()
         if len(self.session.caller) > CALLER_BYTES_MAX:
             raise ValueError(f"the name of a caller has at most {CALLER_BYTES_MAX} bytes")

@@ -9,6 +9,7 @@ from leftfold import (
     Actor,
     ActorFailed,
     App,
+    BlockingClient,
     Command,
     Context,
     DefinitionError,
@@ -265,3 +266,35 @@ def test_a_simulation_gets_past_the_guard(allow, tmp_path):
 
     with pytest.raises(SimulationFailed, match="sprung"):
         simulate(App(actors=[Trap]), histories=5, determinism=False, directory=str(tmp_path))
+
+
+def test_an_override_cannot_drop_a_guard_unnoticed():
+    class Board(Actor[str], allow="users"):
+        @command(allow=lambda board: "admin")
+        def wipe(self) -> None: ...
+
+    with pytest.raises(DefinitionError, match=r"Wall\.wipe overrides a method that has `allow=`"):
+
+        class Wall(Board):
+            @command(web=True)
+            def wipe(self) -> None: ...
+
+    class Slate(Board):
+        @command(allow="users")
+        def wipe(self) -> None: ...
+
+    class Chalk(Slate):
+        def wipe(self) -> None: ...
+
+    Folded(App(actors=[Chalk])).at(Chalk, "a", caller="bob").wipe()
+
+
+def test_a_caller_that_is_not_a_string_is_refused():
+    class Purse(Actor[int], allow="owner"):
+        @command
+        def empty(self) -> None: ...
+
+    with pytest.raises(TypeError, match=r"`caller` is a str, .* not 7"):
+        Folded(App(actors=[Purse])).at(Purse, 7, caller=7).empty()
+    with pytest.raises(TypeError, match=r"`caller` is a str, .* not 7"):
+        BlockingClient(caller=7)
