@@ -51,8 +51,9 @@ class Collection(metaclass=_AcceptsValues):
         """Raise TypeError if a restore would give this value another behavior."""
         if cls.cls is deque and value.maxlen != cls.maxlen:
             raise TypeError(
-                f"its maxlen is {value.maxlen}, and its field's is {cls.maxlen}: use the same maxlen "
-                "in the field's default, or declare it as Annotated[deque[T], MaxLen(n)]"
+                f"its maxlen is {value.maxlen}, and its field's is {cls.maxlen}: create it with "
+                f"maxlen={cls.maxlen}, or set the field's maxlen in its default or with "
+                "Annotated[deque[T], MaxLen(n)]"
             )
         if cls.cls is defaultdict and not _is_alike(value.default_factory, cls.factory):
             raise TypeError(

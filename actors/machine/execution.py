@@ -55,7 +55,7 @@ from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, Route, decode_key, encode_body
 from . import lifetimes, strict_mode
 from .change_log import ChangeLog
-from .failures import Failure, Failures, stack_of
+from .failures import Failure, Failures, frames_of_the_app, stack_of
 from .self_test import check_interpreter
 from .targets import Target, Targets, from_clients
 from .witness import Witness
@@ -403,7 +403,7 @@ class Executor(ABC):
         name = (self._queries.get(id) or self.commands[id]).route.method.name
         text = f"{Code.RAISED} {name}: {describe_error(error)}"
         if self._rules.transactions and (stack := stack_of(error)):
-            file, line, _ = stack[-1]
+            file, line, _ = (frames_of_the_app(stack) or stack)[-1]
             text += f" (at {file_name(file)}:{line})"
         return self._text(Status.FAILED, text)
 

@@ -7,6 +7,7 @@ explain a reply that is requested again. Nothing here is state.
 """
 
 from collections import Counter, OrderedDict
+from collections.abc import Iterable
 from traceback import walk_tb
 
 from attrs import frozen
@@ -16,6 +17,7 @@ from ..protocol.slot_layout import HEADER, REPLY, SlotType, Status, reply_slot
 from ..schema.routes import ActorType, Key, decode_key
 
 RECENT_MAX = 4_096
+OWN_FOLDER = __file__.rpartition("machine")[0]
 FRAMES_MAX = 30
 OWN = __name__.removesuffix("failures")
 
@@ -28,6 +30,11 @@ def stack_of(error: BaseException) -> tuple[tuple[str, int, str], ...]:
         if not str(frame.f_globals.get("__name__")).startswith(OWN)
     ]
     return tuple(stack[-FRAMES_MAX:])
+
+
+def frames_of_the_app(stack: Iterable[tuple[str, int, str]]) -> list[tuple[str, int, str]]:
+    """Without those of leftfold's actor library, such as a lookup that refuses its arguments."""
+    return [frame for frame in stack if not frame[0].startswith(OWN_FOLDER)]
 
 
 @frozen

@@ -39,12 +39,11 @@ from ..transaction import shapes
 from ..transaction.hook_runs import HookRuns
 from . import strict_mode
 from .execution import CODES, FATAL, OK, Answer, Executor
-from .failures import Failure, stack_of
+from .failures import Failure, frames_of_the_app, stack_of
 from .targets import Target
 from .transaction_context import TransactionContext
 
 T = TypeVar("T")
-OWN_FOLDER = __file__.rpartition("machine")[0]
 
 
 class TransactionExecutor(Executor):
@@ -208,7 +207,7 @@ class TransactionExecutor(Executor):
             called = {function.rpartition(".")[2] for _, _, function in stack}
             names = [route.method.name for route in routes]
             name = next((name for name in names if name in called), " or ".join(names))
-            own = [frame for frame in stack if not frame[0].startswith(OWN_FOLDER)]
+            own = frames_of_the_app(stack)
             where = f" (at {file_name(own[-1][0])}:{own[-1][1]})" if own else ""
             return f"the migration {name} failed: {describe_error(error)}{where}"
         self.witness.migrated(self.context.position, routes)

@@ -9,17 +9,19 @@ The application is imported with its settings (actors/settings.py): the given on
 
 import difflib
 import importlib
-import inspect
 import sys
+import sysconfig
 import traceback
 from collections.abc import Mapping
 from pathlib import Path
+from types import FrameType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from attrs import define, frozen
+from attrs import frozen
 
 from ...actors import App
+from ...actors.app_warnings import NOT_THE_APP
 from ...actors.lazy_imports import import_own_modules
 from ...actors.schema.refusals import Refused, all_at_once
 from ...actors.settings import AppSettings, use_settings
@@ -28,11 +30,6 @@ from ..replica.settings_file import SettingsFile
 from .data_files import files_read
 
 EXAMPLE = "for example leftfold.actors.ledger:app"
-_LIBRARIES = (
-    *(f"{Path(__file__).parents[2] / name}/" for name in ("actors", "runtime")),
-    f"{Path(inspect.getfile(define)).parent}/",
-)
-"""The folders of the code that checks an app's classes: leftfold's own, and that of attrs."""
 _settings: list[tuple[App, AppSettings]] = []
 """For the Apps that have read settings. A module is imported once, so it reads them once."""
 
@@ -155,17 +152,23 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
 
 
 def _where(error: Exception) -> str:
-    """The error with the innermost line outside the import machinery."""
+    """The error with the innermost line of the app."""
     text = f"{type(error).__name__}: {' '.join(str(error).split())}".rstrip(".")
     if isinstance(error, SyntaxError):
         return text
-    frames = [
-        frame
-        for frame in traceback.extract_tb(error.__traceback__)
-        if not frame.filename.startswith("<frozen") and frame.filename != __file__
+    # Whether leftfold or the standard library raised it, the line to correct is in the app.
+    own = [
+        f"{frame.f_code.co_filename}:{line}"
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if _is_of_the_app(frame)
     ]
-    if not frames:
-        return text
-    # If a class breaks a rule, leftfold raises the error; the line to correct is in the app.
-    own = [frame for frame in frames if not frame.filename.startswith(_LIBRARIES)] or frames
-    return f"{text} ({own[-1].filename}:{own[-1].lineno})"
+    return f"{text} ({own[-1]})" if own else text
+
+
+def _is_of_the_app(frame: FrameType) -> bool:
+    file, package = frame.f_code.co_filename, str(frame.f_globals.get("__name__")).partition(".")[0]
+    if file.startswith("<"):  # Generated or frozen.
+        return False
+    if package in sys.stdlib_module_names:  # An app may have the name of a standard module.
+        return not file.startswith(sysconfig.get_path("stdlib"))
+    return package not in NOT_THE_APP

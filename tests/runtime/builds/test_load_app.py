@@ -28,6 +28,24 @@ def test_a_broken_rule_is_reported_at_the_line_of_the_app(tmp_path, monkeypatch,
     assert f"({source}:3)" in str(refused.value)
 
 
+@pytest.mark.parametrize("module", ["shelves", "mailbox"])
+@pytest.mark.parametrize(
+    "statement",
+    ["class Shelf(Actor[str], version=1): pass", "json.loads('{')", "Fraction(1, 0)"],
+)
+def test_an_error_is_never_placed_in_the_standard_library(tmp_path, monkeypatch, module, statement):
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.delitem(sys.modules, module, raising=False)
+    source = tmp_path / f"{module}.py"
+    imports = "import json; from fractions import Fraction; from leftfold import Actor"
+    source.write_text(f"{imports}\n{statement}\n")
+
+    with pytest.raises(OperatorError) as refused:
+        load_app(f"{module}:app", tmp_path)
+
+    assert f"({source}:2)" in str(refused.value)
+
+
 SEVERAL = """\
 from functools import cached_property
 from leftfold import Actor, App, command, event
