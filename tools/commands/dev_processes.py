@@ -20,7 +20,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from ..replicas.sidecar import Sidecar
 from ..replicas.web_sidecar import web_sidecar
-from .run_display import PROGRESS, Display
+from .run_display import Display
 
 ROUTINE_EVENTS = frozenset({"starting", "role", "draining", "snapshot", "stopped"})
 ROUTINE_NOTICE = re.compile(r"From entry \d+ on, build \S+ of the app is active")
@@ -58,14 +58,14 @@ class Processes:
     _replica: Sidecar | None = field(default=None, init=False)
     _web: Sidecar | None = field(default=None, init=False)
     _console: Sidecar | None = field(default=None, init=False)
-    _quiet_until_s: float = field(default=0.0, init=False)
     _notices: set[str] = field(factory=set[str], init=False)
     _showing: threading.Lock = field(factory=threading.Lock, init=False)
 
     def start(self) -> None:
         """Start the replica, and the web server once that is ready. If the log does not have the
         old sources, the saved code replays all of it."""
-        self._quiet_until_s = time.monotonic() + QUIET_S
+        self._display.recovery_began_s = None  # The last start may have failed.
+        self._display.quiet_until_s = time.monotonic() + QUIET_S
         address = ("--host", self.host, "--port", str(self.port))
         self._replica = Sidecar(
             ["run", self.app, f"--dir={self.directory}", *address, "--accept-build", "--unlisted"],
@@ -77,7 +77,7 @@ class Processes:
 
     def stop(self) -> None:
         """Stop the replica and the web server, and wait until they have exited."""
-        self._quiet_until_s = time.monotonic() + QUIET_S
+        self._display.quiet_until_s = time.monotonic() + QUIET_S
         replica, self._replica = self._replica, None
         for _ in range(2):  # A replica that has just become ready starts another web server.
             web, self._web = self._web, None
@@ -98,8 +98,6 @@ class Processes:
         return console is not None
 
     def _on_replica_event(self, event: str, fields: dict[str, Any]) -> None:
-        if event in PROGRESS and time.monotonic() < self._quiet_until_s:
-            return
         if event == "ready":
             host, self.port = fields["address"]
             if self.pages is not None and self._web is None:

@@ -40,6 +40,8 @@ class ProgressKind:
     def describe(self, done: int, of: int, rate: float, left_s: float | None) -> str:
         """The progress, rate and remaining time, as far as they are known."""
         size = self.size
+        if 0 < of < size:  # It would read "0 of 0".
+            return f"{self.label}."
         total = f" of {of / size:.0f}" if of else ""
         speed = f", {rate / size:.0f} {self.unit}/s" if rate else ""
         remaining = "" if left_s is None else f", {left_s:.0f} s left"
@@ -87,6 +89,8 @@ class Display:
     """The kind of event that the progress bar is showing."""
     recovery_began_s: float | None = field(default=None, init=False)
     last_plain_s: float = field(default=0.0, init=False)
+    quiet_until_s: float = field(default=0.0, init=False)
+    """Until then, neither progress nor the duration of a recovery is shown."""
 
     def print_json(self, event: str, fields: dict[str, Any], at_s: float) -> None:
         """Print one event of the supervisor as a JSON object."""
@@ -172,9 +176,9 @@ class Display:
         port_for_redis = record.get("resp_port")
         resp = f", for clients of Redis on port {port_for_redis}" if port_for_redis else ""
         replayed = ""
-        if self.recovery_began_s is not None:
-            seconds = time.monotonic() - self.recovery_began_s
-            replayed = f", after {seconds:.1f} s of recovery"
+        now_s, began_s, self.recovery_began_s = time.monotonic(), self.recovery_began_s, None
+        if began_s is not None and now_s >= self.quiet_until_s:
+            replayed = f", after {now_s - began_s:.1f} s of recovery"
         level = f"<{INFO}>" if self.stdout.journal else ""
         self.stdout.write_plain(
             f"{level}Ready on {host}:{port}{resp}, data in {self.directory}, "
@@ -227,6 +231,8 @@ class Display:
         if event != "snapshotting" and self.recovery_began_s is None:
             self.recovery_began_s = now_s
         done, of, rate = fields[kind.done], fields.get(kind.of, 0), fields.get("rate", 0.0)
+        if now_s < self.quiet_until_s:
+            return
         left_s = fields.get("left_s")
         if self.errors is None or not self.errors.is_terminal:
             if self.shown != event or now_s - self.last_plain_s >= PLAIN_PROGRESS_S:

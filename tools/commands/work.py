@@ -77,7 +77,7 @@ def work(
             async with resources:
                 await worker.run()
 
-        service.run(run, "{finished} effects finished.", lambda: {"finished": worker.finished})
+        service.run(run, "Effects finished: {finished}.", lambda: {"finished": worker.finished})
     return 0
 
 

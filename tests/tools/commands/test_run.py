@@ -354,6 +354,32 @@ def test_without_a_terminal_progress_is_printed_as_timestamped_lines(
     ]
 
 
+def test_each_recovery_is_timed_from_its_own_start(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    display = Display(tmp_path)
+    for began_s, ready_s in ((100, 105), (200, 204), (300, 301)):
+        display.quiet_until_s = began_s + 3
+        for now_s, event, fields in (
+            (began_s, "restoring", {"bytes": 0, "of": 900}),
+            (ready_s, "restoring", {"bytes": 900, "of": 900}),
+            (ready_s, "ready", {"address": ("127.0.0.1", 7700), "index": 9}),
+        ):
+            with monkeypatch.context() as patch:
+                patch.setattr("time.monotonic", lambda now_s=now_s: now_s)
+                display.observe(event, fields, 1_800_000_000.25)
+
+    output = capsys.readouterr()
+    assert [
+        line.partition("index 9")[2].partition(" (")[0] for line in output.out.splitlines()
+    ] == [
+        ", after 5.0 s of recovery",
+        ", after 4.0 s of recovery",
+        "",
+    ]
+    assert [line[25:] for line in output.err.splitlines()] == ["Restoring the snapshot."] * 2
+
+
 def test_an_overrun_during_replay_suggests_skip(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
