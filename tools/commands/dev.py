@@ -13,7 +13,6 @@ import os
 import select
 import subprocess
 import sys
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -27,6 +26,7 @@ from ...runtime.web.config import DEFAULT_WEB_PORT
 from ..history.answer_difference import outputs_text
 from ..history.log_reader import open_history
 from ..history.outputs import command_text
+from ..replicas.configured_app import default_app
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
@@ -83,7 +83,7 @@ def dev(
     watch = _watchfiles()
     root, directory = Path.cwd(), directory.resolve()
     tables = SettingsFile.find().tables
-    app = app or _configured_app(tables.get("run", {}))
+    app = app or default_app("dev")
     _check_sources(app, root)
     if web is None and "web" in tables:
         web = tables["web"].get("port", DEFAULT_WEB_PORT)
@@ -139,16 +139,6 @@ def _has_keyboard() -> bool:
         return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
     except (OSError, ValueError, AttributeError):
         return False
-
-
-def _configured_app(run_table: Mapping[str, Any]) -> str:
-    app = run_table.get("app")
-    if not isinstance(app, str):
-        raise OperatorError(
-            "Name the app, as in `leftfold dev shop:app`, or set `app` under [run] in "
-            "leftfold.toml. `leftfold new NAME` creates a project."
-        )
-    return app
 
 
 def _watchfiles() -> Any:

@@ -28,6 +28,7 @@ from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.supervisor.supervisor import read_status
+from ..replicas.configured_app import default_app
 from ..replicas.fix_sidecar import fix_sidecar
 from ..replicas.local_cluster import (
     CLUSTER_NAME,
@@ -55,7 +56,7 @@ LAST_LINE_BYTES_MAX = 2_000
 
 
 def up(
-    app: str,
+    app: str | None = None,
     /,
     *,
     replicas: Annotated[int, between(1, 9)] = 3,
@@ -76,7 +77,8 @@ def up(
     Parameters
     ----------
     app
-        The app as module:attribute. The current directory is searched first.
+        The app as module:attribute. The current directory is searched first. By default it is
+        `app` under `[run]` in leftfold.toml.
     replicas
         The size of a new cluster. An existing cluster keeps its size.
     directory
@@ -100,6 +102,7 @@ def up(
     json
         Print events and the state of all replicas as JSON lines on stdout.
     """
+    app = app or default_app("up")
     load_app(app)
     if (directory / CLUSTER_NAME).exists():
         layout = Layout.load(directory)

@@ -21,6 +21,17 @@ from ...runtime.replica.settings_file import SettingsFile, nearest
 from ...runtime.supervisor.supervisor import INHERITED
 
 
+def default_app(command: str) -> str:
+    """The app that leftfold.toml names, for a command that was given none. Raises OperatorError."""
+    app = SettingsFile.find().table("run").get("app")
+    if not isinstance(app, str):
+        raise OperatorError(
+            f"Name the app, as in `leftfold {command} shop:app`, or set `app` under [run] in "
+            "leftfold.toml. `leftfold new NAME` creates a project."
+        )
+    return app
+
+
 def configured_app(name: str, file: SettingsFile, *, strict: bool = True) -> tuple[App, list[str]]:
     """Return the App and any warnings about it. Raises OperatorError.
 

@@ -368,3 +368,16 @@ def test_a_learner_is_added_catches_up_is_promoted_and_votes(tmp_path: Path) -> 
             send_signal(layout.replicas[leader], signal.SIGCONT)
         joining.terminate()
         assert joining.wait(DEADLINE_S) == 0
+
+
+def test_the_app_defaults_to_the_one_in_the_config_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    assert call(["up"]) == 1
+    assert "as in `leftfold up shop:app`" in capsys.readouterr().err
+
+    (tmp_path / "leftfold.toml").write_text('[run]\napp = "unwritten:app"\n')
+    assert call(["up"]) == 1
+    assert "There is no module unwritten" in capsys.readouterr().err
