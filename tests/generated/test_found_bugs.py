@@ -11,6 +11,8 @@ from leftfold.actors.codec.json_input import from_plain
 from leftfold.runtime.client.codec import EventFilter
 from leftfold.runtime.protocol.client_frames import EventFrame
 from leftfold.tools.console import values
+from leftfold.tools.sql.actor_tables import actor_tables
+from leftfold.tools.sql.columns import Converter
 
 
 @state
@@ -93,3 +95,17 @@ def test_the_console_tells_the_classes_of_a_union_apart():
 
 def test_a_decimal_in_a_query_string_keeps_the_sign_of_zero():
     assert str(from_plain("-0", Decimal, strict=False)) == "-0"
+
+
+def test_sql_lists_fields_without_a_default_where_they_are_declared():
+    class Lot(Actor[str]):
+        cents: int = 0
+        owner: str
+
+        @command(creates=True)
+        def open(self, owner: str) -> None:
+            self.owner = owner
+
+    converter = Converter()
+    (table,) = actor_tables(App(actors=[Lot]), converter.names()).values()
+    assert table.load({}, converter).column_names == ["key", "cents", "owner"]

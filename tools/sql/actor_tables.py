@@ -14,6 +14,7 @@ from msgspec import inspect as info
 from msgspec.structs import replace
 
 from ...actors import App
+from ...actors.codec.records import field_names
 from ...actors.schema.routes import ActorType, decode_key
 from ...actors.table import Table
 from .columns import Converter, attribute, items_of, simplified
@@ -42,7 +43,7 @@ class ActorTable:
         label, needs, names = self.label, converter.needs, converter.names()
         kind = simplified(self.kind)
         fields = kind.fields if isinstance(kind, info.DataclassType) else ()
-        field_names = names.fields([declared.name for declared in fields], label)
+        column_names = names.fields([declared.name for declared in fields], label)
         rows: Sequence[Any] = list(actors.values())
         keys: Iterable[bytes] = actors
         item_keys: list[Any] = []
@@ -65,7 +66,7 @@ class ActorTable:
                 columns[name] = converter.column(name, self.item_key, item_keys, f"{label}.{name}")
         if self.path and not fields and needs.column("value"):
             columns["value"] = converter.column("value", kind, rows, f"{label}.value")
-        for name, declared in zip(field_names, fields, strict=True):
+        for name, declared in zip(column_names, fields, strict=True):
             if needs.column(name):
                 values = attribute(rows, declared.name)
                 columns[name] = converter.column(name, declared.type, values, f"{label}.{name}")
@@ -87,6 +88,9 @@ def actor_tables(app: App, names: Names) -> dict[str, ActorTable]:
     for actor in app.actor_types.values():
         kind = info.type_info(actor.cls)
         assert isinstance(kind, info.DataclassType)
+        # msgspec lists the fields without a default first.
+        fields = {declared.name: declared for declared in kind.fields}
+        kind = replace(kind, fields=tuple(fields[name] for name in field_names(actor.cls)))
         of_actors.append(ActorTable(actor, _without_dicts(kind, ())))
         dicts += [
             ActorTable(actor, dict_type.value_type, path, dict_type.key_type)

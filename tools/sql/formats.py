@@ -48,7 +48,7 @@ def as_strings(relation: DuckDBPyRelation, columns: list[Column]) -> DuckDBPyRel
 
     expressions: list[str] = []
     for number, (column, kind) in enumerate(zip(columns, relation.types, strict=True), 1):
-        value = mapped(f"#{number}", kind, _in_hexadecimal)
+        value = mapped(f"#{number}", kind, _in_hexadecimal, json_keys=True)
         # A cast omits the zero before the point if the type has no digits there.
         as_json = NESTED.fullmatch(column.type) or kind.id == "decimal"
         expressions.append(f"to_json({value})::varchar" if as_json else f"{value}::varchar")

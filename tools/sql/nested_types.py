@@ -17,8 +17,13 @@ def parts_of(kind: DuckDBPyType) -> list[tuple[str, DuckDBPyType]]:
     return children[:1] if kind.id == "array" else children
 
 
-def mapped(value: str, kind: DuckDBPyType, convert: Convert, depth: int = 0) -> str:
-    """The expression `value` with its scalars converted; unchanged if none of them needs that."""
+def mapped(
+    value: str, kind: DuckDBPyType, convert: Convert, depth: int = 0, *, json_keys: bool = False
+) -> str:
+    """The expression `value` with its scalars converted; unchanged if none of them needs that.
+
+    With `json_keys`, a map's keys that are not scalars become the text of their JSON.
+    """
     parts, item = parts_of(kind), f"item_{depth}"
     if not parts:
         return convert(value, kind)
@@ -28,9 +33,11 @@ def mapped(value: str, kind: DuckDBPyType, convert: Convert, depth: int = 0) -> 
         whole = item if kind.id == "map" else value
         sources = [f"struct_extract_at({whole}, {at + 1})" for at in range(len(parts))]
     converted = [
-        mapped(source, part, convert, depth + 1)
+        mapped(source, part, convert, depth + 1, json_keys=json_keys)
         for source, (_, part) in zip(sources, parts, strict=True)
     ]
+    if json_keys and kind.id == "map" and parts_of(parts[0][1]):
+        converted[0] = f"to_json({converted[0]})::varchar"
     if converted == sources:
         return value
     if kind.id in ("list", "array"):

@@ -53,6 +53,14 @@ def written(database, *columns, is_computed=False):
     return [*as_json[0].values()], as_csv[0], [*as_parquet[0].values()], notes
 
 
+def test_a_key_that_is_a_list_is_named_by_its_json(database):
+    value = {("a", "b, c"): 1, (): 2}
+
+    (as_json,), (as_csv,), _, _ = written(database, (dict[tuple[str, ...], int], value))
+
+    assert as_json == json.loads(as_csv) == {'["a","b, c"]': 1, "[]": 2}
+
+
 def test_every_scalar_type_has_a_column():
     assert {*CONVERTERS, "Decimal", "None"} == {row.name for row in SCALARS.values()}
 
