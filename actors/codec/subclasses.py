@@ -12,7 +12,10 @@ from .unions import UNTOUCHED
 
 def may_hold_subclasses(cls: type) -> bool:
     """Whether a class that this message's fields declare has a subclass."""
-    return any(map(type.__subclasses__, vars(cls).get("__record_types__", ())))
+    for record in cls.__dict__.get("__record_types__", ()):  # `any` would take twice as long.
+        if type.__subclasses__(record):
+            return True
+    return False
 
 
 def subclasses_in(message: object) -> Iterator[tuple[type, type]]:

@@ -418,8 +418,7 @@ class ContextOf:
 
 def _encode_and_warn(message: object) -> bytes:
     body = encode_body(message)
-    cls = type(message)
-    if "__record_types__" in cls.__dict__ and may_hold_subclasses(cls):
+    if may_hold_subclasses(type(message)):
         with suppress(RecursionError):  # A warning changes no result.
             warn_of_subclasses(message)
     return body

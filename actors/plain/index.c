@@ -51,7 +51,7 @@ static void flip_key(const struct index *self, uint8_t *key, size_t length, int 
 }
 
 /* The length of a value that needs no Python; 0: it does. */
-static size_t encode_field(unsigned int holds, PyObject *value, uint8_t bytes[SHORT_BYTES])
+static inline size_t encode_field(unsigned int holds, PyObject *value, uint8_t bytes[SHORT_BYTES])
 {
     unsigned int kind = kind_of(value) & holds;
     if (kind == HOLDS_INT) {
@@ -129,13 +129,13 @@ static PyObject *field_value(const struct index *self, PyObject *instance, Py_ss
 }
 
 /* What an actor is indexed by. NULL, without an exception, if one of the fields has no value yet. */
-static PyObject *new_value_of(const struct index *self, PyObject *instance)
+static inline PyObject *new_value_of(const struct index *self, PyObject *instance)
 {
+    if (self->fields_count == 1)
+        return Py_XNewRef(field_value(self, instance, 0));
     for (Py_ssize_t at = 0; at < self->fields_count; at++)
         if (!field_value(self, instance, at))
             return NULL;
-    if (self->fields_count == 1)
-        return Py_NewRef(field_value(self, instance, 0));
     PyObject *new_values = PyTuple_New(self->fields_count);
     for (Py_ssize_t at = 0; new_values && at < self->fields_count; at++)
         PyTuple_SetItem(new_values, at, Py_NewRef(field_value(self, instance, at)));
@@ -327,15 +327,18 @@ static int undo_update(struct change *change)
 
 /* The next index, from `*number` on, with the field that a change has written. There is none unless its actor is in the
  * state. `*field` is the field's position in that index. */
-static struct index *next_index(struct transaction *transaction, const struct change *change, Py_ssize_t *number, Py_ssize_t *field)
+static inline struct index *next_index(struct transaction *transaction, const struct change *change, Py_ssize_t *number,
+                                       Py_ssize_t *field)
 {
-    int is_actor = change->kind == &field_written && PyObject_TypeCheck(change->owner, actor_base_type);
+    int is_actor = *number >= 0 && change->kind == &field_written && PyObject_TypeCheck(change->owner, actor_base_type);
     const struct actors *actors = is_actor ? actors_of(transaction, change->owner) : NULL;
     while (actors && *number < Py_SIZE(actors->indexes)) {
         struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, (*number)++);
         for (*field = 0; *field < index->fields_count; ++*field) {
             if (index->offsets[*field] != (size_t)change->at)
                 continue;
+            if (*number == Py_SIZE(actors->indexes))
+                *number = -1; /* so that the next call ends at once */
             PyObject *key = key_of_actor(transaction, change->owner);
             return table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)) == change->owner ? index : NULL;
         }
@@ -344,10 +347,12 @@ static struct index *next_index(struct transaction *transaction, const struct ch
 }
 
 /* From the entry for `old`, which may be NULL, to the one for the actor as it is. */
-static int move_actor(struct transaction *transaction, struct index *index, PyObject *instance, PyObject *old, int may_defer)
+static inline int move_actor(struct transaction *transaction, struct index *index, PyObject *instance, PyObject *old, int may_defer)
 {
+    struct undo_log *log = &transaction->log;
     PyObject *key = key_of_actor(transaction, instance), *values[2] = {old, new_value_of(index, instance)};
-    int done = (values[1] || !PyErr_Occurred()) && (may_defer && !index->is_unique ? defer_move : apply_move)(&transaction->log, index, key, values);
+    int done = (values[1] || !PyErr_Occurred()) &&
+               (may_defer && !index->is_unique ? defer_move(log, index, key, values) : apply_move(log, index, key, values));
     Py_XDECREF(values[1]);
     return done;
 }

@@ -33,10 +33,11 @@ def release_locals(error: BaseException, is_debugged: bool) -> None:
 
 def _clear(entry: TracebackType | None, spares: bool) -> None:
     while entry is not None:
-        if not spares or _may_finalize(entry.tb_frame):
+        frame = entry.tb_frame  # Only once, since reading it calls the audit hooks.
+        if not spares or _may_finalize(frame):
             try:
-                entry.tb_frame.clear()
-                _ = entry.tb_frame.f_locals  # This updates the dict that `locals()` may have made.
+                frame.clear()
+                _ = frame.f_locals  # This updates the dict that `locals()` may have made.
             except RuntimeError:  # It is still running.
                 pass
         entry = entry.tb_next

@@ -130,7 +130,8 @@ static inline int needs_no_check(struct undo_log *log, PyObject *object, const s
     return declared && is_settled(declared->shape, value);
 }
 
-static inline int write_field(PyObject *object, const struct part *field, PyObject *old, PyObject *value)
+static inline __attribute__((always_inline)) int write_field(PyObject *object, const struct part *field, PyObject *old,
+                                                             PyObject *value)
 {
     struct undo_log *log = active_log;
     if (!old && !value) {
