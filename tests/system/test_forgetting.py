@@ -7,6 +7,7 @@ import random
 import re
 import shutil
 import tarfile
+import tempfile
 import time
 from pathlib import Path
 
@@ -35,12 +36,15 @@ MARKER = re.compile(rb"gone-[a-z]+")
 def markers_in(*directories: Path, key: Path | None = None) -> dict[str, set[str]]:
     """The deleted data in each file: as it is, decrypted, unpacked and decompressed."""
     while True:
-        with contextlib.suppress(FileNotFoundError, OperatorError):  # A file has just been removed.
-            files = [path for root in directories for path in root.rglob("*") if path.is_file()]
-            found = {str(path): set(MARKER.findall(readable(path, key))) for path in files}
-            return {
-                path: {*map(bytes.decode, markers)} for path, markers in found.items() if markers
-            }
+        # Reading takes longer than a file lives here, so all of them are linked first.
+        with tempfile.TemporaryDirectory(dir=directories[0].parent) as links:
+            with contextlib.suppress(FileNotFoundError, OperatorError):
+                files = [path for root in directories for path in root.rglob("*") if path.is_file()]
+                linked = {path: Path(links, str(path).replace("/", "_")[-200:]) for path in files}
+                for path, link in linked.items():
+                    link.hardlink_to(path)
+                found = {path: MARKER.findall(readable(link, key)) for path, link in linked.items()}
+                return {str(path): {*map(bytes.decode, one)} for path, one in found.items() if one}
 
 
 def readable(path: Path, key: Path | None) -> bytes:
@@ -177,14 +181,17 @@ def test_a_jump_of_the_clock_replaces_old_files_but_leaves_two_snapshots(tmp_pat
         assert "forgets after 14d: the oldest copy" in leftfold("status", data).stdout
 
     # The period is in the log, so these starts need no option. Each is an hour later.
-    for hour in range(2):
+    # A start's first snapshot may precede its sweep, so it takes three to replace both for certain.
+    for hour in range(3):
         with replica(data, APP, wall_offset_s=400 * DAY_S + 3_600 * hour) as running:
-            index = running.events("ready")[-1]["index"]
-            wait_until(lambda: running.events("snapshot")[-1]["index"] >= index, "a snapshot")  # noqa: B023
-            assert len([*data.glob("snapshots/*.lfs")]) == 2
+            wait_until(lambda: running.events("snapshot"), "a snapshot")
+            wait_slowly(
+                lambda: forgetting(data).get("kept_by") in ("log", "snapshot", "state"), "a sweep"
+            )
+            wait_until(lambda: len([*data.glob("snapshots/*.lfs")]) == 2, "two snapshots")
             if hour == 0:
                 assert forgetting(data)["overdue"], "the older snapshot is from before the jump"
-            else:
+            elif hour == 2:
                 wait_slowly(lambda: forgetting(data)["overdue"] is False, "it has caught up")
                 wait_slowly(
                     lambda: not markers_in(data), "no markers", lambda: str(markers_in(data))
@@ -198,16 +205,21 @@ def test_a_jump_of_the_clock_replaces_old_files_but_leaves_two_snapshots(tmp_pat
 
 def test_status_and_metrics_name_what_holds_forgetting_back(tmp_path: Path):
     def wait_for(keeper: str) -> str:
-        def is_named() -> bool:
-            status = forgetting(directory)
-            return status["overdue"] and status["kept_by"] == keeper
+        """A busy machine may name another cause for a moment, so all must agree in one attempt."""
 
-        wait_slowly(is_named, keeper, lambda: str(forgetting(directory)))
-        metrics = {family.name: family.samples for family in Collector(directory).collect()}
-        (age,), (limit,) = (metrics[f"leftfold_oldest_copy_{n}_seconds"] for n in ("age", "limit"))
-        assert age.labels == limit.labels == {"kept_by": keeper}
-        assert age.value > limit.value == 3
-        return leftfold("status", directory).stdout
+        def status_text() -> str | None:
+            status = forgetting(directory)
+            if not (status["overdue"] and status["kept_by"] == keeper):
+                return None
+            metrics = {family.name: family.samples for family in Collector(directory).collect()}
+            (age,), (limit,) = (
+                metrics[f"leftfold_oldest_copy_{n}_seconds"] for n in ("age", "limit")
+            )
+            text = leftfold("status", directory).stdout
+            is_named = age.labels == limit.labels == {"kept_by": keeper} and f"by: {keeper}" in text
+            return text if is_named and age.value > limit.value == 3 else None
+
+        return wait_slowly(status_text, keeper, lambda: str(forgetting(directory)))
 
     with cluster(tmp_path, APP, forget_after_s=3, **STEADY) as running:
         leader = running.leader()
