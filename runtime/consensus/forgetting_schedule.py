@@ -28,6 +28,8 @@ from ..replica.config import NS_PER_S
 from .log_compaction import LogCompaction
 
 SWEEP_NS_MAX = 300 * NS_PER_S
+JUMP_NS_MIN = NS_PER_S
+"""An idle leader sweeps only a few times a second, however short the period is."""
 SNAPSHOTS_PER_PERIOD = 8
 LATE_SHARE = 0.8
 """A file that reaches back further than this share of the period must go now."""
@@ -97,7 +99,8 @@ class ForgettingSchedule:
             copy.keeper is Keeper.LOG and copy.time_ns < late_ns for copy in files
         )
         # After a jump of log time, a snapshot is of use only once the next sweep is in it.
-        is_swept = now_ns - self.state.swept.time_ns <= 2 * self._sweep_interval_ns
+        gap_ns_max = max(2 * self._sweep_interval_ns, JUMP_NS_MIN)
+        is_swept = now_ns - self.state.swept.time_ns <= gap_ns_max
         if period_ns and may_snapshot and is_swept:
             useless_ns = min(late_ns, self.state.swept.oldest_ns)
             if any(copy.time_ns < useless_ns for copy in files):

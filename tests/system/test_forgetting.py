@@ -9,6 +9,7 @@ import shutil
 import tarfile
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -37,14 +38,16 @@ def markers_in(*directories: Path, key: Path | None = None) -> dict[str, set[str
     """The deleted data in each file: as it is, decrypted, unpacked and decompressed."""
     while True:
         # Reading takes longer than a file lives here, so all of them are linked first.
-        with tempfile.TemporaryDirectory(dir=directories[0].parent) as links:
-            with contextlib.suppress(FileNotFoundError, OperatorError):
-                files = [path for root in directories for path in root.rglob("*") if path.is_file()]
-                linked = {path: Path(links, str(path).replace("/", "_")[-200:]) for path in files}
-                for path, link in linked.items():
-                    link.hardlink_to(path)
-                found = {path: MARKER.findall(readable(link, key)) for path, link in linked.items()}
-                return {str(path): {*map(bytes.decode, one)} for path, one in found.items() if one}
+        with (
+            tempfile.TemporaryDirectory(dir=directories[0].parent) as links,
+            contextlib.suppress(FileNotFoundError, OperatorError),
+        ):
+            files = [path for root in directories for path in root.rglob("*") if path.is_file()]
+            linked = {path: Path(links, str(path).replace("/", "_")[-200:]) for path in files}
+            for path, link in linked.items():
+                link.hardlink_to(path)
+            found = {path: MARKER.findall(readable(link, key)) for path, link in linked.items()}
+            return {str(path): {*map(bytes.decode, one)} for path, one in found.items() if one}
 
 
 def readable(path: Path, key: Path | None) -> bytes:
@@ -180,18 +183,19 @@ def test_a_jump_of_the_clock_replaces_old_files_but_leaves_two_snapshots(tmp_pat
         assert "event" in places_in(markers_in(data))
         assert "forgets after 14d: the oldest copy" in leftfold("status", data).stdout
 
-    # The period is in the log, so these starts need no option. Each is an hour later.
-    # A start's first snapshot may precede its sweep, so it takes three to replace both for certain.
-    for hour in range(3):
-        with replica(data, APP, wall_offset_s=400 * DAY_S + 3_600 * hour) as running:
-            wait_until(lambda: running.events("snapshot"), "a snapshot")
-            wait_slowly(
-                lambda: forgetting(data).get("kept_by") in ("log", "snapshot", "state"), "a sweep"
-            )
+    def is_swept_and_stored(running) -> bool:
+        """A start's first snapshot may precede its sweep. Then another follows."""
+        is_swept = forgetting(data).get("kept_by") in ("log", "snapshot", "state")
+        return is_swept and running.events("snapshot")[-1]["index"] == running.status()["applied"]
+
+    # The period is in the log, so these starts need no option. The second is two days later.
+    for days in (400, 402):
+        with replica(data, APP, wall_offset_s=days * DAY_S) as running:
+            wait_slowly(partial(is_swept_and_stored, running), "a snapshot after a sweep")
             wait_until(lambda: len([*data.glob("snapshots/*.lfs")]) == 2, "two snapshots")
-            if hour == 0:
+            if days == 400:
                 assert forgetting(data)["overdue"], "the older snapshot is from before the jump"
-            elif hour == 2:
+            else:
                 wait_slowly(lambda: forgetting(data)["overdue"] is False, "it has caught up")
                 wait_slowly(
                     lambda: not markers_in(data), "no markers", lambda: str(markers_in(data))
@@ -199,7 +203,7 @@ def test_a_jump_of_the_clock_replaces_old_files_but_leaves_two_snapshots(tmp_pat
                 with BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client:
                     assert_intact(client, data)
 
-    with replica(data, APP, wall_offset_s=401 * DAY_S, forget_after_s=0):
+    with replica(data, APP, wall_offset_s=403 * DAY_S, forget_after_s=0):
         wait_until(lambda: ask_replica(data)["forgetting"] is None, "the end of forgetting")
 
 
