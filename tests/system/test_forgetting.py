@@ -186,7 +186,8 @@ def test_a_jump_of_the_clock_replaces_old_files_but_leaves_two_snapshots(tmp_pat
     def is_swept_and_stored(running) -> bool:
         """A start's first snapshot may precede its sweep. Then another follows."""
         is_swept = forgetting(data).get("kept_by") in ("log", "snapshot", "state")
-        return is_swept and running.events("snapshot")[-1]["index"] == ask_replica(data)["applied"]
+        applied = read_metric(data, "consensus", "applied_index")
+        return is_swept and running.events("snapshot")[-1]["index"] == applied
 
     # The period is in the log, so these starts need no option. The second is two days later.
     for days in (400, 402):
