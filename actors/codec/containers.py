@@ -119,7 +119,10 @@ def described(info: inspect.Type) -> inspect.Type:
     if isinstance(info, inspect.NamedTupleType):
         return NamedTupleType(tuple(field.type for field in info.fields), info.cls, info.fields)
     if isinstance(info, inspect.TypedDictType):
-        return TypedDictType(info.cls, info.fields)
+        # msgspec sorts them by name, and a page would send them in that order.
+        names = list(info.cls.__annotations__)
+        fields = sorted(info.fields, key=lambda field: names.index(field.name))
+        return TypedDictType(info.cls, tuple(fields))
     if not (isinstance(info, inspect.CustomType) and is_collection(info.cls)):
         return info
     collection = cast(type[Collection], info.cls)

@@ -3,11 +3,15 @@
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isnan, nan
+from typing import TypedDict
 from uuid import UUID
+
+from msgspec.inspect import type_info
 
 from leftfold import Actor, App, Effect, Folded, GaveUp, command, effect, event, on_result, state
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_input import from_plain
+from leftfold.actors.codec.unions import expanded
 from leftfold.runtime.client.codec import EventFilter
 from leftfold.runtime.protocol.client_frames import EventFrame
 from leftfold.tools.console import values
@@ -109,3 +113,13 @@ def test_sql_lists_fields_without_a_default_where_they_are_declared():
     converter = Converter()
     (table,) = actor_tables(App(actors=[Lot]), converter.names()).values()
     assert table.load({}, converter).column_names == ["key", "cents", "owner"]
+
+
+def test_the_keys_of_a_typed_dict_are_described_in_their_declared_order():
+    class Sized(TypedDict):
+        width: int
+
+    class Box(Sized, total=False):
+        height: int
+
+    assert [field.name for field in expanded(type_info(Box)).fields] == ["width", "height"]
