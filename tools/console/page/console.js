@@ -169,9 +169,9 @@ function stepRow(step, isWide) {
     h("span.fixed.mono.dim.position", {}, step.position),
     isWide && h("span.fixed.dim.time", {}, time(step.time_ms).slice(11, 19)),
     isWide && h("span.caller", { title: step.caller ?? "" }, step.caller ?? h("span.dim", {}, "–")),
-    (isWide || step.key !== state.key) && h("span.actor", {}, h("span.dim", {}, `${step.actor} `), step.key),
-    h("span.grow.mono", {}, step.text),
-    !isWide && step.caller && h("span.dim.caller", {}, step.caller),
+    (isWide || step.key !== state.key) && h("span.actor", {},
+      (isWide || step.actor !== state.actor) && h("span.dim", {}, `${step.actor} `), step.key),
+    h("span.grow.mono", {}, !isWide && step.text.startsWith(`${step.actor}.`) ? step.text.slice(step.actor.length + 1) : step.text),
     ARRIVALS[step.via] && h("span.fixed.dim", {}, ARRIVALS[step.via]),
     step.status !== "OK" && badge(step.status));
   row.dataset.step = step.step;
