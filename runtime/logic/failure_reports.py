@@ -8,6 +8,7 @@ logic process, and exclude replayed entries. `replica.json` holds the last repor
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from time import monotonic_ns
 from traceback import format_list
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,6 @@ from attrs import define, field
 from ...actors.app_warnings import Listener
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.protocol.plain_text import one_line
-from ...shm import monotonic_ns
 from ..replica.reporting import reporting
 
 if TYPE_CHECKING:

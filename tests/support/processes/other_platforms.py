@@ -20,7 +20,15 @@ from leftfold.tools.deployment.pythons import find_python, supported_versions
 
 OLDEST = supported_versions()[0]
 ARM_LIBRARIES = Path("/usr/aarch64-linux-gnu")
-FOR_TESTS = ("pytest", "pytest-timeout", "hypothesis", "freezegun", "mpmath", "colorama")
+FOR_TESTS = (
+    "pytest",
+    "pytest-timeout",
+    "hypothesis",
+    "freezegun",
+    "mpmath",
+    "colorama",
+    "pydantic",
+)
 
 
 @frozen
