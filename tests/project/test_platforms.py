@@ -28,6 +28,8 @@ NEED_LINUX = {
     "machine/test_handler_times.py": "reads shared memory",
     "protocol/test_plain_text.py": "tests a replica's reports",
     "schema/test_newer_syntax.py": "loads builds as a replica does",
+    "schema/test_constraints.py": "needs pydantic, whose library Wine 8 cannot load",
+    "test_app_warnings.py::test_the_reference_lists": "walks symbolic links",
     "test_everyday_types.py": "imports the web server",
     "determinism/test_handler_calls.py::test_tracers_signals": "needs POSIX signals",
     "determinism/test_handler_calls.py::test_intercepted_functions_are_still": "needs dir_fd",

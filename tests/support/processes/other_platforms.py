@@ -27,7 +27,7 @@ FOR_TESTS = (
     "freezegun",
     "mpmath",
     "colorama",
-    "pydantic",
+    "annotated-types",
 )
 
 
