@@ -50,7 +50,7 @@ def _find(value: Any) -> tuple[str, float | Decimal] | None:
     if is_record(cls) or hasattr(cls, "_field_defaults"):  # A NamedTuple.
         for name in _checked_fields(cls):
             found = _find(held := getattr(value, name))
-            if found and repr(held) != repr(_default(cls, name)):
+            if found and not _is_same(held, _default(cls, name)):
                 return f".{name}{found[0]}", found[1]
         return None
     parts: Iterable[object] = ()
@@ -66,6 +66,14 @@ def _is_extreme(number: float | Decimal) -> bool:
         return not math.isfinite(number)
     exponent = number.as_tuple().exponent
     return isinstance(exponent, str) or exponent < -EXPONENT_MAX or number.adjusted() > EXPONENT_MAX
+
+
+def _is_same(value: object, default: object) -> bool:
+    """By their text, since NaN does not equal itself."""
+    try:
+        return repr(value) == repr(default)
+    except ValueError:  # Python refuses to print an integer of thousands of digits.
+        return False
 
 
 def _default(cls: type, name: str) -> object:

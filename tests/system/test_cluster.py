@@ -268,30 +268,25 @@ def take_snapshot(running: Cluster, id: int) -> None:
 
 
 @pytest.mark.campaign
-def test_each_replica_may_have_its_own_election_timeout(tmp_path: Path) -> None:
-    """This lets a test decide which replica leads."""
+@pytest.mark.parametrize("chosen", [2, 3])
+def test_each_replica_may_have_its_own_election_timeout(tmp_path: Path, chosen: int) -> None:
+    """This lets a test decide which replica leads a new cluster. After a restart it cannot, since
+    a replica then waits only for the random part of its timeout."""
     running = Cluster(tmp_path)
-    seen: set[tuple[int, int]] = set()
 
-    def new_leaders() -> set[tuple[int, int]]:
+    def leaders() -> set[tuple[int, int]]:
         return {
             (role["term"], id)
             for id, member in running.replicas.items()
             for role in member.events("role")
             if role["role"] == "leader"
-        } - seen
+        }
 
     try:
-        for chosen in (2, 3):
-            for id in running.initial_members:
-                running.start(id, election_ms=2_000 if id == chosen else 30_000)
-            # Only the first counts: on a busy machine, a leader may step down again.
-            assert min(wait_until(new_leaders, "a leader", running.output))[1] == chosen
-            running.wait_ready()
-            running.agree()  # With an empty log, a replica would need every initial member's vote.
-            for id in running.initial_members:
-                running.kill(id)
-            seen |= new_leaders()
+        for id in running.initial_members:
+            running.start(id, election_ms=2_000 if id == chosen else 30_000)
+        # Only the first counts: on a busy machine, a leader may step down again.
+        assert min(wait_until(leaders, "a leader", running.output))[1] == chosen
     finally:
         running.end()
 

@@ -119,7 +119,7 @@ def test_a_simulation_makes_up_such_keys():
             raise OverflowError(self.key[0].name)
 
     with pytest.raises(Exception, match=r"OverflowError: (BUY|SELL)"):
-        simulate(App(actors=[Full]))
+        simulate(App(actors=[Full]), determinism=False)
 
 
 @pytest.mark.parametrize("hint", [tuple[float, str], tuple[str, ...], Enum("Number", "ONE")])

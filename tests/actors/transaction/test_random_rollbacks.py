@@ -16,7 +16,8 @@ from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, Status
 from leftfold.actors.schema.routes import NO_KEY, encode_body
 from leftfold.actors.testing import slots_of
 
-pytestmark = pytest.mark.filterwarnings("ignore:W101")  # The handlers share objects on purpose.
+# The handlers share objects, reject timers and lose writes on purpose.
+pytestmark = pytest.mark.filterwarnings("ignore:W101", "ignore:W202", "ignore:W203", "ignore:W204")
 
 
 def actors_of(machine):
@@ -69,7 +70,6 @@ def run_commands(seed, count):
 
 
 @pytest.mark.parametrize("seed", seeds(1, 2))
-@pytest.mark.filterwarnings("ignore:W202", "ignore:W203", "ignore:W204")
 def test_a_failed_command_or_call_leaves_nothing_behind(seed):
     run_commands(seed, int(os.environ.get("LEFTFOLD_COMMANDS", "500")))
 

@@ -138,6 +138,7 @@ def test_an_extreme_number_is_refused_at_any_depth_unless_its_field_asks_for_it(
         assert extreme_number(Put(holding(fine))) is None
         assert extreme_number(Asking(holding(number))) is None
     assert extreme_number(app_of({"limit": kind}, limit=number)[1]()) is None
+    assert extreme_number(app_of({"pair": tuple[int, kind]})[1]((10**5000, number)))
 
 
 class Reading(NamedTuple):

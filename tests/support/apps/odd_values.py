@@ -2,15 +2,16 @@
 
 from dataclasses import dataclass
 from datetime import timedelta
+from typing import Annotated
 from uuid import UUID
 
-from leftfold import Actor, App, command, event, query, timer
+from leftfold import Actor, App, Unbounded, command, event, query, timer
 
 
 @dataclass(frozen=True)
 class Odd:
     cells: dict[tuple[int, int], bytes]
-    ratio: float
+    ratio: Annotated[float, Unbounded]
     huge: int
 
 
