@@ -81,9 +81,9 @@ def test_rollbacks_hold_as_the_state_grows(seed):
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("first_seed", range(100, 100 + rounds(200), 10))
+@pytest.mark.parametrize("first_seed", range(100, 100 + rounds(200), 5))
 def test_rollbacks_hold_for_a_hundred_thousand_commands(first_seed):
     """Uses many short histories, because the state keeps growing and is encoded several times per
     command."""
-    for seed in range(first_seed, first_seed + 10):
+    for seed in range(first_seed, first_seed + 5):
         run_commands(seed, 500)
