@@ -226,10 +226,14 @@ class BlockingClient(ClusterClient):
         """Send a request, and wait until it is settled or overdue."""
         turns, deadline = self._one_thread(), self._deadline(deadline_s)
         request = self._request(key, message, is_query)
-        joins = self._in_step  # Another thread that waits for its own reply may send this too.
+
+        def join() -> None:
+            """Let whichever thread uses the connection next send this request too."""
+            self._waiting.add(request)
+            self.session.defer(request)
 
         def in_turn() -> None:
-            if joins:
+            if request in self._waiting:
                 self._waiting.discard(request)
                 self.session.admit()
             else:
@@ -238,10 +242,7 @@ class BlockingClient(ClusterClient):
 
         try:
             try:
-                if joins:
-                    self._waiting.add(request)
-                    self.session.defer(request)
-                turns.run(in_turn, deadline, _nothing, lambda: request.settled)
+                turns.run(in_turn, deadline, _nothing, lambda: request.settled, join)
             finally:
                 if not request.number:  # From here on, no other thread may send it.
                     self.session.retract(request)

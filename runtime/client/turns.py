@@ -33,12 +33,16 @@ class Turns:
         deadline: float = inf,
         otherwise: Callable[[], U] = _unreachable,
         is_done: Callable[[], bool] = _never,
+        before_waiting: Callable[[], object] = _never,
     ) -> T | U:
         """Call `action` in this thread's turn. If the deadline comes first, or `is_done` says that
-        the turn is no longer needed, call `otherwise` without the lock."""
+        the turn is no longer needed, call `otherwise` without the lock. `before_waiting` is called
+        once if it is another thread's turn."""
         lock = self._lock
         try:  # The lock is taken inside, since a signal handler may raise as soon as it is held.
             is_held = lock.acquire(False)
+            if not is_held:
+                before_waiting()
             while not is_held:
                 left_s = deadline - time.monotonic()
                 if left_s <= 0 or is_done():

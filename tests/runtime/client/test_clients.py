@@ -13,6 +13,7 @@ import sys
 import threading
 import warnings
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -23,7 +24,7 @@ from cells import Cell, Look, Swapped, Value, Write, Written
 from cells import app as cells_app
 from faults.cutting_proxy import CuttingProxy
 from harnesses.gateway_thread import Fold, RunningGateway, until
-from patience import events_until_silence
+from patience import assert_times_out, events_until_silence
 
 from leftfold.actors import Command, Rejected, message
 from leftfold.actors.ledger import BalanceOf, Deposit, Transfer, Withdraw, app
@@ -406,8 +407,12 @@ def test_an_alarm_ends_ask_many(served: RunningGateway) -> None:
     def ring(number: int, frame: object) -> None:
         raise Alarm
 
+    def send_signal() -> None:
+        until(lambda: client.session.unanswered == WINDOW, "the window is full")
+        os.kill(os.getpid(), signal.SIGUSR1)
+
     before = signal.signal(signal.SIGUSR1, ring)
-    timer = threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGUSR1))
+    timer = threading.Thread(target=send_signal)
     try:
         with BlockingClient(served.host, served.port) as client:
             served.frozen.set()
@@ -436,8 +441,25 @@ def test_threads_may_share_a_blocking_client(served: RunningGateway) -> None:
         for thread in threads:
             thread.join()
     assert all(balances == list(range(1, 101)) for balances in by_account.values())
-    assert isinstance(served.backend, Fold)
-    assert served.backend.index < 800, "no two commands were sent together"
+
+
+def test_the_next_turn_sends_the_commands_of_all_waiting_threads(served: RunningGateway) -> None:
+    """They arrive while the lock is taken but the socket is idle, as between two turns."""
+    with BlockingClient(served.host, served.port) as client, ThreadPoolExecutor(8) as pool:
+
+        def line_up() -> list[Any]:
+            asked = [pool.submit(client.ask, "bank", Deposit("alice", 1)) for _ in range(8)]
+            until(lambda: len(client.session.waiting()) == 8, "all threads wait for a turn")
+            return asked
+
+        served.frozen.set()
+        asked = client._turns.run(line_up)
+        until(
+            lambda: sum(request.in_flight for request in client.session.waiting()) == 8,
+            "all commands are sent before one is answered",
+        )
+        served.frozen.clear()
+        assert sorted(each.result().cents for each in asked) == list(range(1, 9))
 
 
 def test_threads_may_ask_while_another_waits_for_events(cells: RunningGateway) -> None:
@@ -881,15 +903,19 @@ def test_a_client_skips_an_invalid_host_name(served: RunningGateway) -> None:
     async def run() -> None:
         async with Client.connect(addresses) as client:
             assert (await client.ask("bank", Deposit("alice", 1))).cents == 1
-        with pytest.raises(Disconnected, match="this is not a valid host name"):
-            async with Client.connect(addresses[:1], connect_s=0.2):
-                pass
+
+    async def open_invalid(connect_s: float) -> None:
+        async with Client.connect(addresses[:1], connect_s=connect_s):
+            pass
 
     asyncio.run(run())
     with BlockingClient.connect(addresses) as client:
         assert client.ask("bank", Deposit("alice", 1)).cents == 2
-    with pytest.raises(Disconnected, match="this is not a valid host name"):
-        BlockingClient.connect(addresses[:1], connect_s=0.2).__enter__()
+    for attempt in (
+        lambda limit_s: asyncio.run(open_invalid(limit_s)),
+        lambda limit_s: BlockingClient.connect(addresses[:1], connect_s=limit_s).__enter__(),
+    ):
+        assert_times_out(attempt, Disconnected, "this is not a valid host name")
 
 
 def test_a_client_with_many_large_replies_acknowledges_them_and_continues() -> None:

@@ -193,8 +193,9 @@ class RunningGateway:
     def _answer(self) -> None:
         ends = (self.ingress, self.egress)
         while not self._stopped.is_set():
-            run = b"" if self.frozen.is_set() else self.ingress.peek_bytes(64 * 1024)
-            if not run:
+            run = self.ingress.peek_bytes(64 * 1024)
+            # Checked after the read, so that nothing sent after `frozen.set()` is answered.
+            if not run or self.frozen.is_set():
                 self._bell.wait(ends, 0, WAIT_NS) if not self.frozen.is_set() else time.sleep(0.001)
                 continue
             self.write(self.backend.answer(slots_of(run)))
