@@ -7,11 +7,13 @@ Encoding a field after every command must not cost more than the command, so a f
 beyond FIELD_BYTES_MAX is no longer recorded; checkpoints answer for it.
 """
 
+import gc
 import sqlite3
 import sys
 import time
 from collections.abc import Container, Iterable
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -39,10 +41,12 @@ from .values import ABSENT, fingerprint, label_of, text_of
 
 FIELD_BYTES_MAX = 1_024
 ROWS_PER_COMMIT = 20_000
+ROWS_PER_INSERT = 200
 POLL_S = 0.25
 IDLE_FACTOR = 10
 """Opening a log reads all of it, so the indexer sleeps this many times as long in between."""
 EXIT_LOG_REWRITTEN = 4
+REJECTED = Status.REJECTED.name
 KINDS = {
     Via.TIMER: "timer",
     Via.SCHEDULE: "timer",
@@ -236,7 +240,7 @@ class Indexer:
         outcome = step.reason if step.reply is None else step.reply[1]
         if step.rejection is not None:
             outcome = f"{step.reason} [{rejection_text(step.rejection)}]"
-        if step.status == Status.REJECTED.name and KINDS.get(step.via) in ("timer", "effect"):
+        if step.status == REJECTED and KINDS.get(step.via) in ("timer", "effect"):
             outcome = f"dropped: {outcome!s}"
         kind, actor = KINDS.get(step.via, "command"), step.actor or ""
         row = kind, name, actor, step.key_text, step.caller, step.status, step.body, outcome
@@ -282,12 +286,8 @@ class Indexer:
             database.execute("pragma synchronous = off")
             database.execute("pragma cache_size = -65536")
             for table, rows in self._rows.items():
-                if rows:
-                    placeholders = ", ".join("?" * len(rows[0]))
-                    database.executemany(
-                        f"insert or ignore into {table} values ({placeholders})", rows
-                    )
-                    rows.clear()
+                _insert(database, table, rows)
+                rows.clear()
             database.execute("delete from checkpoints")
             steps = [(step,) for step in self.checkpoints.pids]
             database.executemany("insert into checkpoints values (?)", steps)
@@ -300,6 +300,15 @@ class Indexer:
                 "warning": self._warning or self.machine.known_difference,
             }
             _write_metadata(database, metadata.items())
+
+
+def _insert(database: sqlite3.Connection, table: str, rows: list[tuple[Any, ...]]) -> None:
+    """Many rows for each statement, since running one costs more than storing a row."""
+    for first in range(0, len(rows), ROWS_PER_INSERT):
+        some = rows[first : first + ROWS_PER_INSERT]
+        placeholders = ", ".join([f"({', '.join('?' * len(some[0]))})"] * len(some))
+        values = [*chain.from_iterable(some)]
+        database.execute(f"insert or ignore into {table} values {placeholders}", values)
 
 
 def _write_metadata(database: sqlite3.Connection, metadata: Iterable[tuple[str, object]]) -> None:
@@ -340,6 +349,8 @@ def main() -> int:
     """Index until the parent exits. A failure is recorded in the index, where the page finds it."""
     directory, work, app, parent, *flags = sys.argv[1:]
     die_with_parent(int(parent))
+    gc.freeze()
+    gc.set_threshold(1_000_000)  # Rows hold no cycles, and each collection would visit them.
     try:
         return _index_forever(
             Path(directory), Path(work), None if app == FROM_LOG else app, as_json="--json" in flags

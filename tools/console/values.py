@@ -14,10 +14,10 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from ...actors.codec.integers import decode_untyped, encode
+from ...actors.codec.integers import decode_untyped, encode, encode_64_bits
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.set_order import in_order
-from ...actors.codec.unions import TAG, tag_of, tagged
+from ...actors.codec.unions import TAG, UNTOUCHED, tag_of, tagged
 from ...actors.simulation.source import fields_of, is_record
 
 Row = dict[str, Any]
@@ -99,6 +99,11 @@ def fingerprint(value: object) -> bytes:
     if value is ABSENT:
         return b""
     try:
+        if type(value) in UNTOUCHED:  # Most fields, which need no search for sets and unions.
+            try:
+                return encode_64_bits(value)
+            except OverflowError:
+                pass
         return encode(tagged([value])[0])  # The value itself may be the member of a union.
     except (TypeError, ValueError, RecursionError):  # A quarantined actor may hold anything.
         return encode(repr(to_plain(value, STATE)))

@@ -27,7 +27,7 @@ from ...actors.machine_state.wills import OnBehalf
 from ...actors.post import EncodedCommand, Returned, by_id
 from ...actors.protocol.failure import encoded_text
 from ...actors.protocol.rejection import reason_in
-from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
+from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, EntryKind, SlotType, Status
 from ...actors.protocol.system_requests import (
     REQUESTS,
     SYSTEM,
@@ -39,7 +39,7 @@ from ...actors.protocol.system_requests import (
 from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ...actors.rejections import describe_rejection, encode_rejection
 from ...actors.schema.routes import Route, decode_key
-from ...runtime.protocol.slots import EntryHeader, slots_of
+from ...runtime.protocol.slots import EntryHeader
 from .decoding import Line, actor_name, fields_of
 from .outputs import ANSWERED
 
@@ -109,8 +109,10 @@ class Step:
     def key_text(self) -> str:
         """Its actor's key. Bytes, and what is no key of that actor type, are in hexadecimal."""
         if self.route is not None and self.route.actor.key is not bytes:
-            with suppress(ValueError):
+            try:
                 return str(decode_key(self.route.actor.key, self.key))
+            except ValueError:
+                pass
         return self.key.hex()
 
     def fields(self, app: App) -> Line | None:
@@ -141,7 +143,7 @@ class Steps(Witness):
     def of(self, entry: EntryHeader, body: memoryview, egress: bytes | bytearray) -> list[Step]:
         """The steps of the entry that the machine has just applied, given its outputs."""
         if entry.kind == EntryKind.COMMANDS:
-            steps = list(self._commands(entry.index, body, egress))
+            steps = list(self._commands(entry.index, bytes(body), bytes(egress)))
         else:
             steps = list(self._seen.values())
             if len(self._callers) > len(self.machine.state.sessions) + CALLERS_SLACK:
@@ -218,40 +220,50 @@ class Steps(Witness):
 
     # What the slots and their replies say
 
-    def _commands(self, index: int, body: memoryview, egress: bytes | bytearray) -> Iterator[Step]:
-        app = self.machine.app
-        replies = (slot for kind, _, slot in slots_of(memoryview(egress)) if kind == SlotType.REPLY)
-        for ordinal, (kind, id, slot) in enumerate(slots_of(body)):
-            if kind not in ANSWERED:
+    def _commands(self, index: int, body: bytes, egress: bytes) -> Iterator[Step]:
+        """This runs for each command of a log, so it walks the slots itself, and compares plain
+        integers: looking up a member of an enum costs as much as unpacking a slot."""
+        routes, callers = self.machine.app.commands, self._callers
+        read_command, command_bytes = COMMAND.unpack_from, COMMAND.size
+        read_reply, reply_bytes = REPLY.unpack_from, REPLY.size
+        command_type, reply_type, ok = int(SlotType.COMMAND), int(SlotType.REPLY), int(Status.OK)
+        client, ordinal, at, reply_at = Via.CLIENT, -1, 0, 0
+        while at < len(body):
+            length, kind, id, session, request, _, key_bytes, version = read_command(body, at)
+            content = body[at + command_bytes : at + length]
+            ordinal, at = ordinal + 1, at + (length + 7 & ~7)
+            if kind != command_type and kind not in ANSWERED:
                 continue
-            reply = next(replies)
-            _, _, reply_id, _, _, first_index, first, status, reply_version = REPLY.unpack_from(
-                reply
+            while egress[reply_at + 4] != reply_type:  # Its events come first.
+                reply_at += HEADER.unpack_from(egress, reply_at)[0] + 7 & ~7
+            length, _, reply_id, _, _, first_index, first, status, reply_version = read_reply(
+                egress, reply_at
             )
-            _, _, _, session, request, _, key_bytes, version = COMMAND.unpack_from(slot)
-            content = bytes(slot[COMMAND.size :])
-            if kind == SlotType.OPEN and status == Status.OK:
-                self._callers[session] = content.decode(errors="replace") or None
-            elif kind == SlotType.CLOSE:
-                self._callers.pop(session, None)
-            if kind != SlotType.COMMAND:
+            answer = reply_id, egress[reply_at + reply_bytes : reply_at + length], reply_version
+            reply_at += length + 7 & ~7
+            if kind != command_type:
+                if kind == SlotType.CLOSE:
+                    callers.pop(session, None)
+                elif status == ok:
+                    callers[session] = content.decode(errors="replace") or None
                 continue
-            route, position = app.commands.get(id), (index, ordinal)
+            route = routes.get(id)
             name = "" if route is None else route.message.__name__
-            key, content = content[:key_bytes], content[key_bytes:]
-            step = Step(Via.CLIENT, route, name, id, version, key, content)
-            answer = reply_id, bytes(reply[REPLY.size :]), reply_version
-            if status == Status.ANSWER_FORGOTTEN:
+            step = Step(client, route, name, id, version, content[:key_bytes], content[key_bytes:])
+            is_first = first == ordinal and first_index == index
+            if is_first and status == ok:
+                step.reply = answer
+            elif status == Status.ANSWER_FORGOTTEN:
                 step.status, step.reason = DUPLICATE, "a retry of a command that was answered"
-            elif (first_index, first) != position:
+            elif is_first:
+                self._conclude(step, (index, ordinal), status, answer)
+            else:
                 step.status = DUPLICATE
                 step.reason = f"a retry, answered with the reply of {first_index}.{first}"
-            else:
-                self._conclude(step, position, status, answer)
             if id == SYSTEM:
                 step = self._unwrapped(step, ordinal)
             step.ordinal, step.session, step.request = ordinal, session, request
-            step.caller = self._callers.get(session)
+            step.caller = callers.get(session)
             yield step
 
     def _conclude(

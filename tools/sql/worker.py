@@ -174,7 +174,7 @@ class Loader:
         # Snapshots hold whole entries, so a position within an entry needs the state before it.
         first = self._first() if tables else index + (ordinal is None)
         machine = fold(history, builds.app, first - 1, load=builds.load)
-        recorder, warning = Recorder(machine, tables, self.needs), None
+        recorder, warning = Recorder(machine, tables), None
         with progress("replaying", index - first + 1, "entries") as advance:
             for entry, body in entries_between(history, first, index, ordinal):
                 last = ordinal if entry.index == index else None
