@@ -1,10 +1,12 @@
 """How long the console's three clicks take on a long log.
 
-    python -m leftfold.tools.benchmarks.console [--commands N] [--actors N] [--runs N] [--json]
+    python -m leftfold.tools.benchmarks.console [--commands N] [--actors N] [--runs N]
+    [--baseline DIR] [--json]
 
 The clicks lead from a balance to a command: open an actor, click its field, and go to the previous
 change. Each is timed as the HTTP requests that the page makes for it, so painting is left out. Each
-run looks at another actor, at another position in the log.
+run looks at another actor, at another position in the log. `--baseline` names a directory with another
+release, such as an unpacked wheel, which writes and indexes a log of its own.
 """
 
 import json
@@ -13,7 +15,7 @@ import tempfile
 import time
 import urllib.request
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from rich.table import Table
 
@@ -23,16 +25,19 @@ from ...runtime.errors import OperatorError
 from ..replicas.child_process import Child
 from ..replicas.sidecar import Sidecar
 from ..terminal.console import stdout_console
-from .measure.report import machine, program
+from .measure.report import Flag, check_baseline, machine, program
 from .replica import LEDGER_APP
 
 BATCH = 50_000
 POLL_S = 0.25
 
 
-def _write_log(directory: Path, commands: int, actors: int) -> None:
+def write_log(directory: Path, commands: int, actors: int, environment: dict[str, str]) -> None:
+    """Have a ledger's replica take these commands, and stop it."""
     # A snapshot on the way would let the replica drop the start of its log.
-    child = Child(LEDGER_APP, directory, options=("--snapshot-log-mib", "65536"))
+    child = Child(
+        LEDGER_APP, directory, options=("--snapshot-log-mib", "65536"), environment=environment
+    )
     child.start()
     try:
         with BlockingClient("127.0.0.1", child.port) as client:
@@ -78,14 +83,30 @@ def _click_through(url: str, key: str, at: int) -> dict[str, float]:
     return seconds
 
 
-def run(commands: int = 1_000_000, actors: int = 10_000, runs: int = 10) -> dict[str, Any]:
+def run(
+    commands: int = 1_000_000,
+    actors: int = 10_000,
+    runs: int = 10,
+    baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
+) -> dict[str, Any]:
     """Seconds for indexing, and for each click of each run."""
     if min(actors, runs) < 1 or commands < 8 * actors:
         raise OperatorError("Give at least one run, one actor, and eight commands per actor.")
+    check_baseline(baseline)
+    results = {"machine": machine(), "commands": commands} | _measure(commands, actors, runs, {})
+    if baseline is not None:
+        other = {"PYTHONPATH": str(baseline.absolute())}
+        results["baseline"] = _measure(commands, actors, runs, other)
+    return results
+
+
+def _measure(commands: int, actors: int, runs: int, environment: dict[str, str]) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
-        _write_log(Path(scratch) / "ledger", commands, actors)
+        write_log(Path(scratch) / "ledger", commands, actors, environment)
         began_s = time.perf_counter()
-        with Sidecar(["console", f"{scratch}/ledger", "--port=0"]) as console:
+        with Sidecar(
+            ["console", f"{scratch}/ledger", "--port=0"], environment=environment
+        ) as console:
             url = console.wait_until_ready()["url"]
             steps = _wait_for_index(url)
             indexing_s = time.perf_counter() - began_s
@@ -93,13 +114,18 @@ def run(commands: int = 1_000_000, actors: int = 10_000, runs: int = 10) -> dict
                 _click_through(url, f"account {n * actors // runs}", steps - n * steps // runs // 2)
                 for n in range(runs)
             ]
-    return {"machine": machine(), "commands": commands, "indexing_s": indexing_s, "runs": clicks}
+    return {"indexing_s": indexing_s, "runs": clicks}
 
 
 def show(results: dict[str, Any]) -> None:
     """Print the table."""
     table = Table(f"{results['commands']:,} commands", "median", "slowest")
     table.add_row("indexing", f"{results['indexing_s']:.1f} s")
+    if other := results.get("baseline"):
+        ratio = other["indexing_s"] / results["indexing_s"]
+        table.add_row(
+            "  the baseline", f"{other['indexing_s']:.1f} s", f"{ratio:.1f} times as long"
+        )
     for click in results["runs"][0]:
         ms = [1e3 * seconds[click] for seconds in results["runs"]]
         table.add_row(click, f"{statistics.median(ms):.0f} ms", f"{max(ms):.0f} ms")
