@@ -37,7 +37,8 @@ def mapped(
         for source, (_, part) in zip(sources, parts, strict=True)
     ]
     if json_keys and kind.id == "map" and parts_of(parts[0][1]):
-        converted[0] = f"to_json({converted[0]})::varchar"
+        key = _with_strict_floats(sources[0], parts[0][1], convert, depth + 1)
+        converted[0] = f"to_json({key})::varchar"
     if converted == sources:
         return value
     if kind.id in ("list", "array"):
@@ -48,3 +49,16 @@ def mapped(
         entries = f"list_transform(map_entries({value}), lambda {item}: struct_pack({fields}))"
         return f"map_from_entries({entries})"
     return f"(case when {value} is not null then struct_pack({fields}) end)"
+
+
+def _with_strict_floats(value: str, kind: DuckDBPyType, convert: Convert, depth: int) -> str:
+    """Like `mapped`, for JSON that becomes a key, where no writer can repair it: DuckDB writes NaN
+    and the infinities without quotes."""
+
+    def strict(scalar: str, scalar_kind: DuckDBPyType) -> str:
+        if scalar_kind.id not in ("float", "double"):
+            return convert(scalar, scalar_kind)
+        as_json = f"to_json({scalar})"
+        return f"if(isfinite({scalar}), {as_json}, to_json({as_json}::varchar))"
+
+    return mapped(value, kind, strict, depth, json_keys=True)

@@ -114,3 +114,10 @@ def test_a_dict_whose_keys_sql_would_merge_is_kept(database):
     as_json, *_ = written(database, nans, close, grid, is_computed=True)
 
     assert as_json == [[["nan", 1], ["nan", 2]], {"1E-40": 1, "2E-40": 2}, {"[1,2]": "X"}]
+
+
+def test_a_key_that_holds_an_infinity_is_valid_json():
+    relation = duckdb.sql("select [map([['inf'::double, 1.5, null, 'nan'::double]], [1])] as maps")
+    table = formats.as_strings(relation, formats.columns_of(relation)).to_arrow_table()
+    ((text,),) = formats.rows_of(table)
+    assert json.loads(text) == [{'["Infinity",1.5,null,"NaN"]': 1}]
