@@ -7,9 +7,10 @@ log       startup with N commands in the log and no snapshot, compared with the 
           commands took live; and the log's overhead in bytes per command
 snapshot  startup from a snapshot of all accounts plus a tail of commands, and when reading the
           snapshot and the log began (the processes start before that)
-service   an open loop at half of the peak load, without a snapshot and with one: client latency,
-          the memory (PSS) of all processes, the duration of the fork, and the steal time; of
-          several runs without a snapshot, the table shows the one with the median p99.9
+service   an open loop at half of the peak load and at all of it, without a snapshot and with one:
+          client latency, the memory (PSS) of all processes, the duration of the fork, and the steal
+          time; of several runs without a snapshot, the table shows the one with the median p99.9.
+          The floor is an echo server that syncs each batch, under the same load
 
 The last two are measured for one ledger with all accounts (`--shape ledger`) and for an actor per
 account (`--shape actors`). Every replica is new, in a temporary directory (`--dir` picks the disk),
@@ -24,7 +25,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Generator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from operator import itemgetter
 from pathlib import Path
 from typing import Annotated, Any
@@ -43,6 +44,7 @@ from .load import frames_load as load
 from .load.open_loop import OpenLoop
 from .measure.memory_use import footprint
 from .measure.report import Directory, Flag, machine, program
+from .rivals.echo_server import echoed
 
 APP = "leftfold.actors.ledger:app"
 BLOCK = 1_000_000
@@ -138,7 +140,9 @@ def from_a_snapshot(parent: Path, shape: load.Shape, accounts: int, tail: int) -
 
 
 def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int, runs: int) -> Results:
-    """Half of the peak load: `runs` times without a snapshot, then once with one."""
+    """At half of the peak load, and at all of it: `runs` times without a snapshot, then the echo
+    server, then once with a snapshot.
+    """
     directory = parent / "replica"
     with replica(directory) as child:
         load.prepare("127.0.0.1", child.port, accounts, shape)
@@ -151,26 +155,40 @@ def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int, run
             prepared=True,
         )["per_second"]
 
-        def at_half_load(meanwhile: AbstractContextManager[Results]) -> Results:
-            paced = OpenLoop.connect(
-                "127.0.0.1", child.port, shape, accounts, peak_per_s / 2, seconds
+        def paced(per_second: float) -> "closing[OpenLoop]":
+            return closing(
+                OpenLoop.connect("127.0.0.1", child.port, shape, accounts, per_second, seconds)
             )
-            with closing(paced), meanwhile as observed:
-                latencies = paced.run()
-            return asdict(latencies) | {"steal_percent": paced.steal_percent} | observed
 
-        windows = [at_half_load(_no_snapshot(directory)) for _ in range(runs)]
-        results: Results = {
-            "full_load_per_s": peak_per_s,
-            "runs": windows,
-            "without": sorted(windows, key=itemgetter("p999_ms"))[runs // 2],
-            "with": at_half_load(_snapshot(directory, min(SNAPSHOT_AFTER_S, seconds / 4))),
-        }
+        def at(per_second: float) -> Results:
+            windows: list[Results] = []
+            for _ in range(runs):
+                with paced(per_second) as loop:
+                    windows.append(_measure(loop, _no_snapshot(directory)))
+            with paced(per_second) as loop:
+                with echoed(loop, parent) as echo:
+                    floor = _measure(echo, nullcontext({}))
+                after_s = min(SNAPSHOT_AFTER_S, seconds / 4)
+                return {
+                    "floor": floor,
+                    "runs": windows,
+                    "without": sorted(windows, key=itemgetter("p999_ms"))[runs // 2],
+                    "with": _measure(loop, _snapshot(directory, after_s)),
+                }
+
+        results: Results = {"full_load_per_s": peak_per_s} | at(peak_per_s / 2)
+        results["at_full_load"] = at(peak_per_s)
         logic = Counters.read(directory / "counters")["logic"]
         results["fork_ms"] = logic.histograms["fork_ns"].max / 1e6
     results["p999_ratio"] = results["with"]["p999_ms"] / results["without"]["p999_ms"]
     results["pss_ratio"] = results["with"]["pss_bytes_max"] / results["without"]["pss_bytes_max"]
     return results
+
+
+def _measure(loop: OpenLoop, meanwhile: AbstractContextManager[Results]) -> Results:
+    with meanwhile as observed:
+        latencies = loop.run()
+    return asdict(latencies) | {"steal_percent": loop.steal_percent} | observed
 
 
 @contextmanager
@@ -290,14 +308,16 @@ def show(results: Results) -> None:
         _show_shapes(console, "from a snapshot and a tail", results["snapshot"])
     if "service" in results:
         for shape, result in results["service"].items():
-            table = Table(f"in service: {shape}", "without", "with a snapshot")
-            for name in result["without"]:
-                table.add_row(
-                    name, *(f"{result[window][name]:,.2f}" for window in ("without", "with"))
-                )
-            table.add_row("p99.9 and PSS ratios", "", _ratios(result))
-            table.add_row("fork_ms", "", f"{result['fork_ms']:,.2f}")
-            table.add_row("full load per s", f"{result['full_load_per_s']:,.0f}", "")
+            for title, windows in (("half", result), ("full", result["at_full_load"])):
+                table = Table(f"{shape}, {title} load", "echo server", "without", "with a snapshot")
+                columns = [windows[window] for window in ("floor", "without", "with")]
+                for name in windows["without"]:
+                    table.add_row(name, *(f"{c[name]:,.2f}" if name in c else "" for c in columns))
+                console.print(table)
+            table = Table(f"in service: {shape}", "")
+            table.add_row("p99.9 and PSS ratios at half load", _ratios(result))
+            table.add_row("fork_ms", f"{result['fork_ms']:,.2f}")
+            table.add_row("full load per s", f"{result['full_load_per_s']:,.0f}")
             console.print(table)
             each = (
                 f"{run['p999_ms']:.1f} ms ({run['steal_percent']:.1f}%)" for run in result["runs"]
