@@ -48,7 +48,7 @@ from .disk_space import DiskLimits, DiskSpace, DiskUse
 from .journal import Journal
 from .snapshot_receiver import SnapshotReceiver
 from .snapshot_store import SnapshotStore
-from .snapshot_writer import Outcome, SnapshotWriter
+from .snapshot_writer import CheckPacer, Outcome, SnapshotWriter
 
 READS_WAITING_MAX = 256
 REPORTS_MAX = 64
@@ -185,6 +185,7 @@ class JournalProcess:
         slot = slots.pack_recovered(recovered)
         self._answer, *rest = slots.recovered_parts(slot, self.read.capacity // 8)
         self._requests.extend(rest)
+        self.store.pause = CheckPacer(lambda: self.journal.log_index.last).pause
         self.snapshot_writer = SnapshotWriter(
             self.store, self.packets, self.journal.disk, self.clock
         )

@@ -19,7 +19,7 @@ snapshot_writer.py and snapshot_receiver.py.
 import contextlib
 import os
 import re
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from pathlib import Path
 
 from attrs import define, field, frozen
@@ -81,6 +81,8 @@ class SnapshotStore:
     """The valid snapshots, oldest first."""
     warnings: list[str] = field(factory=list[str])
     """Warnings about damaged snapshots found at startup."""
+    pause: Callable[[], None] | None = None
+    """Called after each chunk that is checked."""
 
     @classmethod
     def open(cls, directory: Path, owner: Owner, *, disk: Disk | None = None) -> "SnapshotStore":
@@ -234,7 +236,7 @@ class SnapshotStore:
         if header.index != index:
             raise CorruptSnapshot(path, 48, f"it is the snapshot of entry {header.index}")
         if fully:
-            check(path)
+            check(path, self.pause)
         trailer = read_trailer(path)
         return StoredSnapshot(header, name, path.stat().st_size, trailer.content_bytes)
 

@@ -23,6 +23,9 @@ The log is on the same disk, and a sync of its next batch would have to wait for
 unsynced data. So the thread syncs the file after each MiB, and then pauses for twice as long as the
 sync took. Of the strategies measured, this delays the log's syncs least. The pauses rarely slow the
 child down, since it needs as long to encode the data.
+
+Checking the file keeps a core busy, which delays the log's syncs too. So while the log grows, the
+thread pauses after each chunk, for twice the CPU time that the chunk took.
 """
 
 import os
@@ -30,7 +33,8 @@ import queue
 import select
 import socket
 import threading
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from attrs import define, field, frozen
@@ -102,6 +106,30 @@ class TemporaryFile:
         if self.file >= 0:
             os.close(self.file)
             self.file = -1
+
+
+@define(eq=False)
+class CheckPacer:
+    """Paces the thread that checks a snapshot, but only while batches are being written."""
+
+    last_index: Callable[[], int]
+    """Returns the log's last index."""
+    cpu_time_ns: Callable[[], int] = time.thread_time_ns
+    sleep: Callable[[float], None] = time.sleep
+    _index: int = field(default=0, init=False)
+    _resumed_ns: int = field(default=0, init=False)
+    _grew_ns: int = field(default=-PAUSE_NS_MAX, init=False)
+    """The thread's CPU time when the log was last seen to grow."""
+
+    def pause(self) -> None:
+        """Call this after each chunk."""
+        index, now_ns = self.last_index(), self.cpu_time_ns()
+        if index != self._index:
+            self._index, self._grew_ns = index, now_ns
+        # Not only if it grew during this chunk: it may have stood still because of this thread.
+        if now_ns - self._grew_ns < PAUSE_NS_MAX:
+            self.sleep(min(PAUSE_SHARE * (now_ns - self._resumed_ns), PAUSE_NS_MAX) / NS_PER_S)
+        self._resumed_ns = self.cpu_time_ns()
 
 
 @frozen

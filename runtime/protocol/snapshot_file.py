@@ -34,7 +34,7 @@ import os
 import struct
 import sys
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from hashlib import blake2b
 from pathlib import Path
 from types import TracebackType
@@ -408,10 +408,12 @@ def contents(path: Path) -> Iterator[bytes]:
             raise CorruptSnapshot(path, start, "the trailer does not match the content")
 
 
-def check(path: Path) -> SnapshotHeader:
-    """Read the whole file and check every checksum. Raises the same errors as `read_header`."""
+def check(path: Path, pause: Callable[[], None] | None = None) -> SnapshotHeader:
+    """Read the whole file and check every checksum, calling `pause` after each chunk. Raises the
+    same errors as `read_header`."""
     for _ in contents(path):
-        pass
+        if pause is not None:
+            pause()
     return read_header(path)
 
 
