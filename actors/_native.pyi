@@ -372,6 +372,7 @@ def submit_pairs(
     items: Iterable[Any],
     append: Callable[[Request], None],
     submit: Callable[[Request], None],
+    fail: Callable[[Exception], None],
     /,
 ) -> tuple[Any, ...]: ...
 def take_replies(requests: Iterable[Request], replies: list[Any], /) -> None: ...

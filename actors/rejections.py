@@ -140,6 +140,8 @@ def _encode_field(error: Rejected, name: str) -> msgspec.Raw:
 def decode_rejection(body: bytes, message: type | None = None) -> Rejected:
     """The exception for a reply to a message of this class. If the handler's class is unknown here,
     it is an instance of the nearest base that is known."""
+    if DETAILS_FOLLOW[0] not in body:  # The common case.
+        return Rejected(body.decode(errors="replace"))
     details = details_in(body)
     known = (_class_named(name, message) for name in (details.names if details else ()))
     cls = next(filter(None, known), None)

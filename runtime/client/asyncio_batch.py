@@ -125,7 +125,7 @@ def _oldest(batch: Batch) -> Request:
 async def _from_iterable(
     batch: Batch, pairs: Iterable[Item[Any]], watch: Callable[[list[Request]], None]
 ) -> AsyncGenerator[None, None]:
-    unread, count = batch.read(pairs), batch.room
+    unread, count = iter(pairs), batch.room
     while not batch.is_stopped:
         added = batch.add(unread, count)
         watch(added)

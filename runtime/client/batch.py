@@ -5,7 +5,7 @@ the call ends, each command that it took from its input has an outcome. No I/O; 
 """
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
 from itertools import islice
 from typing import Any, TypeAlias, TypeVar
@@ -68,17 +68,8 @@ class Batch:
         finally:
             tracing.end(span)
 
-    def read(self, pairs: Iterable[Item[Any]]) -> Iterator[Item[Any]]:
-        """The input, which ends at its first error."""
-        cannot_fail = type(pairs) in (list, tuple)  # Then C reads it without running Python.
-        return iter(pairs) if cannot_fail else self._until_error(pairs)
-
-    def _until_error(self, pairs: Iterable[Item[Any]]) -> Iterator[Item[Any]]:
-        try:
-            for pair in pairs:  # noqa: UP028 - `yield from` would close the caller's generator.
-                yield pair
-        except Exception as error:  # noqa: BLE001
-            self.input_error = error
+    def _end_input(self, error: Exception) -> None:
+        self.input_error = error
 
     @property
     def room(self) -> int:
@@ -87,10 +78,11 @@ class Batch:
         return max(room, 0 if self.requests else 1)
 
     def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
-        """Submit up to `count` commands. One that cannot be encoded has the error as its outcome."""
+        """Submit up to `count` commands. One that cannot be encoded has the error as its outcome.
+        An error of the input ends it, and is kept in `input_error`."""
         encode, submit, append = self.encode, self.session.submit, self.requests.append
         before, routes, unread = len(self.requests), self.routes, islice(pairs, count)
-        while unusual := submit_pairs(routes, unread, append, submit):
+        while unusual := submit_pairs(routes, unread, append, submit, self._end_input):
             key, command = (*unusual, None) if isinstance(unusual[0], Command) else unusual[0]
             try:
                 request = encode_request(routes, key, command, False) or encode(key, command, False)
@@ -127,6 +119,8 @@ class Batch:
                 outcome = error
             outcomes.append(outcome)
             requests.popleft()
+            if not isinstance(outcome, Exception):  # Failures tend to come in runs.
+                take_replies(requests, outcomes)
 
     def close(self) -> list[Any]:
         """The call has ended: return all outcomes that the client has not removed. Commands that were

@@ -184,7 +184,7 @@ class BlockingClient(ClusterClient):
         batch, has_more, in_time = self._batch(), True, True
         try:
             with batch.traced():
-                unread = batch.read(pairs)
+                unread = iter(pairs)
                 while has_more or batch.requests:
                     if has_more:
                         count = batch.room if in_time else CHUNK

@@ -215,9 +215,23 @@ static int call_with(PyObject *function, PyObject *argument)
     return result != NULL;
 }
 
+/* Clear the current exception, and pass it to the function. */
+static void hand_over_error(PyObject *function)
+{
+    PyObject *type, *error, *traceback;
+    PyErr_Fetch(&type, &error, &traceback);
+    PyErr_NormalizeException(&type, &error, &traceback);
+    if (traceback)
+        PyException_SetTraceback(error, traceback);
+    call_with(function, error);
+    Py_XDECREF(type);
+    Py_XDECREF(error);
+    Py_XDECREF(traceback);
+}
+
 static PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (!has_arguments(count, 4))
+    if (!has_arguments(count, 5))
         return NULL;
     if (!PyIter_Check(arguments[1]))
         return PyErr_Format(PyExc_TypeError, "expected an iterator");
@@ -232,6 +246,8 @@ static PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *argu
             return unhandled;
         release_message(message);
     }
+    if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_Exception))
+        hand_over_error(arguments[4]);
     return PyErr_Occurred() ? NULL : PyTuple_New(0);
 }
 
@@ -511,8 +527,8 @@ static PyType_Spec spec = {"leftfold.actors._native.Request", offsetof(struct re
 static PyMethodDef functions[] = {
     {"encode_request", FASTCALL(encode_request), "(routes, key, message, is_query): a Request; None leaves it to Python."},
     {"submit_pairs", FASTCALL(submit_pairs),
-     "(routes, iterator, append, submit): pass the Request of each (key, command) to both functions. Returns a tuple with "
-     "the first item that is left to Python, or an empty one."},
+     "(routes, iterator, append, submit, fail): pass the Request of each (key, command) to `append` and `submit`, and an "
+     "Exception of the iterator to `fail`. Returns a tuple with the first item that is left to Python, or an empty one."},
     {"take_replies", FASTCALL(take_replies),
      "(deque of requests, list): move replies to the list, up to a request that is unanswered or left to Python."},
     {"wake", FASTCALL(wake), "(requests, limit): remove up to `limit` requests from the list, and resume their tasks."},

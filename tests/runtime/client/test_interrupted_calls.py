@@ -182,7 +182,7 @@ def test_an_interrupted_batch_reports_each_command_once_at_any_line(client):
 
     def trace(frame, kind, _):
         nonlocal left
-        if frame.f_code.co_filename != batch.__file__ or frame.f_code.co_name == "_until_error":
+        if frame.f_code.co_filename != batch.__file__:
             return None
         if kind == "line" and (left := left - 1) == 0:
             sys.settrace(None)
