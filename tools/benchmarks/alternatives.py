@@ -22,7 +22,7 @@ from ...runtime.client import Client
 from ...runtime.errors import OperatorError
 from ..terminal.console import stdout_console
 from .bank import bank_replica
-from .load import bank_app
+from .load import plain_bank_app
 from .load.bank_client import (
     OPENING_CENTS,
     Results,
@@ -46,7 +46,7 @@ SYSTEMS = ("leftfold", *RIVALS)
 
 @asynccontextmanager
 async def _leftfold(names: list[str], directory: Path | None) -> AsyncGenerator[Bank]:
-    app: Any = bank_app  # Type checkers take its `leftfold` for another package than this one.
+    app: Any = plain_bank_app  # Type checkers take its `leftfold` for another package.
     deposit, transfer, get_balance = app.Deposit, app.Transfer, app.GetBalance
     with bank_replica(directory) as replica:
         async with Client("127.0.0.1", replica.port, deadline_s=SETTLE_S) as client:
@@ -56,7 +56,7 @@ async def _leftfold(names: list[str], directory: Path | None) -> AsyncGenerator[
                 cents = 0
                 for at in range(0, len(names), 1000):
                     queries = (client.query(name, get_balance()) for name in names[at : at + 1000])
-                    cents += sum(balance.cents for balance in await asyncio.gather(*queries))
+                    cents += sum(await asyncio.gather(*queries))
                 return cents
 
             async def pipeline(pairs: list[tuple[str, str]]) -> None:

@@ -1,12 +1,13 @@
 """What users get: an app with an actor for each account, called through leftfold's own clients.
 
     python -m leftfold.tools.benchmarks.bank [--accounts N] [--seconds S] [--runs N] [--load NAME ...]
-    [--plain] [--forget-after PERIOD] [--baseline DIR] [--dir DIR] [--json]
+    [--message-classes | --both-styles] [--forget-after PERIOD] [--baseline DIR] [--dir DIR] [--json]
 
 One replica syncs each command before it replies. The client is one Python process, which builds each
 message and decodes each reply (load/bank_client.py). `--baseline` names a directory with another
 release, such as an unpacked wheel: its replica and client run the same loads, alternating with ours.
-With `--forget-after`, the baseline is this release without that option.
+With `--forget-after`, the baseline is this release without that option; with `--both-styles`, it is
+this release with message classes. The Zipf loads have the shape of SpacetimeDB's transfer benchmark.
 """
 
 import json
@@ -35,8 +36,13 @@ LOADS = {
     "transfer 1": "transfers, 1 task",
     "transfer 64": "transfers, 64 tasks",
     "transfer 1000": "transfers, 1,000 tasks",
+    "order 1000": "orders, 1,000 tasks",
+    "zipf 0": "64 clients x 40, uniform",
+    "zipf 1.5": "64 clients x 40, Zipf 1.5",
     "ask_many blocking": "ask_many, blocking",
     "ask_many asyncio": "ask_many, asyncio",
+    "deposits blocking": "a list of deposits",
+    "rejections blocking": "a list of rejections",
     "deposit 1000": "deposits, 1,000 tasks",
     "query 1000": "queries, 1,000 tasks",
     "events blocking": "events, blocking",
@@ -45,6 +51,7 @@ LOADS = {
 """What the table calls each load."""
 
 SOURCES = Path(__file__).parent / "load"
+PLAIN, MESSAGE_CLASSES = "plain_bank_app.py", "bank_app.py"
 
 Results = dict[str, float] | None
 
@@ -53,7 +60,7 @@ Results = dict[str, float] | None
 def bank_replica(
     directory: Path | None,
     release: Path | None = None,
-    source: str = "bank_app.py",
+    source: str = PLAIN,
     options: tuple[str, ...] = (),
 ) -> Generator[Child]:
     """A replica of the bank, which is the module `bank` in the parent of its directory."""
@@ -106,23 +113,26 @@ def _client(replica: Child, accounts: int, seconds: float) -> Generator[Callable
 
 def run(
     accounts: int = 100_000,
-    seconds: Annotated[float, Flag("the length of each run")] = 2.0,
+    seconds: Annotated[float, Flag("the length of each run")] = 1.5,
     runs: int = 3,
     loads: Annotated[Sequence[str], Flag("only these", "--load", list(LOADS))] = (),
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
     directory: Directory = None,
-    plain: Annotated[bool, Flag("this release runs the bank with plain methods")] = False,
+    plain: Annotated[bool, Flag("plain classes, which are the default")] = False,
     forget_after: Annotated[str, Flag("measure what this option of the replica costs")] = "",
+    message_classes: Annotated[bool, Flag("message classes instead of plain ones")] = False,
+    both_styles: Annotated[bool, Flag("compare plain classes with message classes")] = False,
 ) -> dict[str, Any]:
     """For each load and release, the results of each run."""
     check_baseline(baseline)
-    source = "plain_bank_app.py" if plain else "bank_app.py"
+    if message_classes and (plain or both_styles):
+        raise OperatorError("--message-classes excludes --plain and --both-styles: drop one.")
+    source = MESSAGE_CLASSES if message_classes else PLAIN
     options = ("--forget-after", forget_after) if forget_after else ()
     releases = {"this": bank_replica(directory, None, source, options)}
-    if baseline is not None:
-        releases["other"] = bank_replica(directory, baseline)
-    elif forget_after:
-        releases["other"] = bank_replica(directory, None, source)
+    if baseline is not None or forget_after or both_styles:
+        other = MESSAGE_CLASSES if both_styles else source
+        releases["other"] = bank_replica(directory, baseline, other)
     rows: dict[str, dict[str, list[Results]]] = {load: {} for load in loads or LOADS}
     with ExitStack() as stack, progress("the bank", runs * len(rows), "runs") as done:
         clients = {
@@ -145,6 +155,8 @@ def show(report: dict[str, Any]) -> None:
         table.add_column("x baseline")
     for load, row in report["loads"].items():
         runs = row["this"]
+        if runs[0] is None:
+            continue
         cells = [
             template.format(median(results[name] for results in runs)) if name in runs[0] else ""
             for name, template in formats.items()

@@ -6,29 +6,27 @@ Each thread waits for its reply before it sends the next command. The two varian
 replica.
 """
 
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from pathlib import Path
 from statistics import median
 from typing import Any
 
-from ...actors.ledger import Deposit
 from ...runtime.client import BlockingClient
-from ..replicas.child_process import Child
+from .bank import bank_replica
+from .load import plain_bank_app
 from .measure.report import machine, program
-from .replica import LEDGER_APP
 
 
 def measure(port: int, clients: int, threads: int, commands: int) -> float:
     """Commands per second when each thread sends `commands` of them."""
+    app: Any = plain_bank_app  # Type checkers take its `leftfold` for another package.
     with ExitStack() as stack, ThreadPoolExecutor(threads) as pool:
         opened = [stack.enter_context(BlockingClient("127.0.0.1", port)) for _ in range(clients)]
 
         def send(thread: int) -> None:
             for _ in range(commands):
-                opened[thread % clients].ask("bank", Deposit(str(thread), 1))
+                opened[thread % clients].ask(str(thread), app.Account.deposit(1))
 
         began_s = time.perf_counter()
         list(pool.map(send, range(threads)))
@@ -38,15 +36,10 @@ def measure(port: int, clients: int, threads: int, commands: int) -> float:
 def run(threads: int = 8, commands: int = 500, runs: int = 5) -> dict[str, Any]:
     """The rates of each run."""
     rates: dict[str, list[float]] = {"shared": [], "own": []}
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
-        child = Child(LEDGER_APP, Path(scratch) / "ledger")
-        child.start()
-        try:
-            for _ in range(runs):
-                rates["shared"].append(measure(child.port, 1, threads, commands))
-                rates["own"].append(measure(child.port, threads, threads, commands))
-        finally:
-            child.kill()
+    with bank_replica(None) as child:
+        for _ in range(runs):
+            rates["shared"].append(measure(child.port, 1, threads, commands))
+            rates["own"].append(measure(child.port, threads, threads, commands))
     return {"machine": machine(), "threads": threads, **rates}
 
 

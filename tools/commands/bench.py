@@ -46,7 +46,7 @@ Runs = Annotated[int, between(1, 1000)]
 Directory = Annotated[Path | None, Parameter(name="--dir")]
 
 # The overview: sized for a minute on two cores.
-BANK_ACCOUNTS, BANK_S = 100_000, 1.0
+BANK_ACCOUNTS, BANK_S = 100_000, 0.7
 ACCOUNTS = (1_000, 1_000_000)
 TRANSFERS = 200_000
 ROUND_S, ROUNDS = 0.12, 3

@@ -12,11 +12,20 @@ from leftfold.tools.benchmarks import bank
 def test_it_runs_every_load(
     plain: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    report = bank.run(accounts=50, seconds=0.01, runs=1, directory=tmp_path, plain=plain)
+    report = bank.run(
+        accounts=50,
+        seconds=0.01,
+        runs=1,
+        directory=tmp_path,
+        both_styles=plain,
+        message_classes=not plain,
+    )
     bank.show(report)
 
     assert report["loads"].keys() == bank.LOADS.keys()
-    assert all(row["this"][0]["per_s"] > 0 for row in report["loads"].values())
+    orders = report["loads"].pop("order 1000")
+    assert (orders["this"][0] is not None) == plain == ("other" in orders)
+    assert all(runs[0]["per_s"] > 0 for row in report["loads"].values() for runs in row.values())
     assert report["loads"]["transfer 1000"]["this"][0]["calls"] >= 1000
     assert report["loads"]["events asyncio"]["this"][0]["calls"] == 500
     assert "ask_many" in capsys.readouterr().out

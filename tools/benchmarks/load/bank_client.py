@@ -3,7 +3,8 @@
     python bank_client.py PORT ACCOUNTS SECONDS
 
 It imports the app as `bank` and uses only leftfold's public API, so it also runs on an earlier
-release. For each load it prints a line of JSON: the results, or null if the release lacks the call.
+release. For each load it prints a line of JSON: the results, or null if the release or the app lacks
+the call.
 """
 
 import asyncio
@@ -11,17 +12,21 @@ import json
 import sys
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from decimal import Decimal
 from importlib import import_module
-from itertools import islice
-from random import random
+from itertools import cycle, islice
+from random import choices, random
 from typing import Any
 
-from leftfold import BlockingClient, Client
+from leftfold import BlockingClient, Client, Rejected
 
 OPENING_CENTS = 10**9
 BATCH = 10_000
 EVENTS = 40_000
 """Read in one run; fewer than a replica retains."""
+CLIENTS, IN_FLIGHT = 64, 40
+"""The shape of the transfer load that SpacetimeDB publishes."""
 
 Results = dict[str, float]
 
@@ -35,6 +40,12 @@ def picker(names: list[str]) -> Callable[[], str]:
     """A function that returns a random name, faster than `random.choice` does."""
     count = len(names)
     return lambda: names[int(random() * count)]
+
+
+def zipf_picker(names: list[str], exponent: float) -> Callable[[], str]:
+    """Like `picker`, with a Zipf distribution. The names are drawn in advance."""
+    weights = [rank**-exponent for rank in range(1, len(names) + 1)]
+    return cycle(choices(names, weights, k=4 * len(names) + 1)).__next__
 
 
 class Stopwatch:
@@ -54,10 +65,14 @@ class Stopwatch:
 
 async def closed_loop(call: Callable[[], Awaitable[Any]], tasks: int, seconds: float) -> Results:
     """Each task awaits one call after another, as the requests of a web service do."""
+    return await _closed_loops([call] * tasks, seconds)
+
+
+async def _closed_loops(calls: list[Callable[[], Awaitable[Any]]], seconds: float) -> Results:
     stopwatch, latencies_s, clock = Stopwatch(), list[float](), time.perf_counter
     end_s = stopwatch.began_s + seconds
 
-    async def task() -> None:
+    async def task(call: Callable[[], Awaitable[Any]]) -> None:
         now_s = clock()
         while True:
             await call()
@@ -66,7 +81,7 @@ async def closed_loop(call: Callable[[], Awaitable[Any]], tasks: int, seconds: f
             if now_s >= end_s:
                 return
 
-    await asyncio.gather(*(task() for _ in range(tasks)))
+    await asyncio.gather(*map(task, calls))
     results = stopwatch.results(len(latencies_s))
     latencies_s.sort()
     return results | {
@@ -91,6 +106,17 @@ def succeeded(replies: list[Any]) -> int:
     return len(replies)
 
 
+async def _many_clients(
+    port: int, transfer: Any, pick: Callable[[], str], seconds: float
+) -> Results:
+    def call_of(client: Client) -> Callable[[], Awaitable[Any]]:
+        return lambda: client.ask(pick(), transfer(pick(), 1))
+
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(Client(port=port)) for _ in range(CLIENTS)]
+        return await _closed_loops([*map(call_of, clients)] * IN_FLIGHT, seconds)
+
+
 async def measure(
     load: str, blocking: BlockingClient, names: list[str], seconds: float
 ) -> Results | None:
@@ -102,7 +128,28 @@ async def measure(
     def transfers(count: int = min(BATCH, 10 * len(names))) -> Any:
         return ((pick(), transfer(pick(), 1)) for _ in range(count))
 
+    if kind == "zipf":
+        skewed = zipf_picker(names, float(variant))
+        return await _many_clients(blocking.port, transfer, skewed, seconds)
     async with Client(blocking.host, blocking.port) as client:
+        if kind == "order":
+            if not hasattr(bank, "Trader"):
+                return None
+            place, side, price = bank.Trader.place, bank.Side.BUY, Decimal("101.25")
+            return await closed_loop(
+                lambda: client.ask(pick(), place(side, price, 10)), int(variant), seconds
+            )
+        if kind in ("deposits", "rejections"):
+            is_deposit = kind == "deposits"
+            command = deposit(1) if is_deposit else transfer(names[0], 1 << 60)
+            pairs = [(pick(), command) for _ in range(min(BATCH, 10 * len(names)))]
+
+            async def send_pairs() -> int:
+                replies = blocking.ask_many(pairs)
+                assert isinstance(replies[-1], Rejected) != is_deposit, replies[-1]
+                return len(replies)
+
+            return await in_batches(send_pairs, seconds)
         if kind == "events":
             count = min(EVENTS, 10 * len(names))
             _, position = blocking.query_with_position(names[0], balance())

@@ -1,4 +1,9 @@
-"""The bank of `bank_app.py` with plain actors, and a variant whose balance has an ordered index."""
+"""The bank of `bank_app.py` with plain actors, a variant whose balance has an ordered index, and a
+trader who places orders."""
+
+from dataclasses import dataclass
+from decimal import Decimal
+from enum import Enum
 
 from leftfold import Actor, App, Rejected, Table, command, event, index, query
 
@@ -94,7 +99,34 @@ class Holder(Actor[str]):
         raise Rejected("on purpose")
 
 
-app = App(actors=[Account, Ranked, Holder])
+class Side(Enum):
+    BUY = "buy"
+    SELL = "sell"
+
+
+@dataclass
+class Order:
+    side: Side
+    price: Decimal
+    quantity: int
+
+
+@event
+class Placed:
+    order: Order
+
+
+class Trader(Actor[str]):
+    latest: Order | None = None
+
+    @command
+    def place(self, side: Side, price: Decimal, quantity: int) -> Order:
+        self.latest = order = Order(side, price, quantity)
+        self.context.emit(Placed(order))
+        return order
+
+
+app = App(actors=[Account, Ranked, Holder, Trader])
 
 # The names under which bank_client.py builds the messages.
 Deposit, Transfer, GetBalance = Account.deposit, Account.transfer, Account.balance
