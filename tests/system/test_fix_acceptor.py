@@ -70,6 +70,11 @@ def test_an_acceptance_case_passes_over_a_socket(name, echo):
 
 
 def test_passwords_are_checked_over_tls_and_reloaded(desk, tmp_path):
+    def replace_members(text):
+        """Written in place, the file would be empty for a moment."""
+        (tmp_path / "next.toml").write_text(text)
+        (tmp_path / "next.toml").replace(members)
+
     authority, members = Authority(tmp_path, "ca"), tmp_path / "members.toml"
     files = authority.issue("venue", "127.0.0.1")
     tls = ssl.create_default_context(cafile=authority.certificate)
@@ -83,9 +88,9 @@ def test_passwords_are_checked_over_tls_and_reloaded(desk, tmp_path):
             assert ann.log_on("554=hunter2|")[34] == "1"
             ann.send("D", "11=a|")
             assert ann.next(35, 11) == ("8", "a")
-            members.write_text("[ANN")
+            replace_members("[ANN")
             server.wait_for("warning", "stays in use")
-            members.write_text('[BOB]\npassword = "hunter2"')
+            replace_members('[BOB]\npassword = "hunter2"')
             assert ann.next(35, 58) == ("5", "No longer a member")
         with SocketPeer(server.port, tls, name="BOB") as bob:
             assert bob.log_on("554=hunter2|")[35] == "A"

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 
@@ -54,8 +55,11 @@ def test_quickfix_trades_with_the_settings_of_the_guide_and_fails_over(program, 
         initiator.send(300)
         initiator.wait_for("report", 50)
 
+        servers[0].process.send_signal(signal.SIGSTOP)  # So some orders are certain to be lost.
+        initiator.send(50)
+        initiator.wait_for("order", 350)
         servers[0].kill()
-        initiator.send(100)
+        initiator.send(50)
 
         assert_each_counts_once(initiator, address, 400)
         assert len(initiator.records("logon")) == 2 and initiator.records("resend")

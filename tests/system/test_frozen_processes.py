@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 from apps.stalling import Look, Work
-from processes.cluster import LEADER, cluster
+from processes.cluster import LEADER, STEADY, cluster
 from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient
@@ -23,12 +23,16 @@ from leftfold.tools.replicas.health import health_of
 pytestmark = pytest.mark.campaign
 
 
+def handovers_by(member) -> int:
+    return str(member.events("warning")).count("takes over")
+
+
 def make_leader(running, id):
-    before = len(running.replicas[id].events("warning"))
+    before = handovers_by(running.replicas[id])
     term = running.counters(running.leader())["term"]
 
     def has_led():
-        if len(running.replicas[id].events("warning")) > before:
+        if handovers_by(running.replicas[id]) > before:
             return True
         if running.counters(id)["role"] == LEADER and running.counters(id)["term"] > term:
             return True
@@ -75,7 +79,7 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(
             assert client.ask("a", Work()).n == (count := count + 1)
             silences_s.append(time.monotonic() - began_s)
             running.start(leader).wait_for("ready")
-        handovers = str(running.replicas[frozen].events("warning")).count("takes over")
+        handovers = handovers_by(running.replicas[frozen])
         print(f"{handovers} handovers; the longest silence took {max(silences_s):.2f} s")
         assert handovers and max(silences_s) <= silence_s_max
 
@@ -85,7 +89,7 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(
 
 
 def test_a_leader_that_hands_over_does_not_tell_redis_clients_that_their_writes_failed(tmp_path):
-    with cluster(tmp_path, "leftfold.actors.cache:app", resp_port=0) as running:
+    with cluster(tmp_path, "leftfold.actors.cache:app", resp_port=0, **STEADY) as running:
         frozen = running.leader()
         address = "127.0.0.1", running.replicas[frozen].status()["resp_port"]
         with socket.create_connection(address, DEADLINE_S) as client:

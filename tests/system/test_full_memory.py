@@ -167,8 +167,10 @@ def test_three_replicas_fill_up_refuse_restart_and_continue(tmp_path, kind, endi
 def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(tmp_path):
     with replica(tmp_path / "data", APP) as running:
         under_ulimit(running)
-        with BlockingClient(port=running.port) as client, pytest.raises(Unknown):
-            client.ask(0, Photo.store(LIMIT_BYTES), deadline_s=1)
+        with BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client:
+            client.ask(1, SMALL)  # With a session open, the next command is sent at once.
+            with pytest.raises(Unknown):
+                client.ask(0, Photo.store(LIMIT_BYTES), deadline_s=1)
         assert running.process.wait(DEADLINE_S) == 3
     advice = refusal(tmp_path / "data", app=APP)
     assert "ran out of memory 3 times. Give the replica more memory" in advice

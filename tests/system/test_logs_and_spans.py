@@ -116,15 +116,20 @@ def test_followers_are_silent_by_default(tmp_path, sources, follower_logs, copie
     options = {"app_directory": str(sources), "follower_logs": follower_logs, **STEADY}
     with cluster(tmp_path, APP, **options) as running:
         addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
-        for _ in range(2):
+
+        def sold() -> int:
+            return sum(bool(r["fields"]) for one in running.replicas.values() for r in records(one))
+
+        for count in (SALES * copies, 2 * SALES * copies):
             run(sources, sys.executable, "-c", CLIENT, addresses)
             running.agree()
+            # The kill would lose a record that the supervisor has yet to print.
+            wait_until(lambda count=count: sold() >= count, "the records", running.output)
             leader = running.leader()
             running.kill(leader)
             running.leader()
             running.start(leader).wait_for("ready")
-        sold = [r for member in running.replicas.values() for r in records(member) if r["fields"]]
-    assert len(sold) == 2 * SALES * copies
+    assert sold() == 2 * SALES * copies
     assert len(spans(sources, "selling")) == 2 * (SALES + 1) * copies
 
 
@@ -156,6 +161,8 @@ def test_the_web_server_and_a_worker_make_spans(tmp_path, sources) -> None:
                 f"{CLIENT.partition('async def')[0]}\nwith BlockingClient.connect({address!r}) as client: {closing}",
             )
             (attempt,) = wait_until(lambda: spans(sources, "Receipt"), "the attempt")
+            for name in ("Till.sell", "FinishEffect"):
+                wait_until(lambda name=name: spans(sources, name), f"the span {name}")
         finally:
             for service in services:
                 service.kill()

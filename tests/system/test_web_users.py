@@ -301,7 +301,7 @@ def test_presence_follows_the_login(page, server):
         app.renew()""",
     )
 
-    wait_until(lambda: "-kit" in history(server, "change").split(), "the first user leaves")
+    wait_until(lambda: {"-kit", "+lou"} <= {*history(server, "change").split()}, "the change")
     assert sorted(history(server, "change").split()[2:]) == ["+lou", "-kit"]
     assert history(server, "change").startswith("+kit -kit? ")
 

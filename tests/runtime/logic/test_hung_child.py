@@ -4,6 +4,7 @@ import os
 import signal
 import threading
 import time
+from pathlib import Path
 
 import pytest
 from processes.replica import wait_until
@@ -27,9 +28,11 @@ def spin():
 
 
 def is_asleep(pid):
+    """A child that waits for a core uses no CPU time either, but its state is R."""
     before_ns = cpu_time_ns(pid)
     time.sleep(0.05)
-    return cpu_time_ns(pid) == before_ns
+    is_blocked = "State:\tS" in Path(f"/proc/{pid}/status").read_text()
+    return is_blocked and cpu_time_ns(pid) == before_ns
 
 
 def seconds_until_killed(child):
