@@ -11,7 +11,7 @@ from contextlib import suppress
 from enum import StrEnum
 
 import msgspec
-from attrs import Factory, define, frozen
+from attrs import Factory, define, frozen, setters
 
 EFFECT = 0
 """The message id of a timer that holds an effect."""
@@ -38,7 +38,7 @@ class Outcome:
     body: bytes
 
 
-@frozen
+@define(unsafe_hash=True, on_setattr=setters.NO_OP)  # Not frozen, for the same reason as `Timer`.
 class PendingEffect:
     """One effect. A returned post whose sender is quarantined is kept as a finished one."""
 

@@ -15,7 +15,7 @@ from heapq import heapify, heappop, heappush
 from typing import NamedTuple
 
 import msgspec
-from attrs import Factory, define, evolve, field, frozen
+from attrs import Factory, define, evolve, field, frozen, setters
 
 from .pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, EffectIndex, Phase, decode_effect
 
@@ -29,9 +29,10 @@ DROPPED_MAX = 1_000
 """Beyond this many dropped results, the oldest is forgotten."""
 
 
-@frozen
+@define(unsafe_hash=True, on_setattr=setters.NO_OP)
 class Timer:
-    """A message that is delivered to its actor at a set time."""
+    """A message that is delivered to its actor at a set time. It never changes, but is not frozen,
+    since that makes its construction several times slower."""
 
     id: int
     deadline_ns: int
