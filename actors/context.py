@@ -186,6 +186,8 @@ class Context:
     # no key.
     _starts: Counter[object] = attrs.field(factory=Counter[object], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
+    _now: datetime | None = attrs.field(default=None, init=False, repr=False)
+    _now_ns: int = attrs.field(default=0, init=False, repr=False)
     _secure_rng: SecureRandom | None = attrs.field(default=None, init=False, repr=False)
     _timer_routes: dict[type, Route] = attrs.field(
         factory=dict[type, Route], init=False, repr=False
@@ -199,7 +201,9 @@ class Context:
     @property
     def now(self) -> datetime:
         """Log time as a datetime in UTC: `time_ns`, rounded down to a microsecond."""
-        return datetime_of(self.time_ns)
+        if self._now is None or self._now_ns != self.time_ns:
+            self._now, self._now_ns = datetime_of(self.time_ns), self.time_ns
+        return self._now
 
     @property
     def due(self) -> datetime:

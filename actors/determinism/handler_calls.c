@@ -31,6 +31,8 @@ static __thread struct running_handler running;
 
 int running_mode(void) { return running.mode; }
 
+void set_running_mode(int mode) { running.mode = mode; }
+
 struct handler_thread begin_handlers(void)
 {
     /* Finalizers of unrelated garbage must not be attributed to a handler. */

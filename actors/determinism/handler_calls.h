@@ -31,6 +31,7 @@ enum {
 
 /* The mode of this thread's handler; 0 without one. */
 int running_mode(void);
+void set_running_mode(int mode);
 /* Call Python with interception off. Steals the reference to the arguments, which is NULL after an error. */
 PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObject *named);
 /* Like PyObject_Vectorcall: a new reference, or NULL with the handler's exception or the

@@ -306,7 +306,7 @@ static int add_executor(struct command_loop *self, PyObject *executor)
         {"encode", &self->encode},           {"run_command", &self->run_command}, {"refuse_body", &self->refuse_body},
         {"end_command", &self->end_command}, {"wrong_reply", &self->wrong_reply}, {"commit", &self->commit},
         {"handlers", &self->handlers},       {"timers", &self->timers},           {"holds", &self->holds},
-        {"transaction", &self->transaction},
+        {"transaction", &self->transaction}, {"rejected", &self->rejected},
     };
     for (size_t at = 0; at < sizeof attributes / sizeof *attributes; at++)
         if (!(*attributes[at].destination = PyObject_GetAttrString(executor, attributes[at].name)))
@@ -318,11 +318,13 @@ static int add_executor(struct command_loop *self, PyObject *executor)
                         "outputs is a list, quarantined, timers and holds are dicts, and handlers a HandlerTimes");
         return 0;
     }
-    if (!read_size(executor, "timers_max", &self->timers_max) || !read_size(executor, "holds_max", &self->holds_max))
+    if (!read_size(executor, "timers_max", &self->timers_max) || !read_size(executor, "holds_max", &self->holds_max) ||
+        !read_size(executor, "reason_bytes_max", &self->reason_bytes_max))
         return 0;
     Py_INCREF(executor);
     self->executor = executor;
     return (self->name_actor = PyUnicode_InternFromString("_actor")) &&
+           (self->name_reason = PyUnicode_InternFromString("reason")) &&
            (self->name_key = PyUnicode_InternFromString("_key"));
 }
 
@@ -442,6 +444,8 @@ static void loop_end(PyObject *object)
     Py_XDECREF(self->context_key);
     Py_XDECREF(self->name_actor);
     Py_XDECREF(self->name_key);
+    Py_XDECREF(self->name_reason);
+    Py_XDECREF(self->rejected);
     for (size_t at = 0; at < STATUSES; at++)
         Py_XDECREF(self->refusals[at]);
     if (self->position.obj)

@@ -41,7 +41,8 @@ struct command_loop {
     PyObject *transaction; /* a struct transaction; None under older rules */
     PyObject *control; /* handles slots that are not commands */
     PyObject *refusals[STATUSES];
-    PyObject *name_actor, *name_key;
+    PyObject *name_actor, *name_key, *name_reason;
+    PyObject *rejected; /* the class */
     struct sessions_object *sessions;
     struct retained_events *events;
     struct slots *slots;
@@ -51,7 +52,7 @@ struct command_loop {
     uint8_t *versions;            /* by message id; NULL: every message is of version 0 */
     Py_buffer position;           /* index, ordinal, message id: three words, which others read */
     uint64_t window, replies_bytes_max, reply_bytes_max;
-    Py_ssize_t timers_max, holds_max;
+    Py_ssize_t timers_max, holds_max, reason_bytes_max;
     int slow;                    /* every command in Python, for strict mode and for watchers */
     int has_failures;            /* a reply of this entry says FAILED */
     int ran_system_request;      /* it may have set a deadline (entry_loop.c) */

@@ -2,7 +2,7 @@
  *
  * It does the same as Executor.run_command in execution.py, byte for byte, and a test runs both. Python is called for
  * the rare cases, so that each rule has one definition: an actor that is created, a quarantined one, a message of
- * another version, no room for timers or holds, strict mode, and anything that raises.
+ * another version, no room for timers or holds, strict mode, and any exception but a plain `Rejected`.
  *
  * A handler may change any object that it can reach. So this file holds a reference to whatever it uses afterwards.
  */
@@ -123,11 +123,35 @@ static int end_undecoded(struct command_loop *self, const struct execution *exec
     return done;
 }
 
-/* The handler, or the code after it, has raised an exception: Python decides how the command ends. */
+/* The reason of a `Rejected` that needs neither details, escapes nor truncation; else NULL, without an exception. */
+static PyObject *plain_reason(const struct command_loop *self, PyObject *error)
+{
+    if (self->transaction == Py_None || (PyObject *)Py_TYPE(error) != self->rejected)
+        return NULL;
+    Py_ssize_t length;
+    PyObject *new_reason = PyObject_GetAttr(error, self->name_reason);
+    if (new_reason && PyUnicode_CheckExact(new_reason) && PyUnicode_AsUTF8AndSize(new_reason, &length) &&
+        length <= self->reason_bytes_max)
+        return new_reason;
+    PyErr_Clear();
+    Py_XDECREF(new_reason);
+    return NULL;
+}
+
+/* The handler, or the code after it, has raised an exception. Unless that is a plain rejection, Python decides how the
+ * command ends. */
 static int end_raised(struct command_loop *self, const struct execution *execution)
 {
-    PyObject *new_error = take_raised();
+    PyObject *new_error = take_raised(), *new_reason = plain_reason(self, new_error);
     self->context_target = NULL;
+    if (new_reason) {
+        Py_ssize_t length;
+        const char *text = PyUnicode_AsUTF8AndSize(new_reason, &length);
+        int done = answer(self, execution, STATUS_REJECTED, 0, (const uint8_t *)text, (size_t)length);
+        Py_DECREF(new_reason);
+        Py_DECREF(new_error);
+        return done;
+    }
     int done = answer_with(self, execution,
                            PyObject_CallFunction(self->end_command, "OHy#", new_error, execution->command->tag,
                                                  execution->key, (Py_ssize_t)execution->command->key_length));

@@ -172,6 +172,7 @@ class Executor(ABC):
         self.holds: dict[str, Hold] | None = None
         """None: execution.c need not care whether there is room for a hold."""
         self.holds_max = HOLDS_MAX
+        self.rejected, self.reason_bytes_max = Rejected, limits.reason_bytes_max
         self._encodings = rules.deques_encoded or app.has_deques, rules.object_keys_encoded
         Collection.are_deques_encoded, ObjectKeys.are_supported = self._encodings
         self.change_log = ChangeLog()

@@ -322,8 +322,11 @@ static void release_locals(struct transaction *self)
     if (!self->log.covers_all_writes || !PyErr_Occurred())
         return;
     PyObject *new_error = take_raised();
-    if (!call_context(self, RELEASE_LOCALS, new_error, NULL, NULL))
+    int mode = running_mode();
+    set_running_mode(self->command_times->mode & ~CHECKED_CALLS); /* as in `_release_locals` */
+    if (!(self->is_strict ? call_context(self, RELEASE_LOCALS, new_error, NULL, NULL) : clear_locals(new_error, NULL)))
         PyErr_Clear();
+    set_running_mode(mode);
     PyErr_Restore(Py_NewRef((PyObject *)Py_TYPE(new_error)), new_error, PyException_GetTraceback(new_error));
 }
 

@@ -253,8 +253,6 @@ class TransactionExecutor(Executor):
         return reply_id, body
 
     def end_command(self, error: BaseException, id: int, key: bytes) -> Answer:
-        if type(error) is Rejected:  # The common case.
-            return self._rejection(error)
         return self._end(error, self.commands[id], key)
 
     def _end(self, error: BaseException, target: Target, key: bytes) -> Answer:

@@ -90,6 +90,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_index_functions(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
+        add_finalizers(module) &&
         add_instance_dicts(module) && add_trial_rollback(module) && add_python_versions(module) && add_nested_values(module))
         return module;
     Py_XDECREF(module);

@@ -22,6 +22,7 @@ enum {
 
 enum status {
     STATUS_OK = 0,
+    STATUS_REJECTED = 1,
     STATUS_FAILED = 2,
     STATUS_OUT_OF_ORDER = 4,
     STATUS_SESSION_EXPIRED = 5,

@@ -6,7 +6,7 @@ tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in t
 tracked_deque.c, tracked_collections.py   a deque, a defaultdict and a Counter
 tracked.py         their less common methods, heapq, and `decimal`
 instance_dicts.c   the __dict__ of such an object, and attributes that are not fields
-finalizers.py      runs the finalizers of a failed handler before its rollback
+finalizers.py, finalizers.c   run the finalizers of a failed handler before its rollback
 savepoint.c        covers containers that are new in this transaction
 dict_iterators.c   lets loops over a dict continue after a rollback to a savepoint
 trial_rollback.c   a rollback without a machine, for the self-test

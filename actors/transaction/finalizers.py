@@ -5,13 +5,12 @@ or a `__del__` would therefore run after the rollback, and its writes would stay
 """
 
 import gc
-from types import FunctionType, GeneratorType, ModuleType, TracebackType
+from types import FunctionType, GeneratorType, ModuleType
 from typing import cast
 
 from .. import _native
 from ..errors import Rejected
 
-CAUSES_MAX = 32
 OBJECTS_MAX = 10_000
 
 
@@ -19,28 +18,7 @@ def release_locals(error: BaseException, is_debugged: bool) -> None:
     """Clear the finished frames that an exception refers to; files and lines remain. If the failure
     `is_debugged`, frames without finalizers keep their variables."""
     spares = is_debugged and not isinstance(error, Rejected)
-    _clear(error.__traceback__, spares)
-    if error.__context__ is error.__cause__ is None:
-        return
-    for _ in range(CAUSES_MAX):
-        cause = error.__context__ or error.__cause__
-        if cause is None or cause.__traceback__ is None:
-            break
-        # The frame that caught it is either in the traceback above, or has yet to finish.
-        _clear(cause.__traceback__.tb_next, spares)
-        error = cause
-
-
-def _clear(entry: TracebackType | None, spares: bool) -> None:
-    while entry is not None:
-        frame = entry.tb_frame  # Only once, since reading it calls the audit hooks.
-        if not spares or _may_finalize(frame):
-            try:
-                frame.clear()
-                _ = frame.f_locals  # This updates the dict that `locals()` may have made.
-            except RuntimeError:  # It is still running.
-                pass
-        entry = entry.tb_next
+    _native.clear_locals(error, _may_finalize if spares else None)
 
 
 def _may_finalize(frame: object) -> bool:

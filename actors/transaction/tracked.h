@@ -59,3 +59,9 @@ int add_savepoint_functions(PyObject *module);
 /* trial_rollback.c */
 
 int add_trial_rollback(PyObject *module);
+
+/* finalizers.c */
+
+/* `may_finalize` chooses the frames to clear; NULL: all of them. */
+int clear_locals(PyObject *error, PyObject *may_finalize);
+int add_finalizers(PyObject *module);

@@ -1,0 +1,108 @@
+/* Clears the finished frames that an exception refers to; finalizers.py says why. Files and lines remain. */
+#include "tracked.h"
+
+enum { CAUSES_MAX = 32 };
+
+struct search {
+    PyTypeObject *type;
+    PyObject *found;
+};
+
+static int note_match(PyObject *referent, void *argument)
+{
+    struct search *search = argument;
+    if (Py_TYPE(referent) == search->type)
+        search->found = referent;
+    return search->found != NULL;
+}
+
+/* What an object refers to of this class, or NULL. Reading `tb_frame` instead would call the audit hooks. */
+static PyObject *find_referent(PyObject *object, PyTypeObject *type)
+{
+    struct search search = {type, NULL};
+    ((traverseproc)PyType_GetSlot(Py_TYPE(object), Py_tp_traverse))(object, note_match, &search);
+    return Py_XNewRef(search.found);
+}
+
+static PyTypeObject *frame_type;
+static PyObject *name_clear;
+
+static int clear_frame(PyObject *frame, PyObject *may_finalize)
+{
+    PyObject *new_verdict = may_finalize ? PyObject_Vectorcall(may_finalize, &frame, 1, NULL) : Py_NewRef(Py_True);
+    Py_XDECREF(new_verdict);
+    if (new_verdict != Py_True)
+        return new_verdict != NULL;
+    PyObject *new_none = PyObject_CallMethodObjArgs(frame, name_clear, NULL);
+    if (!new_none) {
+        int is_running = PyErr_ExceptionMatches(PyExc_RuntimeError);
+        if (is_running)
+            PyErr_Clear();
+        return is_running;
+    }
+    Py_DECREF(new_none);
+    PyObject *new_dict = find_referent(frame, &PyDict_Type);
+    if (!new_dict)
+        return 1;
+    Py_DECREF(new_dict);
+    PyObject *new_locals = PyObject_GetAttrString(frame, "f_locals"); /* this updates the dict that `locals()` has made */
+    Py_XDECREF(new_locals);
+    return new_locals != NULL;
+}
+
+/* Steals the reference to the traceback, which may be NULL. */
+static int clear_frames(PyObject *new_entry, PyObject *may_finalize)
+{
+    int done = 1;
+    while (new_entry) {
+        PyObject *new_frame = find_referent(new_entry, frame_type);
+        done = !new_frame || clear_frame(new_frame, may_finalize);
+        Py_XDECREF(new_frame);
+        PyObject *new_next = done ? find_referent(new_entry, &PyTraceBack_Type) : NULL;
+        Py_DECREF(new_entry);
+        new_entry = new_next;
+    }
+    return done;
+}
+
+int clear_locals(PyObject *error, PyObject *may_finalize)
+{
+    int done = clear_frames(PyException_GetTraceback(error), may_finalize);
+    PyObject *new_error = Py_NewRef(error);
+    for (int count = 0; done && new_error && count < CAUSES_MAX; count++) {
+        PyObject *new_cause = PyException_GetContext(new_error);
+        if (!new_cause)
+            new_cause = PyException_GetCause(new_error);
+        Py_DECREF(new_error);
+        new_error = new_cause;
+        PyObject *new_entry = new_cause && PyExceptionInstance_Check(new_cause) ? PyException_GetTraceback(new_cause) : NULL;
+        if (!new_entry)
+            break;
+        /* The frame that caught it is either in the traceback above, or has yet to finish. */
+        done = clear_frames(find_referent(new_entry, &PyTraceBack_Type), may_finalize);
+        Py_DECREF(new_entry);
+    }
+    Py_XDECREF(new_error);
+    return done;
+}
+
+static PyObject *clear_locals_from_python(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    PyObject *error, *may_finalize;
+    if (!PyArg_ParseTuple(arguments, "O!O", PyExc_BaseException, &error, &may_finalize))
+        return NULL;
+    return clear_locals(error, may_finalize == Py_None ? NULL : may_finalize) ? Py_NewRef(Py_None) : NULL;
+}
+
+int add_finalizers(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"clear_locals", clear_locals_from_python, METH_VARARGS, "(exception, function that chooses frames or None): clear them."},
+        {NULL, NULL, 0, NULL},
+    };
+    PyObject *new_types = PyImport_ImportModule("types");
+    frame_type = new_types ? (PyTypeObject *)PyObject_GetAttrString(new_types, "FrameType") : NULL;
+    Py_XDECREF(new_types);
+    return frame_type && (name_clear = PyUnicode_InternFromString("clear")) && PyModule_AddFunctions(module, functions) == 0;
+}
