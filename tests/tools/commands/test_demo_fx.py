@@ -5,7 +5,13 @@ import sys
 
 import pytest
 from browsers.chromium import browser
-from processes.replica import DEADLINE_S
+from processes.replica import DEADLINE_S, wait_until
+
+
+def buy(page) -> str:
+    """Waits for the answer, since many orders in flight would use up the credit."""
+    page.wait("answer.value = '', document.querySelector('#tiles .buy:enabled').click(), true")
+    return page.wait("answer.value")
 
 
 @pytest.mark.campaign
@@ -19,9 +25,7 @@ def test_a_user_deals_and_the_sessions_survive_the_leader(tmp_path):
                 page = chromium.open(url)
                 page.wait("document.querySelectorAll('#sessions .buy').length === 6")
                 page.wait("document.querySelectorAll('#trades tr').length > 1")
-                page.wait(  # The price may move before the order arrives.
-                    "document.querySelector('#tiles .buy').click(), answer.value.startsWith('Bought')"
-                )
+                wait_until(lambda: buy(page).startswith("Bought"), "a price that has not moved")
                 page.wait("credit.textContent.includes('YOU') && !kill.disabled")
 
                 page.run("kill.click()")
