@@ -1,27 +1,36 @@
 """What everyday handlers cost inside the machine, next to the deposit of the other benchmarks.
 
-    python -m leftfold.tools.benchmarks.everyday [--commands N] [--json]
+    python -m leftfold.tools.benchmarks.everyday [--commands N] [--baseline DIR] [--json]
 
 Each load has a machine of its own, with 1,000 actors. The loads apply their entries alternately, so
 that noise hits all of them. A result is the median CPU time per command over the entries. Garbage
-collection is off, as it is in a replica.
+collection is off, as it is in a replica. Two apps and the math functions also run on bare Python
+objects (everyday_apps.py). `--baseline` names a directory with another release, such as an unpacked
+wheel, which runs the same loads, alternating with ours.
 """
 
 import gc
+import os
+import subprocess
+import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
+from contextlib import ExitStack, contextmanager
 from decimal import Decimal
 from itertools import count
-from typing import Any
+from pathlib import Path
+from statistics import geometric_mean, median
+from typing import Annotated, Any
 from uuid import UUID
 
 from rich.console import Console
 from rich.table import Table
 
 from ...actors.protocol.slot_layout import EntryKind
+from ...runtime.errors import OperatorError
 from .load.everyday_app import Customer, Delivery, app
-from .measure.report import machine, program
-from .plain import SMALL, Driver, Request, compare
+from .measure.report import Flag, check_baseline, machine, program
+from .plain import ENTRY_COMMANDS, SMALL, Driver, Request, compare
 
 PRICE = Decimal("19.95")
 LOADS: dict[str, tuple[str, Callable[[int], object]]] = {
@@ -41,6 +50,9 @@ LOADS: dict[str, tuple[str, Callable[[int], object]]] = {
     "lifetime": ("create and delete an actor", lambda at: Customer.use_voucher(UUID(int=at))),
 }
 """The title of each load, and its command by number."""
+AVERAGED = [name for name in LOADS if name not in ("deposit", "rejection")]
+"""The loads in the geometric mean. A deposit is the yardstick, and a rejection does no work."""
+WORKER = Path(__file__).parent / "load" / "everyday_worker.py"
 
 
 class TimerDriver(Driver):
@@ -63,8 +75,14 @@ def variant(command: Callable[[int], object]) -> tuple[Driver, Callable[[], Requ
     return driver, ((str(number % SMALL), command(number)) for number in count()).__next__
 
 
+def step_of(name: str) -> Callable[[], float]:
+    """A function that applies the next entry of a load, and returns its nanoseconds per command."""
+    driver, request = variant(LOADS[name][1])
+    return lambda: driver.apply(request() for _ in range(ENTRY_COMMANDS))
+
+
 def run(commands: int = 20_000) -> dict[str, Any]:
-    """All measurements."""
+    """The small loads alone, in this process, where a profiler can see them."""
     variants = {name: variant(command) for name, (_, command) in LOADS.items()}
     gc.disable()
     try:
@@ -73,15 +91,85 @@ def run(commands: int = 20_000) -> dict[str, Any]:
         gc.enable()
 
 
+@contextmanager
+def _worker(release: Path | None, *arguments: str) -> Generator[Callable[[str], float]]:
+    """Start a process, which ends with its input. Yields a function that measures a load in it."""
+    paths = [release and release.absolute(), os.environ.get("PYTHONPATH")]
+    with subprocess.Popen(
+        [sys.executable, "-P", WORKER, *arguments],
+        env=os.environ | {"PYTHONPATH": os.pathsep.join(str(path) for path in paths if path)},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+        # The cores of a machine may differ in speed.
+        os.sched_setaffinity(process.pid, {max(os.sched_getaffinity(0))})
+
+        def measure(load: str) -> float:
+            assert process.stdout is not None
+            print(load, file=process.stdin, flush=True)
+            if not (line := process.stdout.readline()):
+                raise OperatorError("The benchmark's worker failed; its error is above.")
+            return float(line)
+
+        yield measure
+
+
+def run_all(
+    commands: int = 20_000,
+    baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
+) -> dict[str, Any]:
+    """The median of each load: for this release, for bare objects, and for the baseline."""
+    from .everyday_apps import APPS  # A baseline imports this module too, and may lack that one.
+
+    check_baseline(baseline)
+    loads = [*LOADS, *APPS]
+    sides = {"cpu_ns": (_worker(None), loads), "bare_ns": (_worker(None, "bare"), [*APPS])}
+    if baseline is not None:
+        sides["baseline_ns"] = _worker(baseline), loads
+    samples = {side: {name: list[float]() for name in names} for side, (_, names) in sides.items()}
+    with ExitStack() as stack:
+        workers = {side: stack.enter_context(worker) for side, (worker, _) in sides.items()}
+        for name in loads * max(1, commands // ENTRY_COMMANDS):
+            for side, measure in workers.items():
+                if name in samples[side]:
+                    samples[side][name].append(measure(name))
+    results: dict[str, Any] = {
+        side: {name: median(values) for name, values in by_load.items()}
+        for side, by_load in samples.items()
+    }
+    if baseline is not None:
+        speedups = {name: results["baseline_ns"][name] / results["cpu_ns"][name] for name in loads}
+        mean = geometric_mean(speedups[name] for name in AVERAGED)
+        results |= {"speedups": speedups, "mean_speedup": mean}
+    return {"machine": machine(), **results}
+
+
 def show(results: dict[str, Any]) -> None:
-    """Print the table."""
-    table, cpu_ns = Table("CPU time", "µs", "x the first"), results["cpu_ns"]
-    for name, (title, _) in LOADS.items():
-        table.add_row(title, f"{cpu_ns[name] / 1e3:.2f}", f"{cpu_ns[name] / cpu_ns['deposit']:.1f}")
-    Console().print(table)
+    """Print the tables."""
+    console, cpu_ns, speedups = Console(), results["cpu_ns"], results.get("speedups")
+
+    def print_table(columns: list[str], rows: dict[str, list[str]]) -> None:
+        table = Table("CPU time", "µs", *columns, *(["speedup"] if speedups else []))
+        for name, (title, *cells) in rows.items():
+            speedup = [f"{speedups[name]:.2f}"] if speedups else []
+            table.add_row(title, f"{cpu_ns[name] / 1e3:,.2f}", *cells, *speedup)
+        console.print(table)
+
+    def times(name: str, other_ns: float) -> str:
+        return f"{cpu_ns[name] / other_ns:.1f}"
+
+    rows = {name: [title, times(name, cpu_ns["deposit"])] for name, (title, _) in LOADS.items()}
+    print_table(["x the first"], rows)
+    if speedups:
+        mean = results["mean_speedup"]
+        console.print(f"Geometric mean speedup, without the first and the rejection: {mean:.2f}")
+    if bare_ns := results.get("bare_ns"):
+        rows = {name: [name, f"{ns / 1e3:,.2f}", times(name, ns)] for name, ns in bare_ns.items()}
+        print_table(["bare µs", "x bare"], rows)
 
 
-main = program(run, show)
+main = program(run_all, show)
 
 if __name__ == "__main__":
     main()

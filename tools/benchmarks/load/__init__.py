@@ -8,5 +8,7 @@ click_players.js players in Node.js                 click_room.py  the app that 
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
 plain_bank_app.py  the same app with plain methods
 everyday_app.py  the app of the benchmark of everyday handlers
+everyday_worker.py  its process for one release    bare_objects.py  an app without leftfold
+fx_app.py, world_app.py, math_app.py  its apps that also run on bare objects
 fix_app.py       the app of the FIX benchmark
 """

@@ -1,0 +1,46 @@
+"""A process of the everyday benchmark: for each name on stdin, it prints that load's nanoseconds.
+
+It runs as a script, on whichever release PYTHONPATH names, but always with the loads of this one.
+With the argument `bare` it runs the apps on bare objects, in an interpreter that leftfold has not
+patched.
+"""
+
+import gc
+import importlib.util
+import sys
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+OWN = (
+    *(f"load.{name}" for name in ("everyday_app", "fx_app", "world_app", "math_app")),
+    *("load.bare_objects", "everyday", "everyday_apps"),
+)
+"""The modules that replace those of the release, each after those that it imports."""
+
+
+def _import_own(name: str) -> Any:
+    path = Path(__file__).parents[1].joinpath(*name.split(".")).with_suffix(".py")
+    spec = importlib.util.spec_from_file_location(f"leftfold.tools.benchmarks.{name}", path)
+    assert spec is not None and spec.loader is not None
+    module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+def main() -> None:
+    *_, everyday, apps = map(_import_own, OWN)
+
+    @cache
+    def step_of(name: str) -> Any:
+        if name in everyday.LOADS:
+            return everyday.step_of(name)
+        return apps.step_of(name, is_bare=sys.argv[1:] == ["bare"])
+
+    gc.disable()
+    for line in sys.stdin:
+        print(step_of(line.strip())(), flush=True)
+
+
+if __name__ == "__main__":
+    main()
