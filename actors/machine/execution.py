@@ -228,7 +228,7 @@ class Executor(ABC):
         return None if verdict is True else verdict
 
     def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
-        """Whether an `allow` function names the caller; or the answer, if it raised."""
+        """Whether an `allow` function names the caller; or the answer, if it cannot run."""
         return self._text(Status.FORBIDDEN, "an `allow` function needs cluster version 6")
 
     def run_imported(

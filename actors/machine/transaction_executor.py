@@ -155,12 +155,20 @@ class TransactionExecutor(Executor):
                 context._before.clear()
         except Rejected:  # Its reason may say which actor is missing.
             return False
+        except FATAL:
+            raise
         except BaseException as error:  # noqa: BLE001 (the function's, whatever it is)
-            if key not in target.instances and isinstance(error, AttributeError | LookupError):
-                return False  # It has read what only an existing actor has.
-            if is_query:
-                return self.end_query(error, target.route.message_id)
-            return self._end(error, target, key)
+            # For a missing actor, these mean that it has read what only an existing one has.
+            if key in target.instances or not isinstance(error, AttributeError | LookupError):
+                warn(
+                    "W207",
+                    f"The `allow` function of {target.route.method.name} raised "
+                    f"{describe_error(error)}, so the caller was refused",
+                    "Make it return the allowed callers in every state, also for a new actor",
+                    at=guard.allow,
+                    about=type(error),
+                )
+            return False  # Any other answer would tell a stranger about the actor.
 
     # Commands
 

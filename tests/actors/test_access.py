@@ -7,7 +7,6 @@ import pytest
 
 from leftfold import (
     Actor,
-    ActorFailed,
     App,
     BlockingClient,
     Command,
@@ -27,7 +26,7 @@ from leftfold import (
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol import web_requests as requests
 from leftfold.actors.protocol.slot_layout import Status
-from leftfold.testing import SimulationFailed, simulate
+from leftfold.testing import AppWarning, SimulationFailed, simulate
 
 
 @event(web=True)
@@ -207,8 +206,39 @@ def test_a_function_that_returns_a_verdict_or_reads_the_clock_admits_nobody():
     clock = [time.time]
     for allow, reason in ((lambda _: True, "returns the callers"), (lambda _: clock[0](), "time")):
         fold, cls = door(allow)
-        with pytest.raises(ActorFailed, match=reason):
-            fold.at(cls, "a", caller="ann").knock()
+        with pytest.warns(AppWarning, match=f"W207 .*{reason}"):
+            refusal(fold.at(cls, "a", caller="ann").knock)
+
+
+@pytest.mark.parametrize(
+    "allow",
+    [lambda safe: max(safe.codes, default=None) and 1 // 0, lambda safe: max(safe.codes)],
+    ids=["if it exists", "if it is missing"],
+)
+def test_a_function_that_raises_does_not_reveal_whether_the_actor_exists(allow):
+    class Safe(Actor[str], allow=allow):
+        codes: list[int] = []  # noqa: RUF012
+
+        @command(allow="anyone")
+        def install(self) -> None:
+            self.codes.append(7)
+
+        @command
+        def open(self) -> None: ...
+
+        @query
+        def peek(self) -> int:
+            return len(self.codes)
+
+    fold = Folded(App(actors=[Safe], functions=[]))
+    fold.at(Safe, "here").install()
+    safes = [fold.at(Safe, key, caller="eve") for key in ("here", "missing")]
+
+    with pytest.warns(AppWarning, match="W207 The `allow` function of Safe.* raised"):
+        here, missing = [(refusal(safe.open), refusal(safe.peek)) for safe in safes]
+
+    assert here == missing
+    fold.check_replay()
 
 
 @pytest.mark.parametrize(
