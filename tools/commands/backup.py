@@ -48,6 +48,7 @@ from ..history.log_reader import History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.open_files import OpenFile
 from ..history.start_point import snapshot_content
+from ..replicas.run_settings import configured_backup_keys
 from ..replicas.temporary_directory import remove_abandoned, temporary_directory
 from ..terminal.option_ranges import Pid
 from ..terminal.periods import parse_period
@@ -100,7 +101,8 @@ def backup(
         The last good one always stays.
     encrypt_to
         Encrypt the backup to this public key (age1... or an SSH key), in the age format. May be
-        repeated: each of the secret keys can decrypt it. Name a file NAME.tar.age.
+        repeated: each of the secret keys can decrypt it. Name a file NAME.tar.age. Default: the
+        replica's setting `backup-encrypt-to`, from its variable or from leftfold.toml.
     json
         Print what was written as one JSON object (on stderr if the target is -).
     end_with
@@ -108,6 +110,8 @@ def backup(
     """
     if end_with is not None:
         die_with_parent(end_with)
+    elif not encrypt_to:  # A replica passes its own keys to its sidecar.
+        encrypt_to = tuple(configured_backup_keys())
     recipients = parse_recipients(encrypt_to)
     if (every, keep, max_age) != (None, None, None) or "://" in target:
         if from_:

@@ -89,6 +89,15 @@ def server_settings_of(
     return settings
 
 
+def configured_backup_keys() -> list[str]:
+    """The public keys that a replica started here would encrypt to. Raises OperatorError."""
+    name = "backup-encrypt-to"
+    if text := os.environ.get(_variable(name)):
+        return _items(name, text)
+    file = SettingsFile.find()
+    return _strings(name, file.table("run").get(name, []), file.place("run", name))
+
+
 def _set(name: str, option: Argument, setting: Setting) -> None:
     values: list[object] = setting.value if _is_list(option) else [setting.value]
     for value in values:
@@ -173,10 +182,7 @@ def _from_file(
 
 def _checked(name: str, option: Argument, value: object, source: str) -> Setting:
     if _is_list(option):
-        items = cast(list[object], value) if isinstance(value, list) else [value]
-        if not all(isinstance(item, str) for item in items):
-            raise OperatorError(f"{source}: {name} must be a list of quoted strings.")
-        return Setting(items, source)
+        return Setting(_strings(name, value, source), source)
     kind = _kind(option)
     if type(value) is not kind and (kind, type(value)) != (float, int):
         raise OperatorError(f"{source}: {name} must be {KINDS[kind]}.")
@@ -186,6 +192,13 @@ def _checked(name: str, option: Argument, value: object, source: str) -> Setting
         except ValueError as error:
             raise OperatorError(f"{source}: {name} cannot be {value}. {error}") from None
     return Setting(value, source)
+
+
+def _strings(name: str, value: object, source: str) -> list[str]:
+    items = cast(list[object], value) if isinstance(value, list) else [value]
+    if not all(isinstance(item, str) for item in items):
+        raise OperatorError(f"{source}: {name} must be a list of quoted strings.")
+    return cast(list[str], items)
 
 
 def _is_list(option: Argument) -> bool:

@@ -223,3 +223,26 @@ def test_a_schedule_removes_the_plain_text_that_a_killed_backup_has_left(monkeyp
     assert call(["backup", "data", "series", "--every", "1h"]) == 0
 
     assert not os.listdir("tmp")
+
+
+@needs_pyrage
+@pytest.mark.parametrize("source", ["file", "variable"])
+def test_a_manual_backup_uses_the_replicas_keys(source, monkeypatch):
+    public = new_key(Path("key.txt"))
+    if source == "file":
+        Path("leftfold.toml").write_text(f'[run]\nbackup-encrypt-to = ["{public}"]\n')
+    else:
+        monkeypatch.setenv("LEFTFOLD_BACKUP_ENCRYPT_TO", public)
+
+    assert call(["backup", "data", "one.tar"]) == 0
+
+    assert encryption.is_encrypted(Path("one.tar").read_bytes())
+    assert restores("one.tar", "--identity", "key.txt")
+
+
+def test_a_manual_backup_fails_if_the_replicas_keys_are_unusable():
+    Path("leftfold.toml").write_text('[run]\nbackup-encrypt-to = "no key"\n')
+    before = everything()
+
+    assert call(["backup", "data", "one.tar"]) != 0
+    assert everything() == before
