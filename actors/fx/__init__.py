@@ -132,7 +132,8 @@ class Member(fix.Session):
         check_id(request.request_id)
         if len(request.instruments) != 1:
             raise Rejected("ask for one pair at a time")
-        Rfq.at(f"{self.key}:{request.request_id}").open(self.key, request)
+        taker = self.key.replace("%", "%25").replace(":", "%3A")  # The first colon ends it.
+        Rfq.at(f"{taker}:{request.request_id}").open(self.key, request)
 
     @fix.on(Quote)
     def quote(self, quote: Quote) -> None:

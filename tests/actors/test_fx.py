@@ -228,3 +228,18 @@ def test_an_overlong_id_of_a_quote_is_the_members_mistake(fold):
 
     report, reject = bank.receive()
     assert report.text == reject[58] == "unknown request for quotes"
+
+
+def test_requests_for_quotes_do_not_collide_if_a_comp_id_has_a_colon(fold):
+    dealer, *takers = members(fold, ["D", "A", "A:1", "A%3A1"])
+    fold.at(Member, "D").make_dealer()
+    wanted, price = [Instrument(symbol=EUR, quantity=MILLION)], Decimal("1.085")
+    for taker, id in zip(takers, ["1:r", "r", "r"], strict=True):
+        taker.send(QuoteRequest(request_id=id, instruments=wanted))
+
+    for request in dealer.receive():
+        id = request.request_id
+        dealer.send(Quote(request_id=id, quote_id="q", symbol=EUR, bid=price, offer=price))
+
+    received = [[type(each) for each in taker.receive()] for taker in takers]
+    assert received == [[Quote]] * 3

@@ -121,7 +121,7 @@ SHIPPED_CODE = {
     "exchange": "b58a6db99a37b133",
     "cache": "590bbec48e90037e",
     "fix": "afd0c3819fb49a7c",
-    "fx": "f152ea5416d1b784",
+    "fx": "43a0537589cf2a34",
 }
 
 
