@@ -101,7 +101,7 @@ def dev(
 
     with sigterm_as_interrupt(), contextlib.ExitStack() as stack:
         pages = None if web is None else stack.enter_context(listen_for_pages(web_host, web))
-        processes = Processes(app, directory, host, port, pages, caller, say)
+        processes = Processes(app, directory, host, port, pages, caller, say, "fix" in tables)
         stack.callback(processes.stop)
         stack.callback(processes.stop_console)
         session = Session(processes, root, last, console)

@@ -1,4 +1,4 @@
-"""The replica, the web server and the console that `leftfold dev` runs.
+"""The replica, the web server, the FIX acceptor and the console that `leftfold dev` runs.
 
 Their ports stay the same across restarts, and the page's port stays open: this process holds its
 socket, so a request that arrives during a restart waits for the next web server. A restart prints
@@ -9,7 +9,7 @@ import re
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ from attrs import Factory, define, field
 from ...runtime.client.credentials import TOKEN_VARIABLE
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
+from ..replicas.fix_sidecar import fix_sidecar
 from ..replicas.sidecar import Sidecar
 from ..replicas.web_sidecar import web_sidecar
 from .run_display import Display
@@ -52,17 +53,21 @@ class Processes:
     pages: socket.socket | None
     caller: str | None
     say: Callable[[str], None]
+    has_fix: bool = False
     _display: Display = field(
         default=Factory(lambda self: Display(self.directory), takes_self=True), init=False
     )
     _replica: Sidecar | None = field(default=None, init=False)
     _web: Sidecar | None = field(default=None, init=False)
+    _fix: Sidecar | None = field(default=None, init=False)
+    _fix_arguments: Sequence[str] = field(default=(), init=False)
+    """Those of the last acceptor, which name the port that it had."""
     _console: Sidecar | None = field(default=None, init=False)
     _notices: set[str] = field(factory=set[str], init=False)
     _showing: threading.Lock = field(factory=threading.Lock, init=False)
 
     def start(self) -> None:
-        """Start the replica, and the web server once that is ready. If the log does not have the
+        """Start the replica, and the servers once that is ready. If the log does not have the
         old sources, the saved code replays all of it."""
         self._display.recovery_began_s = None  # The last start may have failed.
         self._display.quiet_until_s = time.monotonic() + QUIET_S
@@ -76,13 +81,16 @@ class Processes:
         self._replica.start()
 
     def stop(self) -> None:
-        """Stop the replica and the web server, and wait until they have exited."""
+        """Stop the replica and the servers, and wait until they have exited."""
         self._display.quiet_until_s = time.monotonic() + QUIET_S
         replica, self._replica = self._replica, None
-        for _ in range(2):  # A replica that has just become ready starts another web server.
+        for _ in range(2):  # A replica that has just become ready starts the servers again.
             web, self._web = self._web, None
-            for process in filter(None, (web, replica)):
+            fix, self._fix = self._fix, None
+            for process in filter(None, (web, fix, replica)):
                 process.stop()
+            if fix is not None:
+                self._fix_arguments = fix.arguments
 
     def start_console(self, *, opens_browser: bool) -> None:
         """Start the console on the data directory."""
@@ -102,6 +110,8 @@ class Processes:
             host, self.port = fields["address"]
             if self.pages is not None and self._web is None:
                 self._start_web(address_text((host, self.port)), self.pages)
+            if self.has_fix and self._fix is None:
+                self._start_fix(address_text((host, self.port)))
         if event == "exited":
             self.say(f"The replica {fields['reason']}. It starts again when you save.")
         elif event == "output" and "process" not in fields:
@@ -118,6 +128,12 @@ class Processes:
         self._web.environment = {TOKEN_VARIABLE: ""}
         self._web.inherited_fds = [pages.fileno()]
         self._web.start()
+
+    def _start_fix(self, connect: str) -> None:
+        self._fix = fix = fix_sidecar(self.app, connect, self.directory, self._show)
+        fix.arguments = self._fix_arguments or fix.arguments
+        fix.environment = {TOKEN_VARIABLE: ""}
+        fix.start()
 
     def _show(self, event: str, fields: dict[str, Any]) -> None:
         with self._showing:

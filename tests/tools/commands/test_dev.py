@@ -4,6 +4,7 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -338,3 +339,23 @@ def test_a_save_passes_on_the_warnings_of_the_check(
     assert "warning: Poll: the data of nickname is dropped." in output
     assert "no longer gives the results that clients received" in output
     assert re.search(r"Poll +lunch +votes +1 +2", output)
+
+
+@pytest.mark.campaign
+def test_it_starts_the_fix_acceptor_and_keeps_its_port_across_saves(root: Path):
+    (root / "bank.py").write_text("from leftfold.actors.fx import app\n")
+    (root / "members.toml").write_text('[BANK]\npassword = "secret"\n')
+    (root / "leftfold.toml").write_text(
+        '[fix]\nport = 0\ncomp-id = "VENUE"\nmembers = "members.toml"\n'
+    )
+
+    def accepts() -> bool:
+        with socket.socket() as member:
+            return member.connect_ex(("127.0.0.1", port)) == 0
+
+    with Dev(root, "--no-console") as dev:
+        port = int(re.search(r"For FIX on \S+:(\d+)", dev.wait_for("For FIX on"))[1])
+        assert accepts()
+        (root / "bank.py").write_text("from leftfold.actors.fx import app\nSAVED = 1\n")
+        dev.wait_for("Ready on", times=2)
+        wait_until(accepts, "the next acceptor")
