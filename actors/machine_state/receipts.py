@@ -2,7 +2,8 @@
 
 A receipt is kept for an hour of the session clock. It costs its caller one unit of a quota, and one
 more for every UNIT_BYTES of its reply. When the cluster's units run low, the quota of every caller
-shrinks, so that a few callers cannot use up the keys of all others.
+shrinks, so that a few callers cannot use up the keys of all others. Guests can take any number of
+names, so the same rule applies to their half of the units.
 """
 
 from collections import Counter, OrderedDict
@@ -23,6 +24,8 @@ EXPIRED_PER_STEP_MAX = 1_000
 """Bounds the work per entry. A receipt may therefore outlive its hour."""
 NOBODY = "\0"
 """The caller of a receipt whose reply was erased."""
+GUEST = "\0guest "
+"""How the name of a guest begins."""
 
 
 @frozen
@@ -51,18 +54,19 @@ class Receipts:
     by_key: OrderedDict[bytes, Receipt] = Factory(OrderedDict[bytes, Receipt])
     _units: Counter[str] = Factory(Counter[str])
     _total: int = 0
+    _guests_total: int = 0
 
     def has_room(self, caller: str, quota: int) -> bool:
         """Whether the caller may use another key."""
-        if self._total >= UNITS_LOW:
+        used = max(self._total, 2 * self._guests_total if caller.startswith(GUEST) else 0)
+        if used >= UNITS_LOW:
             quota = min(quota, QUOTA_WHEN_LOW)
-        return self._total < UNITS_MAX and self._units[caller] < quota
+        return used < UNITS_MAX and self._units[caller] < quota
 
     def add(self, receipt: Receipt) -> None:
         """Keep the newest receipt, or replace one in its place."""
         self.by_key[receipt.key] = receipt
-        self._units[receipt.caller] += receipt.units
-        self._total += receipt.units
+        self._charge(receipt.caller, receipt.units)
 
     def expire(self, clock_ns: int) -> None:
         """Remove expired receipts."""
@@ -71,7 +75,7 @@ class Receipts:
             if oldest.expires_ns > clock_ns:
                 return
             del self.by_key[oldest.key]
-            self._refund(oldest)
+            self._charge(oldest.caller, -oldest.units)
 
     def erase_replies(self, clock_ns: int, text: bytes) -> None:
         """Erase the caller and the reply of the receipts made up to this time, as
@@ -79,7 +83,7 @@ class Receipts:
         last_ns, receipts = clock_ns + RETENTION_NS, self.by_key.values()
         for receipt in [*takewhile(lambda receipt: receipt.expires_ns <= last_ns, receipts)]:
             if receipt.caller != NOBODY:
-                self._refund(receipt)
+                self._charge(receipt.caller, -receipt.units)
                 status = int(receipt.status or Status.ANSWER_FORGOTTEN)
                 body = receipt.body if status == Status.FAILED else text
                 self.add(
@@ -88,8 +92,10 @@ class Receipts:
                     )
                 )
 
-    def _refund(self, receipt: Receipt) -> None:
-        self._total -= receipt.units
-        self._units[receipt.caller] -= receipt.units
-        if not self._units[receipt.caller]:
-            del self._units[receipt.caller]
+    def _charge(self, caller: str, units: int) -> None:
+        self._total += units
+        if caller.startswith(GUEST):
+            self._guests_total += units
+        self._units[caller] += units
+        if not self._units[caller]:
+            del self._units[caller]

@@ -49,6 +49,8 @@ class RunOnce(Command[Outcome]):
     command: EncodedCommand
     with_details: bool = added(since=7, default=False)
     """Whether the web server can read the details of a rejection (rejection.py)."""
+    guest: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = added(since=7, default=b"")
+    """A digest that names a guest, whose quota is charged in place of the caller's."""
 
 
 @system_message()

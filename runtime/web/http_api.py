@@ -205,7 +205,11 @@ class HttpApi:
         server, name = self._server, client.login.caller
         message, fields = message_of_body(route.message, body)
         command, caller = self._encoded(route, key, message), name.encode()
-        digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + caller)
+        guest = client.login.guest
+        account = b"" if guest is None else _digest(client.account.encode(errors="surrogatepass"))
+        # A guest's address may change between two attempts, so only a group has its own key space.
+        space = account if guest is not None and guest.group else caller
+        digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + space)
         # A retry gets its stored reply, even if the first attempt has used up the quota.
         if (
             client.account
@@ -216,15 +220,16 @@ class HttpApi:
         plain = command.message_id, command.version, key, command.body, caller
         if not idempotency_key:
             return _outcome(await server.calls.command(*plain, may_fail=True))
-        # Programs with different shared tokens share one key space. The token is in the
-        # fingerprint, so that none of them gets another's reply.
-        token = client.token if server.config.tokens and not name else ""
-        request = route.actor.id, key, command.message_id, fields, token
+        # Those who share a key space differ in the fingerprint, so that none gets another's reply.
+        sender = client.token if server.config.tokens and not name else ""
+        if account and not space:
+            sender = _digest(account + client.token.encode(errors="surrogatepass")).hex()
+        request = route.actor.id, key, command.message_id, fields, sender
         fingerprint = _digest(msgspec.json.encode(request, order="sorted"))
-        keys_max = server.limits.caller_keys_max if name else server.limits.anonymous_keys_max
-        reply = await self._keys.run_once(
-            RunOnce(digest, fingerprint, keys_max, command, with_details=True), caller
-        )
+        limits = server.limits
+        keys_max = limits.caller_keys_max if client.account else limits.anonymous_keys_max
+        once = RunOnce(digest, fingerprint, keys_max, command, with_details=True, guest=account)
+        reply = await self._keys.run_once(once, caller)
         if reply is None:
             raise too_many("This caller has used too many idempotency keys within an hour.", 60)
         if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):

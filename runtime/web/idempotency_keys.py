@@ -39,18 +39,19 @@ class IdempotencyKeys:
     async def run_once(self, request: RunOnce, caller: bytes) -> Response | None:
         """The cluster's reply; None if the caller has no keys left. Raises TooLarge and NoRoom."""
         loop, is_probe = asyncio.get_running_loop(), False
-        if caller in self._probe_at_s and not await self.may_be_used(request.key):
-            if loop.time() < self._probe_at_s.get(caller, 0):
+        account = request.guest or caller
+        if account in self._probe_at_s and not await self.may_be_used(request.key):
+            if loop.time() < self._probe_at_s.get(account, 0):
                 return None
-            self._postpone_probe(caller)
+            self._postpone_probe(account)
             is_probe = True
         reply = await self._run_or_recall(request, caller)
         outcome = system_reply(RunOnce, reply)
         if outcome is not None and outcome.status == NO_KEYS_LEFT:
-            self._postpone_probe(caller)
+            self._postpone_probe(account)
             return None
         if is_probe:
-            self._probe_at_s.pop(caller, None)
+            self._probe_at_s.pop(account, None)
         return reply
 
     async def _run_or_recall(self, request: RunOnce, caller: bytes) -> Response:

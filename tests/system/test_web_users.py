@@ -322,3 +322,16 @@ def test_a_sleeping_browser_leaves_and_enters_again(directory, running, server):
 
             awake.send_json(type="sync", index=0)  # It has only answered pings.
             assert awake.text()["type"] == "synced"
+
+
+def test_guests_share_no_idempotency_keys(directory, running):
+    def knock(group, key):
+        headers = {"Group": group, "Idempotency-Key": key}
+        return call(web, "guest", "/ask/Door/front/knock", {}, **headers)
+
+    with serving(directory, running, "--caller", "lounge:who", "--caller-keys", "2") as web:
+        assert [knock(group, "1") for group in "aab"] == [(200, 1), (200, 1), (200, 2)]
+        assert [knock("a", key)[0] for key in "231"] == [200, 429, 200]
+        assert [knock("b", "2")[0], knock("", "1")[0]] == [200, 200]
+        headers = {"Idempotency-Key": "1"}
+        assert call(web, "visitor", "/ask/Door/front/knock", {}, **headers)[0] == 422

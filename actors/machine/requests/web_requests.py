@@ -9,7 +9,7 @@ from attrs import define, evolve
 from ...app import App
 from ...context import Context
 from ...limits import OUTSIDE_BYTES_MAX
-from ...machine_state.receipts import RETENTION_NS, Receipt
+from ...machine_state.receipts import GUEST, RETENTION_NS, Receipt
 from ...machine_state.state import State
 from ...machine_state.wills import Bequest, OnBehalf, bequest_of
 from ...post import EncodedCommand
@@ -51,6 +51,8 @@ class WebRequests:
 
     def _run_once(self, request: requests.RunOnce) -> Outcome:
         state, caller = self.state, self.executor.context.caller or ""
+        if request.guest:
+            caller = GUEST + request.guest.hex()
         state.receipts.expire(state.clock_ns)
         receipt = state.receipts.by_key.get(request.key)
         if receipt is not None and receipt.fingerprint != request.fingerprint:

@@ -41,6 +41,15 @@ class Lounge(Actor[str], allow="users"):
         return " ".join(self.history)
 
 
+class Door(Actor[str], allow="anyone"):
+    knocks: int = 0
+
+    @command(web=True)
+    def knock(self) -> int:
+        self.knocks += 1
+        return self.knocks
+
+
 @query(web=True, allow="users")
 def mine(context: Context) -> str:
     return Locker.at(context.caller).text
@@ -55,12 +64,12 @@ def half(amount: float, reading: Annotated[float, Unbounded] = 0.0) -> str:
 def spend(amount: float) -> None: ...
 
 
-app = App(actors=[Locker, Lounge], name="lounge")
+app = App(actors=[Locker, Lounge, Door], name="lounge")
 
 
 def who(token: str, request: Any = None) -> object:
-    """A token is a name, unless it is an error page. The token "guest" admits a guest."""
-    if token == "guest":
+    """A token is a name, unless it is an error page. "guest" and "visitor" admit guests."""
+    if token in ("guest", "visitor"):
         return Guest(request.headers.get("Group", ""))
     if token.isdigit():
         return uuid.UUID(int=int(token))

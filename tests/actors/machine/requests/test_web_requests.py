@@ -199,3 +199,16 @@ def test_creations_of_many_callers_are_paginated() -> None:
         reported, after = reported + answer.counts, answer.more_after
 
     assert reported == [(caller, 1, 1) for caller in callers]
+
+
+def test_guests_have_quotas_of_their_own_and_leave_half_of_the_keys_to_users(monkeypatch) -> None:
+    monkeypatch.setattr("leftfold.actors.machine_state.receipts.UNITS_MAX", 6)
+    fold = Folded(app)
+
+    def as_guest(key: int, guest: bytes) -> int:
+        once = requests.RunOnce(key.to_bytes(16), bytes(16), 2, encoded(Say(".")), guest=guest)
+        return fold.ask_system(once).status
+
+    assert [as_guest(key, b"ann") for key in (1, 2, 3)] == [0, 0, 429]
+    assert [as_guest(4, b"bob"), as_guest(5, b"eve"), run_once(fold, 6)] == [0, 429, 0]
+    fold.check_replay()
