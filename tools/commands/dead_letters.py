@@ -20,14 +20,14 @@ from ...runtime.errors import OperatorError
 from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.dead_letters import Retrier, waiting
 from ...runtime.streams.records import MessageReader
-from ..replicas.system_client import DEFAULT_ADDRESS, system_client
+from ..replicas.system_client import default_addresses, system_client
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
 
 
 def dead_letters(
     *,
-    connect: str = DEFAULT_ADDRESS,
+    connect: str | None = None,
     file: Annotated[Path, Parameter(name=["--file", "--dead-letters"])] = DEFAULT_PATH,
     name: str = "",
     retry: str = "",
@@ -43,7 +43,8 @@ def dead_letters(
     Parameters
     ----------
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
     file
         The file in which `leftfold import` stored the failed messages.
     name
@@ -62,6 +63,7 @@ def dead_letters(
         raise OperatorError("Give either --retry or --discard.")
     if format and not retry:
         raise OperatorError("--format only applies to --retry: pass that too.")
+    connect = connect or default_addresses()
     with system_client(connect) as client:
         names = [*client.query(NO_KEY, ReadOverview()).sources]
         if name and name not in names:

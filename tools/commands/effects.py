@@ -16,7 +16,7 @@ from ...actors.protocol.system_requests import (
 )
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ..replicas.system_client import DEFAULT_ADDRESS, system_client
+from ..replicas.system_client import default_addresses, system_client
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import between
 
@@ -30,7 +30,7 @@ WAITS_FOR = {
 
 def effects(
     *,
-    connect: str = DEFAULT_ADDRESS,
+    connect: str | None = None,
     retry: str = "",
     give_up: str = "",
     limit: Annotated[int, between(1, 1_000_000)] = 100,
@@ -41,7 +41,8 @@ def effects(
     Parameters
     ----------
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
     retry
         Retry the effect with this key now.
     give_up
@@ -53,7 +54,7 @@ def effects(
     """
     if retry and give_up:
         raise OperatorError("Give either --retry or --give-up.")
-    with system_client(connect) as client:
+    with system_client(connect or default_addresses()) as client:
         if key := retry or give_up:
             if not client.ask(NO_KEY, RetryEffect(key) if retry else GiveUpEffect(key)).changed:
                 raise OperatorError(

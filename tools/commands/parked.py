@@ -20,14 +20,14 @@ from ...actors.protocol.system_requests import (
 )
 from ...runtime.client import BlockingClient, UnknownMessage
 from ...runtime.errors import OperatorError
-from ..replicas.system_client import DEFAULT_ADDRESS, system_client
+from ..replicas.system_client import default_addresses, system_client
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import between
 
 
 def parked(
     *,
-    connect: str = DEFAULT_ADDRESS,
+    connect: str | None = None,
     retry: str = "",
     discard: str = "",
     dropped: bool = False,
@@ -43,7 +43,8 @@ def parked(
     Parameters
     ----------
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
     retry
         Retry the item with this id now, or `all`. An item that fails again is parked again.
     discard
@@ -58,7 +59,7 @@ def parked(
     if retry and discard:
         raise OperatorError("Give either --retry or --discard.")
     id = _parse_id(retry or discard or "all")
-    with system_client(connect) as client:
+    with system_client(connect or default_addresses()) as client:
         most = 1 if retry or discard else limit
         rows, total = _list(client, ListParked, most)
         dropped_rows, dropped_total = _list(client, ListDropped, most)

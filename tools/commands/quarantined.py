@@ -7,7 +7,7 @@ from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.system_requests import NO_KEY, ListQuarantined, QuarantinedRow, ReleaseActor
 from ...runtime.client import BlockingClient, UnknownMessage
 from ...runtime.errors import OperatorError
-from ..replicas.system_client import DEFAULT_ADDRESS, system_client
+from ..replicas.system_client import default_addresses, system_client
 
 
 def quarantined(
@@ -15,7 +15,7 @@ def quarantined(
     key: str | None = None,
     /,
     *,
-    connect: str = DEFAULT_ADDRESS,
+    connect: str | None = None,
     release: bool = False,
     delete: bool = False,
     force: bool = False,
@@ -30,7 +30,8 @@ def quarantined(
     key
         Only the actor with this key, as the list shows it.
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
     release
         Put them back into service, with the state that `leftfold state` shows.
     delete
@@ -44,7 +45,7 @@ def quarantined(
         raise OperatorError("Give either --release or --delete.")
     if (release or delete) and actor is None:
         raise OperatorError("Name the actor's class, and its key unless you mean all of them.")
-    with system_client(connect) as client:
+    with system_client(connect or default_addresses()) as client:
         rows = [
             row
             for row in _list(client)

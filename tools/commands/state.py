@@ -30,9 +30,8 @@ from ..history.decoding import Line
 from ..history.fold import check_index, fold, restart_in_environment_of
 from ..history.log_position import parse_position
 from ..history.log_reader import open_history
-from ..replicas import local_cluster
 from ..replicas.admin_client import Address, AdminClient, address_of
-from ..replicas.find_leader import candidates, find_leader
+from ..replicas.find_leader import candidates, find_leader, running_directory
 from ..replicas.local_cluster import CLUSTER_NAME
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.spellings import Connect
@@ -74,7 +73,7 @@ def state(
         raise OperatorError(
             "--at needs the log of a directory: use --dir instead of --connect, or omit --at."
         )
-    directory = directory or (DEFAULT_DIRECTORY if at else _default_directory())
+    directory = directory or (DEFAULT_DIRECTORY if at else running_directory())
     if address or (at is None and (directory / CLUSTER_NAME).exists()):
         addresses = candidates(directory, address)
         target = addresses[0] if len(addresses) == 1 else find_leader(addresses)[0]
@@ -88,15 +87,6 @@ def state(
     text = msgspec.json.format(msgspec.json.encode(described), indent=2)
     sys.stdout.buffer.write(json_for_terminals(text) + b"\n")
     sys.stdout.buffer.flush()
-
-
-def _default_directory() -> Path:
-    cluster = local_cluster.DEFAULT_DIRECTORY
-    is_up = (cluster / CLUSTER_NAME).exists() and any(
-        map(local_cluster.pids_of, local_cluster.Layout.load(cluster).replicas.values())
-    )
-    is_single_up = DEFAULT_DIRECTORY.exists() and address_of(DEFAULT_DIRECTORY) is not None
-    return cluster if is_up and not is_single_up else DEFAULT_DIRECTORY
 
 
 def actor_named(app: App, name: str) -> ActorType:

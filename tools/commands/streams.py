@@ -14,12 +14,17 @@ from ...actors.protocol.system_requests import (
     ReleaseHold,
 )
 from ...runtime.errors import OperatorError
-from ..replicas.system_client import DEFAULT_ADDRESS, overview_fields, overview_lines, system_client
+from ..replicas.system_client import (
+    default_addresses,
+    overview_fields,
+    overview_lines,
+    system_client,
+)
 
 
 def streams(
     *,
-    connect: str = DEFAULT_ADDRESS,
+    connect: str | None = None,
     release: str = "",
     forget: str = "",
     rename: str = "",
@@ -30,7 +35,8 @@ def streams(
     Parameters
     ----------
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
     release
         Release the retention hold with this name, so that no more events are kept for its exporter.
     forget
@@ -41,7 +47,7 @@ def streams(
     json
         Print one JSON object.
     """
-    with system_client(connect) as client:
+    with system_client(connect or default_addresses()) as client:
         if release and not client.ask(NO_KEY, ReleaseHold(release)).changed:
             raise OperatorError(f"There is no hold {release!r}: see `leftfold streams`.")
         if forget and not client.ask(NO_KEY, ForgetSource(forget)).changed:

@@ -11,7 +11,7 @@ from ...actors.webhook import Webhook
 from ...runtime.builds.load_app import load_app, load_module
 from ...runtime.errors import OperatorError
 from ...runtime.worker.process import Function, Worker
-from ..replicas.system_client import DEFAULT_ADDRESS
+from ..replicas.system_client import default_addresses
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
 
@@ -20,7 +20,7 @@ def work(
     app: str,
     /,
     *modules: str,
-    connect: str = DEFAULT_ADDRESS,
+    connect: str | None = None,
     concurrency: Annotated[int, between(1, 10_000)] = 100,
     concurrency_per_host: Annotated[int | None, between(1, 10_000)] = None,
     webhook_secrets: Path | None = None,
@@ -38,7 +38,8 @@ def work(
     modules
         The modules that contain the @runs functions. Default: the app's module.
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
     concurrency
         The maximum number of effects that run at once.
     concurrency_per_host
@@ -57,6 +58,7 @@ def work(
             "actor starts one."
         )
     functions = _functions(loaded, modules or (app.partition(":")[0],))
+    connect = connect or default_addresses()
     resources, service = AsyncExitStack(), Service(connect, as_json=json)
     for id, cls in effects.items():
         if cls is Webhook and id not in functions:

@@ -33,6 +33,16 @@ def default_directory() -> Path:
     return next((path for path in paths if path.exists()), paths[-1])
 
 
+def running_directory() -> Path:
+    """The directory of a single replica, unless only the local cluster is running."""
+    cluster, single = local_cluster.DEFAULT_DIRECTORY, status_file.DEFAULT_DIRECTORY
+    is_up = (cluster / local_cluster.CLUSTER_NAME).exists() and any(
+        map(local_cluster.pids_of, Layout.load(cluster).replicas.values())
+    )
+    is_single_up = single.exists() and address_of(single) is not None
+    return cluster if is_up and not is_single_up else single
+
+
 def addresses_in(directory: Path | None, address: str | None) -> list[Address]:
     """Like `candidates`, but the directory may also belong to one running replica."""
     directory = directory or default_directory()

@@ -32,6 +32,7 @@ from leftfold.tools.replicas.local_cluster import (
     pids_of,
     send_signal,
 )
+from leftfold.tools.replicas.system_client import DEFAULT_ADDRESS, default_addresses
 
 LEDGER = "leftfold.actors.ledger:app"
 
@@ -112,6 +113,19 @@ def leftfold(*arguments: str) -> str:
     with redirect_stdout(io.StringIO()) as printed:
         assert call(arguments) == 0, printed.getvalue()
     return printed.getvalue()
+
+
+@pytest.mark.campaign
+def test_an_operators_commands_find_the_cluster_in_the_current_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert default_addresses() == DEFAULT_ADDRESS
+    with up(tmp_path / cluster.DEFAULT_DIRECTORY) as running:
+        running.all_follow()
+        addresses = Layout.load(cluster.DEFAULT_DIRECTORY).addresses
+        assert default_addresses() == ",".join(f"{host}:{port}" for host, port in addresses)
+        for command in ("parked", "effects", "streams", "quarantined"):
+            assert json.loads(leftfold(command, "--json"))
+    assert default_addresses() == DEFAULT_ADDRESS
 
 
 @pytest.mark.campaign
