@@ -73,19 +73,28 @@ PLUMBING = {
     "Scenario": "apply",
 }
 """Members that only leftfold itself uses, which the reference leaves out."""
+MESSAGE_CLASS_NAMES = {"Command", "actor", "handler", "message", "on_timer", "state"}
+OTHER_MODULES = {
+    "leftfold.actors.webhook": ("Webhook", "Response"),
+    "leftfold.actors.float_functions": ("power", "exp", "log"),
+}
+"""Public names that are imported from their own modules."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 def api_page() -> str:
-    """Every name that `leftfold` and `leftfold.testing` export, with the methods of the classes."""
+    """Every public name, with the methods of the classes."""
     main, testing = _exports("leftfold"), _exports("leftfold.testing")
     errors = {
         name: value
         for name, value in main.items()
         if inspect.isclass(value) and issubclass(value, Exception)
     }
+    plain = main.keys() - errors.keys() - MESSAGE_CLASS_NAMES
     sections = {
-        "Applications and clients\n\nImport these from `leftfold`.": main.keys() - errors.keys(),
+        "Applications and clients\n\nImport these from `leftfold`.": plain,
+        "Message classes\n\nImport these from `leftfold`. Only apps with "
+        "[message classes](../guides/message-classes.md) need them.": MESSAGE_CLASS_NAMES,
         "Exceptions\n\nImport these from `leftfold`.": errors.keys(),
         "Testing\n\nImport these from `leftfold.testing`.": testing.keys() - main.keys(),
     }
@@ -97,6 +106,13 @@ def api_page() -> str:
     blocks += ["## FIX\n\nImport `fix` from `leftfold`."]
     for name, value in sorted(_exports("leftfold.fix").items(), key=lambda item: item[0].lower()):
         blocks += [f"### fix.{name}", *_name_blocks(name, value)]
+    for module, names in OTHER_MODULES.items():
+        blocks += [f"## {module}"]
+        for name in names:
+            value = getattr(import_module(module), name)
+            if inspect.isclass(value):
+                blocks.append(f"`{name}({', '.join(inspect.signature(value).parameters)})`")
+            blocks += _name_blocks(name, value)
     return EXAMPLE.sub(_fenced, "\n\n".join(filter(None, blocks)) + "\n")
 
 
