@@ -11,7 +11,6 @@ actors need the undo log, so machine/transaction_context.py implements them. Log
 """
 
 from abc import abstractmethod
-from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from hashlib import blake2b
@@ -26,13 +25,14 @@ from . import _native
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits
+from .codec.message_codec import codec_for
 from .determinism.secure_random import SecureRandom
 from .effect import Effect, options_of
 from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, TargetQuarantined
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, SECOND_NS, Limits
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
-from .machine_state.timers import Schedule, TimerCause
+from .machine_state.timers import Schedule, Timer
 from .machine_state.wills import OnBehalf
 from .message import Command, as_inherited, message_id
 from .post import (
@@ -56,6 +56,8 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
+VARIANTS = dict(zip("0123456789abcdef", 4 * "89ab", strict=True))
+"""What a hexadecimal digit becomes where a UUID names its variant."""
 WRONG_TIME = "a timer's time is an integer of nanoseconds, 0 or more"
 
 
@@ -93,6 +95,8 @@ class SetTimer:
     message_id: int
     body: bytes
     schedule: Schedule | None = attrs.field(default=None, repr=False)
+    effect: PendingEffect | None = attrs.field(default=None, repr=False)
+    """What the body holds, if it is an effect."""
 
 
 @define(on_setattr=setters.NO_OP)
@@ -115,7 +119,10 @@ class Lifetime:
     """Warns if a deleted actor has changed since (machine/lost_writes.py)."""
 
 
-Output = Lifetime | Send | Emit | EmitTo | SetTimer | CancelTimer | Post
+Output = Lifetime | Send | Emit | EmitTo | SetTimer | Timer | CancelTimer | Post
+"""C sets a timer by adding the `Timer` itself (machine/timer_calls.c)."""
+Outgoing = tuple[Route, _native.MessageCodec | None]
+"""The method that receives the outcome of an effect or a post, and the codec of that message."""
 Mode = Literal["handler", "query"]
 
 
@@ -184,13 +191,18 @@ class Context:
     _cause: object = attrs.field(default=None, repr=False)
     # The effects of this command, by actor and class. Other outputs, which new code may add, change
     # no key.
-    _starts: Counter[object] = attrs.field(factory=Counter[object], repr=False)
+    _starts: dict[object, int] = attrs.field(factory=dict[object, int], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
     _now: datetime | None = attrs.field(default=None, init=False, repr=False)
     _now_ns: int = attrs.field(default=0, init=False, repr=False)
+    # The command that has drawn its first UUID without making `_rng` (machine/first_uuid.c).
+    _uuid_position: tuple[int, int] = attrs.field(default=(-1, -1), init=False, repr=False)
     _secure_rng: SecureRandom | None = attrs.field(default=None, init=False, repr=False)
     _timer_routes: dict[type, Route] = attrs.field(
         factory=dict[type, Route], init=False, repr=False
+    )
+    _outgoing_routes: dict[tuple[int, type, str], Outgoing] = attrs.field(
+        factory=dict[tuple[int, type, str], Outgoing], init=False, repr=False
     )
 
     @property
@@ -209,7 +221,7 @@ class Context:
     def due(self) -> datetime:
         """When the running timer, or this run of a schedule, was due; elsewhere the same as `now`."""
         cause = self._cause
-        return datetime_of(cause.deadline_ns if isinstance(cause, TimerCause) else self.time_ns)
+        return datetime_of(cause.deadline_ns if isinstance(cause, Timer) else self.time_ns)
 
     @property
     def key(self) -> Key:
@@ -237,6 +249,8 @@ class Context:
         if self._rng is None or self._rng_position != position:
             self._rng = Random(self._seed << 96 | self._index << 32 | position[1])
             self._rng_position = position
+            if self._uuid_position == position:
+                self._rng.getrandbits(128)
         return self._rng
 
     @property
@@ -405,7 +419,7 @@ class Context:
         schedule, first_ns = new_schedule(
             cron, every, zone, catch_up, self.time_ns, self._state, self._rules
         )
-        id = self.set_timer(message, at_ns=first_ns)
+        id = Context.set_timer(self, message, at_ns=first_ns)
         cast(SetTimer, self._outputs[-1]).schedule = attrs.evolve(schedule, timer_id=id)
         return id
 
@@ -434,15 +448,17 @@ class Context:
 
         Returns the effect's key, which every attempt is given.
         """
-        self._check_handler("start")
+        if self._mode == "query":
+            self._check_handler("start")
         route, body = self._encode_outgoing(effect, "on_result")
         # A restored backup fires timers, gets results and imports messages again, at other
         # positions: their effects have to get the keys that they had. New commands reuse old
         # positions there, so the time gives their effects different keys.
-        cause = self._cause or (*self.position, self.time_ns)
+        cause = self._cause or (self._index, self._position[1], self.time_ns)
+        if type(cause) is Timer:
+            cause = cause.id, cause.deadline_ns, cause.body
         origin = route.actor.id, self._key, route.message_id
-        self._count_start(origin)
-        key = effect_key(self._state, (self._seed, cause, origin, self._starts[origin]))
+        key = effect_key(self._state, (self._seed, cause, origin, self._count_start(origin)))
         after_s = options_of(route.message).retry.give_up_after_s
         end_ns = NEVER_NS if after_s is None else self.time_ns + round(after_s * SECOND_NS)
         version = route.versions.current
@@ -474,24 +490,24 @@ class Context:
         )
         self._put(Post(cluster, by_name(encoded, route.message), route.actor.id, self._key))
 
-    def _count_start(self, origin: object) -> None:
-        if self._starts_position != self.position:
-            self._starts.clear()
-            self._starts_position = self.position
-        self._starts[origin] = self._starts.get(origin, 0) + 1
+    def _count_start(self, origin: object) -> int:
+        starts, position = self._starts, (self._index, self._position[1])
+        if self._starts_position != position:
+            starts.clear()
+            self._starts_position = position
+        starts[origin] = count = starts.get(origin, 0) + 1
+        return count
 
     def _encode_outgoing(self, message: object, kind: str) -> tuple[Route, bytes]:
         """The method that receives an outgoing message's outcome, and the message's bytes."""
-        actor, name = self._actor, type(message).__qualname__
+        actor = self._actor
         assert actor is not None
-        route = self._app.results.get((actor.id, self._app.id_of(type(message)) or 0))
-        if route is None or route.method.kind != kind or route.message is not type(message):
-            is_effect = isinstance(message, Effect)
-            if kind == "on_result" and issubclass(actor.cls, _native.ActorBase) and not is_effect:
-                raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
-            raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
+        known = self._outgoing_routes.get((actor.id, type(message), kind))
+        route, codec = known or self._outgoing_route(actor, message, kind)
+        if codec and (body := codec.encode(message)) and codec.decode(body) is not None:
+            return route, body
         self._check_constraints(message)
-        body = self._encode_body(message)
+        name, body = type(message).__qualname__, self._encode_body(message)
         if len(body) > OUTSIDE_BYTES_MAX:
             raise LimitExceeded(f"{name} has {len(body)} bytes, {OUTSIDE_BYTES_MAX} are allowed")
         try:
@@ -500,13 +516,31 @@ class Context:
             raise Undecodable(f"{name} has a wrong value: {error}") from error
         return route, body
 
+    def _outgoing_route(self, actor: ActorType, message: object, kind: str) -> Outgoing:
+        name = type(message).__qualname__
+        route = self._app.results.get((actor.id, self._app.id_of(type(message)) or 0))
+        if route is None or route.method.kind != kind or route.message is not type(message):
+            is_effect = isinstance(message, Effect)
+            if kind == "on_result" and issubclass(actor.cls, _native.ActorBase) and not is_effect:
+                raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
+            raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
+        known = route, None if checker(route.message) else codec_for(route.message)
+        self._outgoing_routes[actor.id, type(message), kind] = known
+        return known
+
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
         timers = self._state.timers
         if len(timers.by_id) >= self._limits.timers_max * (2 if self._has_reserve else 1):
             raise self._no_timers_left(f"more than {self._limits.timers_max} timers")
-        body = self._encode(message)
-        id = timers.reserve(self.position if self._own_timer_ids else None)
-        self._put(SetTimer(id, deadline_ns, route.actor.id, self._key, message_id, body))
+        effect = message if type(message) is PendingEffect else None
+        # Our own record needs none of the conversions and warnings of the app's messages.
+        body = self._encode_body(message) if effect is None else encode_64_bits(effect)
+        if len(body) > self._limits.message_bytes_max:
+            self._check_size(message, body)
+        id = timers.reserve((self._index, self._position[1]) if self._own_timer_ids else None)
+        self._put(
+            SetTimer(id, deadline_ns, route.actor.id, self._key, message_id, body, None, effect)
+        )
         return id
 
     def _check_handler(self, operation: str) -> None:
@@ -556,7 +590,7 @@ def effect_key(state: State, origin: object) -> str:
     while True:
         # The text of a version 4 UUID with these bytes, in a third of the time that `UUID` takes.
         text = blake2b(encode_64_bits(origin), digest_size=16).hexdigest()
-        variant = "89ab"[int(text[16], 16) % 4]
+        variant = VARIANTS[text[16]]
         origin = key = f"{text[:8]}-{text[8:12]}-4{text[13:16]}-{variant}{text[17:20]}-{text[20:]}"
         if key not in state.timers.effects.by_key:
             return key

@@ -201,7 +201,7 @@ def is_effect(cls: object) -> bool:
 
 def options_of(cls: type) -> EffectOptions:
     """The options of an effect class."""
-    return vars(cls)["__effect__"]
+    return cls.__dict__["__effect__"]
 
 
 def runs(

@@ -7,10 +7,9 @@
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
 
-static PyObject *call_python(struct transaction *self, const char *name, PyObject *const *arguments, Py_ssize_t count,
-                             PyObject *names)
+PyObject *call_context_method(PyObject *context, const char *name, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
-    PyObject *new_method = PyObject_GetAttrString(self->context, name);
+    PyObject *new_method = PyObject_GetAttrString(context, name);
     PyObject *new_result = new_method ? PyObject_Vectorcall(new_method, arguments, (size_t)count, names) : NULL;
     Py_XDECREF(new_method);
     return new_result;
@@ -31,6 +30,11 @@ PyObject *encode_key(const struct transaction *self, const struct actors *actors
         new_bytes = overflow ? NULL : bytes_from((const uint8_t *)&number, sizeof number);
     } else if (PyBytes_CheckExact(key)) {
         new_bytes = Py_NewRef(key);
+    } else { /* a UUID */
+        static PyObject *name;
+        new_bytes = name || (name = PyUnicode_InternFromString("bytes")) ? PyObject_GetAttr(key, name) : NULL;
+        if (new_bytes && !PyBytes_CheckExact(new_bytes))
+            Py_CLEAR(new_bytes);
     }
     if (!new_bytes)
         PyErr_Clear();
@@ -42,7 +46,7 @@ PyObject *encode_key(const struct transaction *self, const struct actors *actors
 /* The sends and events that count against the limit, but are not in `outputs`. */
 static Py_ssize_t count_buffered(const struct transaction *self) { return (Py_ssize_t)(self->sends.count + self->events.count); }
 
-static int has_room(const struct transaction *self) { return Py_SIZE(self->outputs) + count_buffered(self) < self->outputs_max; }
+int has_room(const struct transaction *self) { return Py_SIZE(self->outputs) + count_buffered(self) < self->outputs_max; }
 
 static void reuse_later(struct transaction *self, PyObject *message)
 {
@@ -113,7 +117,7 @@ static PyObject *send_message(PyObject *context, PyObject *const *arguments, Py_
                                     ? prepare_call(self, arguments, count, names, &new_key, &new_message)
                                     : NULL;
     if (!route)
-        return call_python(self, "_send", arguments, count, names);
+        return call_context_method(self->context, "_send", arguments, count, names);
     PyObject *new_none = add_send(self, route, new_key, new_message);
     Py_DECREF(new_key);
     Py_DECREF(new_message);
@@ -129,7 +133,7 @@ static PyObject *ask(PyObject *context, PyObject *const *arguments, Py_ssize_t c
         return NULL;
     const struct route *route = prepare_call(self, arguments, count, names, &new_key, &new_message);
     if (!route)
-        return call_python(self, "_ask", arguments, count, names);
+        return call_context_method(self->context, "_ask", arguments, count, names);
     PyObject *new_reply = call_route(self, route, new_key, new_message);
     Py_DECREF(new_key);
     release_message(new_message);
@@ -193,7 +197,7 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
     int is_common = count == 1 && !names && self->current && !self->is_read_only && has_room(self);
     const struct buffered_event *event = is_common ? encode_event(self, arguments[0]) : NULL;
     if (!event)
-        return call_python(self, "_emit", arguments, count, names);
+        return call_context_method(self->context, "_emit", arguments, count, names);
     reuse_later(self, arguments[0]);
     if (!Py_SIZE(self->outputs)) {
         fifo_grow(&self->events, slot_padded(event->length));
@@ -269,6 +273,8 @@ static PyObject *add_context_methods(PyObject *module, PyObject *class)
         {"send", FAST(send_message), METH_FASTCALL | METH_KEYWORDS, "Context.send"},
         {"ask", FAST(ask), METH_FASTCALL | METH_KEYWORDS, "Context.ask"},
         {"emit", FAST(emit), METH_FASTCALL | METH_KEYWORDS, "Context.emit"},
+        {"set_timer", FAST(set_timer), METH_FASTCALL | METH_KEYWORDS, "Context.set_timer"},
+        {"cancel_timer", FAST(cancel_timer), METH_FASTCALL | METH_KEYWORDS, "Context.cancel_timer"},
     };
     if (!PyType_Check(class))
         return PyErr_Format(PyExc_TypeError, "it takes a class");
@@ -285,7 +291,8 @@ static PyObject *add_context_methods(PyObject *module, PyObject *class)
 int add_context_calls(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"add_context_methods", add_context_methods, METH_O, "(class): give it `send`, `ask` and `emit`."},
+        {"add_context_methods", add_context_methods, METH_O, "(class): give it the methods that are written in C."},
+        {"first_uuid", FAST(first_uuid), METH_FASTCALL, "(seed, index, ordinal): as an integer; None if they are too large."},
         {"queue_send", queue_send, METH_VARARGS, "(key as bytes, message): deliver it when the first handler has returned."},
         {"call_actor", call_actor, METH_VARARGS, "(key as bytes, message): run its handler now, behind a savepoint."},
         {"buffered_outputs", buffered_outputs, METH_NOARGS, "The number of sends and events that C holds."},

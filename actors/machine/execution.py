@@ -34,7 +34,7 @@ from ..errors import Rejected, StrictViolation
 from ..limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
-from ..machine_state.timers import Timer, TimerCause
+from ..machine_state.timers import Timer
 from ..post import POST, EncodedCommand, Post, hold_name
 from ..protocol.failure import (
     Code,
@@ -295,13 +295,14 @@ class Executor(ABC):
 
     def run_timer(self, ordinal: int, timer: Timer) -> None:
         """Run the method of a timer that was removed, and park the timer if that fails."""
-        if quarantine := self._state.quarantined.get((timer.actor_type, timer.key)):
+        quarantined = self.quarantined
+        if quarantined and (quarantine := quarantined.get((timer.actor_type, timer.key))):
             self.witness.failed((self._state.index, ordinal), Status.QUARANTINED, quarantine)
         else:
             self.begin(ordinal, timer.message_id)
-            cause = TimerCause(timer.id, timer.deadline_ns, timer.body)
             target = self._timers[timer.message_id]
-            self.park(timer, self._run_without_reply(target, timer.key, timer.body, cause))
+            if failure := self._run_without_reply(target, timer.key, timer.body, timer):
+                self.park(timer, failure)
 
     def park(self, timer: Timer, failure: Failure | None) -> None:
         """Keep a timer or an effect whose method has failed or rejected it, for a retry."""
@@ -334,7 +335,8 @@ class Executor(ABC):
             failure = self._execute_without_reply(target, key, message)
         finally:
             self.context._cause = None
-        if reason := failure or self._state.quarantined.get((target.actor.id, key)):
+        quarantined = self.quarantined
+        if reason := failure or (quarantined and quarantined.get((target.actor.id, key))):
             self.note_failure(Status.FAILED, reason)
         return failure
 
@@ -468,19 +470,25 @@ class Executor(ABC):
 
     def commit(self) -> None:
         """Emit the events and posts of a command that has succeeded, and set its timers."""
-        outputs = self.outputs
+        outputs, state = self.outputs, self._state
         number = 0
         for output in outputs:
-            if type(output) is tuple:
+            if type(output) is Timer:
+                if output.key in state.actors[output.actor_type]:
+                    state.timers.restore(output)
+            elif type(output) is CancelTimer:
+                state.timers.cancel(output.id, output.actor_type, output.key)
+            elif type(output) is tuple:
                 number += 1
                 self._emit(*output, number)
             elif type(output) is EmitTo:
                 number += 1
                 self._emit(*output.event, number, output.audience)
             elif type(output) is Lifetime:
-                lifetimes.apply(self._state, output, self.context.position)
-            elif type(output) is SetTimer and output.key in self._state.actors[output.actor_type]:
-                self._state.timers.set(
+                if output.begins or state.creations or self.timers:
+                    lifetimes.apply(state, output, self.context.position)
+            elif type(output) is SetTimer and output.key in state.actors[output.actor_type]:
+                state.timers.set(
                     Timer(
                         output.id,
                         output.deadline_ns,
@@ -488,12 +496,11 @@ class Executor(ABC):
                         output.key,
                         output.message_id,
                         output.body,
-                    )
+                    ),
+                    output.effect,
                 )
                 if output.schedule is not None:
-                    self._state.timers.schedules[output.id] = output.schedule
-            elif type(output) is CancelTimer:
-                self._state.timers.cancel(output.id, output.actor_type, output.key)
+                    state.timers.schedules[output.id] = output.schedule
             elif type(output) is Post:
                 number += 1
                 self.emit_post(output, number)

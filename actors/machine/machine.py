@@ -590,9 +590,14 @@ class Machine:
         waiting = state.quarantined if self.active_rules.differences_settled else ()
         due = timers.due(state.time_ns, self.limits.timers_per_entry, waiting)
         self.fired = [timers.by_id[id] for id in due]
+        is_observed = bool(self._skips) or type(self._witness) is not Witness
         for ordinal, id in enumerate(due):
             timer = timers.by_id.get(id)
             if timer is None:
+                continue
+            if not (is_observed or timer.message_id == EFFECT or id in timers.schedules):
+                timers.take(id)
+                self._executor.run_timer(ordinal, timer)
                 continue
             position = state.index, ordinal
             if timer.message_id != EFFECT or position in self._skips:

@@ -548,7 +548,7 @@ static PyObject *delivering(PyObject *object, PyObject *unused)
 static int read_tables(struct transaction *self, PyObject *all_actors, PyObject *routes)
 {
     static char *of_actors[] = {"actor",    "id",           "cls",       "instances", "emits", "indexes",
-                                "key_type", "is_inspected", "keeps_key", "is_created_explicitly", NULL};
+                                "key_type", "is_inspected", "keeps_key", "is_created_explicitly", "timers", NULL};
     static char *of_route[] = {"actors",   "call",       "replies",  "codec",   "row",
                                "is_query", "is_command", "is_boxed", "creates", NULL};
     Py_ssize_t actors_count = PyTuple_Size(all_actors);
@@ -559,10 +559,10 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         return PyErr_NoMemory() != NULL;
     for (Py_ssize_t at = 0; at < actors_count; at++) {
         struct actors *actors = &self->all_actors[at];
-        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!ppp", of_actors, &actors->actor, &actors->id,
+        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pppO!", of_actors, &actors->actor, &actors->id,
                          &actors->class, table_type, &actors->instances, &PyDict_Type, &actors->emits, &PyTuple_Type,
                          &actors->indexes, &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key,
-                         &actors->is_created_explicitly))
+                         &actors->is_created_explicitly, &PyDict_Type, &actors->timers))
             return 0;
         self->has_indexes |= Py_SIZE(actors->indexes) != 0;
     }
@@ -598,7 +598,7 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     static char *parameters[] = {"context", "outputs", "quarantined", "get_decimal_context", "command_times", "query_times",
                                  "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
                                  "message_bytes_max", "key_bytes_max", "send_depth_max", "is_strict",
-                                 "covers_all_writes", "hook_runs", NULL};
+                                 "covers_all_writes", "hook_runs", "timers", NULL};
     static const char *strings[NAMES] = {"_admit",       "_create",      "_check_actors", "_wrong_reply", "_too_deep",
                                        "_watch_actor", "_copy_answer", "_keep_fields",
                                        "_release_locals", "_report_copies", "settle", "_query_wrote",
@@ -609,16 +609,17 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     struct transaction *self = new_instance(type);
     if (!self)
         return NULL;
-    PyObject *all_actors, *routes;
+    PyObject *all_actors, *routes, *timers;
     self->owned = Py_BuildValue("ON", arguments, named ? PyDict_Copy(named) : Py_NewRef(Py_None));
     if (!self->owned ||
         !PyArg_ParseTupleAndKeywords(
-            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippO", parameters, &self->context, &PyList_Type, &self->outputs,
+            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!", parameters, &self->context, &PyList_Type, &self->outputs,
             &PyDict_Type, &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
             handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
             &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
             &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_strict,
-            &self->log.covers_all_writes, &self->log.hook_runs) ||
+            &self->log.covers_all_writes, &self->log.hook_runs, &PyDict_Type, &timers) ||
+        !read_timer_calls(&self->timers, timers, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||
         !read_tables(self, all_actors, routes) || !find_slots(self, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||
         !note_decimal_context(self))
         Py_CLEAR(self);
@@ -637,6 +638,8 @@ static void transaction_end(PyObject *object)
     fifo_free(&self->events);
     free(self->routes);
     free(self->all_actors);
+    if (self->timers.position.obj)
+        PyBuffer_Release(&self->timers.position);
     Py_XDECREF(self->decimal_context);
     Py_XDECREF(self->owned);
     end_instance(object);

@@ -16,6 +16,7 @@ struct actors {
     PyObject *actor, *id, *class, *instances;
     PyObject *indexes; /* a tuple (plain/index.c) */
     PyObject *emits; /* (message id, codec) by class, for the events that need no Python */
+    PyObject *timers; /* the same for timers */
     PyTypeObject *key_type;
     int is_inspected; /* their depth has no bound, so it has to be watched */
     int keeps_key;    /* they are a struct keyed_actor */
@@ -56,6 +57,23 @@ struct buffered_event {
     uint16_t actor_type, id, key_length;
 };
 
+/* An attrs class whose instances C adds to the outputs. */
+struct output_class {
+    PyTypeObject *type;
+    size_t count, offsets[6];
+};
+
+/* What timer_calls.c needs. */
+struct timer_calls {
+    PyObject *all, *by_id; /* the `Timers` of the state, and its dict */
+    struct output_class timer, cancellation;
+    PyTypeObject *delay_type;
+    Py_buffer position;
+    Py_ssize_t timers_max;
+    int ordinal_shift, index_shift;
+    size_t time_at, index_at; /* slots of the context */
+};
+
 struct transaction {
     PyObject_HEAD
     struct undo_log log;
@@ -68,6 +86,7 @@ struct transaction {
     Py_ssize_t routes_count, outputs_max, message_bytes_max, key_bytes_max;
     int send_depth_max, is_strict;
     size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at, has_deleted_at; /* slots of the context */
+    struct timer_calls timers;
 
     int has_indexes;
     int has_rolled_back; /* to a savepoint, in this transaction */
@@ -180,7 +199,20 @@ PyObject *call_route(struct transaction *self, const struct route *route, PyObje
 /* plain/index.c: bring the indexes up to date, and check those that are unique. */
 int prepare_indexes(struct transaction *self);
 
+/* timer_calls.c */
+
+int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type);
+PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
+PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
+
+/* first_uuid.c */
+PyObject *first_uuid(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
+
 /* context_calls.c */
+
+PyObject *call_context_method(PyObject *context, const char *name, PyObject *const *arguments, Py_ssize_t count, PyObject *names);
+/* Whether the command may have another output. */
+int has_room(const struct transaction *self);
 
 /* A key as bytes; NULL, without an exception: it is left to Python. */
 PyObject *encode_key(const struct transaction *self, const struct actors *actors, PyObject *key);

@@ -1,7 +1,8 @@
 """The context of handlers that run as transactions (cluster version 6 and later).
 
-`send`, `emit` and `ask` are C (context_calls.c), which leaves all but the common case to the methods
-here. transaction.c also calls this class whenever it needs Python: it must not refer to the executor,
+`send`, `emit`, `ask`, `set_timer` and `cancel_timer` are C (context_calls.c, timer_calls.c), which
+leaves all but the common case to the methods here.
+transaction.c also calls this class whenever it needs Python: it must not refer to the executor,
 or a machine that is replaced would wait for a garbage collection.
 """
 # pyright: reportPrivateUsage=false
@@ -10,6 +11,7 @@ from contextlib import suppress
 from copy import deepcopy
 from functools import partial
 from typing import Any
+from uuid import UUID, SafeUUID
 
 from attrs import Factory, define, field, setters
 
@@ -18,7 +20,7 @@ from ..app_warnings import UNKNOWN
 from ..codec.records import field_names
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
-from ..context import Context, Lifetime, SetTimer
+from ..context import Context, Lifetime, Output, SetTimer
 from ..effect import Effect
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
 from ..machine_state.pending_effects import EFFECT
@@ -49,6 +51,8 @@ Touched = list[tuple[ActorType, bytes, Any]]
 
 DEPTHS_KEPT_MAX = 100_000
 PATH_STEPS_MAX = 12
+UNKNOWN_SAFETY = SafeUUID.unknown
+_new_object, _set_field = object.__new__, object.__setattr__
 
 
 @define(eq=False, repr=False, on_setattr=setters.NO_OP)
@@ -57,6 +61,7 @@ class TransactionContext(Context):
 
     _call_mode: int = field(default=0, kw_only=True, alias="call_mode")
     _indexes: dict[int, dict[str, _native.Index]] = field(init=False)
+    _lookups: dict[type, Lookup] = field(factory=dict[type, Lookup], init=False)
     _posting: set[int] = field(init=False)
     """The actor types to which posts may return."""
     _scan_max: int = field(default=SCAN_MAX, init=False)
@@ -79,7 +84,7 @@ class TransactionContext(Context):
     _strict: bool = field(default=False, kw_only=True, alias="strict")
     _second_references: SecondReferences = field(init=False)
 
-    _emit = Context.emit
+    _emit, _set_timer, _cancel_timer = Context.emit, Context.set_timer, Context.cancel_timer
 
     def __attrs_post_init__(self) -> None:
         self._has_reserve, self._asking = False, None
@@ -95,6 +100,19 @@ class TransactionContext(Context):
     def __repr__(self) -> str:
         return f"<Context at {self.position}>"
 
+    def uuid(self) -> UUID:
+        index, ordinal = position = self._index, self._position[1]
+        if self._mode == "query" or position in (self._uuid_position, self._rng_position):
+            return Context.uuid(self)
+        if (number := _native.first_uuid(self._seed, index, ordinal)) is None:
+            return Context.uuid(self)
+        self._uuid_position = position
+        # The constructor would take several times as long.
+        uuid = _new_object(UUID)
+        _set_field(uuid, "int", number)
+        _set_field(uuid, "is_safe", UNKNOWN_SAFETY)
+        return uuid
+
     def query(self, key: Any, query: Any = None) -> Any:
         key, query = key_and_message(key, query)
         route, encoded, copy = self._prepare_call("query", key, query)
@@ -103,13 +121,14 @@ class TransactionContext(Context):
         return _unboxed(_native.call_actor(encoded, copy))
 
     def delete(self) -> None:
-        self._check_handler("delete")
+        if self._mode == "query":
+            self._check_handler("delete")
         actor, key, state = self._actor, self._key, self._state
         assert actor is not None
         instance = state.actors[actor.id].get(key)
         if instance is None:
             return
-        if self._starts_position == self.position and any(
+        if self._starts_position == (self._index, self._position[1]) and any(
             (output.actor_type, output.key, output.message_id) == (actor.id, key, EFFECT)
             for output in self._outputs
             if type(output) is SetTimer
@@ -172,9 +191,16 @@ class TransactionContext(Context):
     def _outputs_count(self) -> int:
         return len(self._outputs) + _native.buffered_outputs()
 
-    def _count_start(self, origin: object) -> None:
-        Context._count_start(self, origin)
-        _native.on_rollback(self._starts.subtract, (origin,))
+    def _put(self, output: Output) -> None:
+        outputs = self._outputs
+        if len(outputs) + _native.buffered_outputs() >= self._limits.outputs_per_command_max:
+            self._check_room()
+        outputs.append(output)
+
+    def _count_start(self, origin: object) -> int:
+        count = Context._count_start(self, origin)
+        _native.on_rollback(self._starts.update, ((origin, count - 1),))
+        return count
 
     def _check_not_quarantined(self, actor: ActorType, key: bytes) -> None:
         quarantine = self._state.quarantined.get((actor.id, key))
@@ -211,6 +237,9 @@ class TransactionContext(Context):
         return [listed for listed in self._app._types if cls in listed.__mro__]
 
     def _lookup(self, cls: type) -> Lookup | CombinedLookup:
+        known = self._lookups.get(cls)
+        if known is not None and self._reads is None and known.scan_max == self._scan_max:
+            return known
         if cls not in self._app._types and (subclasses := self._subclasses(cls)):
             return CombinedLookup([self._own_lookup(subclass) for subclass in subclasses])
         return self._own_lookup(cls)
@@ -219,7 +248,8 @@ class TransactionContext(Context):
         actor = self._actor_type(cls)
         self._note_read(actor, None)
         indexes, is_planned = self._indexes[actor.id], self._rules.lookups_planned
-        return Lookup(actor, self._state, indexes, self._scan_max, is_planned)
+        self._lookups[cls] = Lookup(actor, self._state, indexes, self._scan_max, is_planned)
+        return self._lookups[cls]
 
     def _note_read(self, actor: ActorType, key: bytes | None) -> None:
         if self._reads is not None and self._asking is not None:
@@ -243,11 +273,12 @@ class TransactionContext(Context):
     # What transaction.c calls
 
     def _admit(self, actor: ActorType, key: bytes, is_from_handler: bool) -> None:
-        """Make sure that the actor exists and is in service."""
+        """Make sure that the actor exists and is in service. Unless some actor is quarantined, C
+        has found it missing."""
         if self._state.quarantined:
             self._check_not_quarantined(actor, key)
-        if key in self._state.actors[actor.id]:
-            return
+            if key in self._state.actors[actor.id]:
+                return
         if actor.is_created_explicitly:
             raise Rejected(f"there is no {_named(actor, key)}")
         self._create(actor, key, is_from_handler)

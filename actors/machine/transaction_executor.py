@@ -24,15 +24,18 @@ from typing import Any, TypeVar
 from .. import _native
 from ..access import Guard
 from ..app_warnings import warn
+from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
+from ..context import CancelTimer
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..machine_state.state import State
-from ..machine_state.timers import Timers
+from ..machine_state.timers import INDEX_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed
 from ..protocol.failure import Code, RefusedCall, describe_error
 from ..protocol.file_paths import file_name
 from ..protocol.slot_layout import Status
 from ..rejections import fields_of
+from ..schema.constraints import checker
 from ..schema.routes import NO_KEY, ActorType, Route
 from ..table import Table
 from ..transaction import shapes
@@ -80,6 +83,7 @@ class TransactionExecutor(Executor):
         actors = list(app.actor_types.values())
         called = [*self._sends.values(), *self._all_queries.values()]
         self._routes = [*called, *self._timers.values(), *self._results.values()]
+        self._timer_codecs = {id: codec_for(route.message) for id, route in app.timers.items()}
         self._numbers = {target.route: number for number, target in enumerate(self._routes)}
         self.transaction = self._transaction = _native.Transaction(
             context=self.context,
@@ -102,18 +106,36 @@ class TransactionExecutor(Executor):
             is_strict=self._strict,
             covers_all_writes=self._rules.all_writes_undone,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,
+            timers={
+                "all": state.timers,
+                "by_id": state.timers.by_id,
+                "timer": Timer,
+                "cancellation": CancelTimer,
+                "delay_type": type(MICROSECOND),
+                "position": self._position,
+                "timers_max": limits.timers_max,
+                "ordinal_shift": ORDINAL_SHIFT,
+                "index_shift": INDEX_SHIFT,
+            },
         )
 
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
         """A `struct actors`."""
         codecs = {cls: (id, codec_for(cls)) for cls, id in actor.emits.items()}
         emits = {cls: known for cls, known in codecs.items() if known[1] and not actor.audience}
+        timers = {
+            route.message: (id, codec)
+            for id, route in self._app.timers.items()
+            if route.actor is actor and (codec := codec_for(route.message))
+            if not checker(route.message)
+        }
         return {
             "actor": actor,
             "id": actor.id,
             "cls": actor.cls,
             "instances": self._state.actors[actor.id],
             "emits": emits,
+            "timers": timers,
             "indexes": tuple(self.context._indexes[actor.id].values()),
             "key_type": actor.key,
             "is_inspected": self._app.shapes.is_recursive(actor.cls),
@@ -184,7 +206,9 @@ class TransactionExecutor(Executor):
     def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> Failure | None:
         try:
             if type(message) is bytes:
-                message = self._decode(target, message)
+                codec = self._timer_codecs[target.route.message_id]
+                decoded = None if codec is None else codec.decode(message)
+                message = self._decode(target, message) if decoded is None else decoded
             self._transact(target, key, message)
         except FATAL:
             raise

@@ -73,7 +73,7 @@ HOST_BYTES_MAX = 100
 
 def host_of(effect: PendingEffect) -> str:
     """The host and port in the effect's field `url`; empty if it has none."""
-    if b"://" not in effect.body:
+    if effect.body.find(b"://") < 0:  # `in` first tries to read it as an integer, which raises.
         return ""
     with suppress(msgspec.MsgspecError, ValueError, RecursionError):
         if match := HOST.match(_decode_url(effect.body).url):
@@ -92,9 +92,8 @@ class EffectIndex:
     _hosts: dict[str, str] = Factory(dict[str, str])
     """The host of each ready effect, by key."""
 
-    def add(self, timer_id: int, body: bytes) -> None:
-        """Record that a timer was added with this body, or changed to it."""
-        effect = decode_effect(body)
+    def add(self, timer_id: int, effect: PendingEffect) -> None:
+        """Record that a timer was added with this effect, or changed to it."""
         self.by_key[effect.key] = timer_id
         if effect.phase is not Phase.READY:
             self._remove_ready(effect)

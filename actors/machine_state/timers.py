@@ -12,12 +12,19 @@ was moved, stays in it until it comes to the top.
 
 from collections.abc import Container
 from heapq import heapify, heappop, heappush
-from typing import NamedTuple
 
 import msgspec
 from attrs import Factory, define, evolve, field, frozen, setters
 
-from .pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, EffectIndex, Phase, decode_effect
+from .pending_effects import (
+    CANCELLED_NS,
+    EFFECT,
+    NEVER_NS,
+    EffectIndex,
+    PendingEffect,
+    Phase,
+    decode_effect,
+)
 
 ORDINAL_SHIFT = 14
 """Enough bits for all the timers that one command can set."""
@@ -74,14 +81,6 @@ class Schedule:
     """The ids of its runs that were parked."""
 
 
-class TimerCause(NamedTuple):
-    """Which run of which timer a handler serves. The keys of its effects are derived from this."""
-
-    id: int
-    deadline_ns: int
-    body: bytes
-
-
 @define
 class Timers:
     """All timers of a machine."""
@@ -107,17 +106,18 @@ class Timers:
         With the position of the command, the id depends on that alone, and not on how many timers
         others have set.
         """
+        id = self.next_id
         if position is not None:
             index, ordinal = position
-            self.next_id = max(self.next_id, index << INDEX_SHIFT | ordinal << ORDINAL_SHIFT)
-        id = self.next_id
+            first = index << INDEX_SHIFT | ordinal << ORDINAL_SHIFT
+            id = max(id, first)
         self.next_id = id + 1
         return id
 
-    def set(self, timer: Timer) -> None:
-        """Keep a timer."""
+    def set(self, timer: Timer, effect: PendingEffect | None = None) -> None:
+        """Keep a timer. `effect` is its decoded body, if the caller has that."""
         assert timer.id not in self.by_id and timer.id < self.next_id
-        self.restore(timer)
+        self.restore(timer, effect)
 
     def replace(self, timer: Timer) -> None:
         """Give the timer of an effect another deadline and body. It keeps its position."""
@@ -157,7 +157,7 @@ class Timers:
     def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
         """Remove a timer of this actor, if it has not fired. A string is the key of an effect."""
         timer = self.by_id.get(self.effects.by_key.get(id, 0) if isinstance(id, str) else id)
-        if timer is None or (timer.actor_type, timer.key) != (actor_type, key):
+        if timer is None or timer.key != key or timer.actor_type != actor_type:
             return
         if timer.message_id != EFFECT:
             self.take(timer.id)
@@ -194,14 +194,15 @@ class Timers:
         actors in `waiting` are kept, and fire after `wake`.
         """
         ids: list[int] = []
-        while len(ids) < maximum:
-            deadline = self.next_deadline_ns
-            if deadline is None or deadline > now_ns:
-                break
-            timer = self.by_id[heappop(self._heap)[1]]
+        heap, by_id, last = self._heap, self.by_id, None
+        while heap and heap[0][0] <= now_ns and len(ids) < maximum:
+            deadline_ns, id = heappop(heap)
+            timer = by_id.get(id)
             # An effect may have had the same deadline before, and be in the heap twice.
-            if (timer.actor_type, timer.key) not in waiting and ids[-1:] != [timer.id]:
-                ids.append(timer.id)
+            if timer is None or timer.deadline_ns != deadline_ns or id == last:
+                continue
+            if not waiting or (timer.actor_type, timer.key) not in waiting:
+                ids.append(last := id)
         return ids
 
     def wake(self) -> None:
@@ -236,14 +237,14 @@ class Timers:
             heappop(heap)
         return None
 
-    def restore(self, timer: Timer) -> None:
+    def restore(self, timer: Timer, effect: PendingEffect | None = None) -> None:
         """Keep a timer read from a snapshot, in the snapshot's order."""
         self.by_id[timer.id] = timer
         if self._by_actor is not None:
             self._by_actor.setdefault((timer.actor_type, timer.key), {})[timer.id] = None
         heappush(self._heap, (timer.deadline_ns, timer.id))
         if timer.message_id == EFFECT:
-            self.effects.add(timer.id, timer.body)
+            self.effects.add(timer.id, effect or decode_effect(timer.body))
 
     def _limit_heap(self) -> None:
         if len(self._heap) > 64 + 2 * len(self.by_id):

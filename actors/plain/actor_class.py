@@ -9,7 +9,7 @@ slots, like an `@actor` class, so snapshots and versions are the same for both s
 
 import dataclasses
 from abc import ABCMeta
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from types import FunctionType
 from typing import (
     TYPE_CHECKING,
@@ -279,5 +279,4 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
         return _context()._lookup(cls).find(conditions, order_by, limit, after)
 
 
-def _context() -> Any:
-    return cast(Any, _native.active_context())
+_context: Callable[[], Any] = _native.active_context

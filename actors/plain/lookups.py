@@ -167,7 +167,7 @@ class Lookup:
     ) -> list[bytes] | None:
         """The most common lookups are one read of an index: of a value, or from either end."""
         if limit is None:
-            limit = min(self.scan_max, COUNT_MAX) + 1
+            limit = (min(COUNT_MAX, self.scan_max)) + 1
         elif type(limit) is not int or not 0 < limit <= self.scan_max:
             return None
         if order_by is None and len(filters) == 1:

@@ -1,0 +1,107 @@
+"""The context's shortcuts for timers, effects and UUIDs give what its general methods give."""
+
+from contextlib import suppress
+from datetime import timedelta
+from random import Random
+from uuid import UUID
+
+import pytest
+
+from leftfold import Actor, ActorFailed, App, Effect, Folded, Rejected, command, effect, timer
+from leftfold.actors import _native
+from leftfold.actors.context import Context
+from leftfold.actors.machine.transaction_context import TransactionContext
+
+DELAYS = [
+    *({"after": timedelta(days, 3, 7)} for days in (-1, 0, 1, 99_999, 100_000, 999_999_999)),
+    *({"after_ns": ns} for ns in (-5, 0, 10**9, 2**63 - 1, 2**70, True, 1.5)),
+    {"after": timedelta(0)},
+    {"after": 5},
+    {"at_ns": 7},
+    {},
+]
+NOTES = ["", "é", "x" * 600, 5]
+
+
+@effect
+class Send(Effect[str]):
+    note: str
+
+
+class Ticket(Actor[UUID]):
+    @command
+    def stamp(self) -> None:
+        pass
+
+
+class Alarm(Actor[int]):
+    ids: list[int] = []  # noqa: RUF012
+    seen: list[str] = []  # noqa: RUF012
+
+    @command
+    def act(self, seed: int) -> None:
+        rng, context = Random(seed), self.context
+        for _ in range(rng.randrange(6)):
+            try:
+                match rng.randrange(8):
+                    case 0 | 1:
+                        message = Alarm.ring(rng.choice(NOTES))
+                        self.ids.append(context.set_timer(message, **rng.choice(DELAYS)))
+                    case 2:
+                        context.cancel_timer(rng.choice([0, *self.ids[-3:]]))
+                    case 3:
+                        self.seen.append(context.start(Send(rng.choice(NOTES))))
+                    case 4:
+                        self.seen.append(repr(Ticket.at(context.uuid()).key))
+                    case 5:
+                        self.seen.append(repr(context.rng.random()))
+                    case 6:
+                        Alarm.at(rng.randrange(3)).act(rng.getrandbits(32))
+                    case _:
+                        context.schedule(Alarm.ring("again"), every=timedelta(days=400))
+            except Exception as error:  # noqa: BLE001
+                self.seen.append(repr(error))
+        if rng.random() < 0.2:
+            raise Rejected("undo it")
+        if rng.random() < 0.02:
+            context.delete()
+
+    @timer
+    def ring(self, note: str) -> None:
+        self.seen.append(f"{note} {self.context.due} {self.context.uuid()}")
+        self.context.start(Send(note))
+
+
+def history(seed):
+    fold, rng, digests = Folded(App(actors=[Alarm, Ticket]), strict=False), Random(seed), []
+    for _ in range(150):
+        with suppress(Rejected, ActorFailed):
+            fold.ask(rng.randrange(3), Alarm.act(rng.getrandbits(32)))
+        with suppress(ActorFailed):
+            fold.advance(seconds=rng.choice([0, 1, 50_000]))
+        digests.append(fold.machine.digest)
+    return digests, fold.machine.state_digest()
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_shortcuts_change_no_output_and_no_state(seed, monkeypatch):
+    fast = history(seed)
+    for name in ("set_timer", "cancel_timer", "uuid"):
+        monkeypatch.setattr(TransactionContext, name, getattr(Context, name))
+    monkeypatch.setattr("leftfold.actors.context.codec_for", lambda cls: None)
+
+    assert history(seed) == fast
+
+
+@pytest.mark.parametrize("seed", [0, 1, 2**32 - 1, 2**32, 2**64 - 1])
+def test_the_first_uuid_is_that_of_the_standard_generator(seed):
+    for index in (0, 1, 2**32 - 1, 2**32, 2**64 - 1):
+        for ordinal in (*range(9), 2**32 - 1):
+            bits = Random(seed << 96 | index << 32 | ordinal).getrandbits(128)
+
+            assert _native.first_uuid(seed, index, ordinal) == UUID(int=bits, version=4).int
+
+
+@pytest.mark.parametrize("numbers", [(-1, 1, 0), (2**64, 1, 0), (1, 2**64, 0), (1, 1, 2**32)])
+def test_other_seeds_are_left_to_the_standard_generator(numbers):
+    assert _native.first_uuid(*numbers) is None
