@@ -22,7 +22,6 @@ console.py      the console's three clicks        simulation.py   commands a sec
 live_queries.py a click's latency, with idle live queries and on another release
 fix.py          orders over FIX, against QuickFIX
 everyday.py     Decimals, timers, effects, lookups and new actors, next to a deposit
-everyday_apps.py  its two apps and its math, next to bare Python objects
 threads.py      threads that share a blocking client
 clicks.py       from a click to the other players, against Colyseus and Socket.IO
 

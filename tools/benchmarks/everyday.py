@@ -5,7 +5,7 @@
 Each load has a machine of its own, with 1,000 actors. The loads apply their entries alternately, so
 that noise hits all of them. A result is the median CPU time per command over the entries. Garbage
 collection is off, as it is in a replica. Two apps and the math functions also run on bare Python
-objects (everyday_apps.py). `--baseline` names a directory with another release, such as an unpacked
+objects (load/app_loads.py). `--baseline` names a directory with another release, such as an unpacked
 wheel, which runs the same loads, alternating with ours.
 """
 
@@ -120,7 +120,7 @@ def run_all(
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
 ) -> dict[str, Any]:
     """The median of each load: for this release, for bare objects, and for the baseline."""
-    from .everyday_apps import APPS  # A baseline imports this module too, and may lack that one.
+    from .load.app_loads import APPS  # A baseline imports this module too, and may lack that one.
 
     check_baseline(baseline)
     loads = [*LOADS, *APPS]

@@ -10,5 +10,6 @@ plain_bank_app.py  the same app with plain methods
 everyday_app.py  the app of the benchmark of everyday handlers
 everyday_worker.py  its process for one release    bare_objects.py  an app without leftfold
 fx_app.py, world_app.py, math_app.py  its apps that also run on bare objects
+app_loads.py     the calls to those three
 fix_app.py       the app of the FIX benchmark
 """

@@ -14,7 +14,7 @@ from typing import Any
 
 OWN = (
     *(f"load.{name}" for name in ("everyday_app", "fx_app", "world_app", "math_app")),
-    *("load.bare_objects", "everyday", "everyday_apps"),
+    *("load.bare_objects", "everyday", "load.app_loads"),
 )
 """The modules that replace those of the release, each after those that it imports."""
 

@@ -10,9 +10,9 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
-from .load.bare_objects import on_bare_objects
-from .load.math_app import CALLS
-from .plain import ENTRY_COMMANDS, Driver
+from ..plain import ENTRY_COMMANDS, Driver
+from .bare_objects import on_bare_objects
+from .math_app import CALLS
 
 PLAYERS = 1_000
 Call = tuple[Any, str, str, tuple[Any, ...]]
@@ -77,8 +77,8 @@ def apply_to_objects(calls: list[Call]) -> float:
 def module_of(load: Load, *, is_bare: bool) -> Any:
     """The app of a load."""
     if is_bare:
-        return on_bare_objects(Path(__file__).parent / "load" / f"{load.source}.py")
-    return import_module(f".load.{load.source}", __package__)
+        return on_bare_objects(Path(__file__).parent / f"{load.source}.py")
+    return import_module(f".{load.source}", __package__)
 
 
 def step_of(name: str, *, is_bare: bool) -> Callable[[], float]:
