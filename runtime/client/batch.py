@@ -119,8 +119,7 @@ class Batch:
                 outcome = error
             outcomes.append(outcome)
             requests.popleft()
-            if not isinstance(outcome, Exception):  # Failures tend to come in runs.
-                take_replies(requests, outcomes)
+            take_replies(requests, outcomes)
 
     def close(self) -> list[Any]:
         """The call has ended: return all outcomes that the client has not removed. Commands that were

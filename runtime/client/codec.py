@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 from attrs import define, evolve, field, frozen
@@ -20,7 +20,7 @@ from ...actors import _native
 from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.subclasses import encode_request
-from ...actors.errors import UnreadableVersion, UpcastFailed
+from ...actors.errors import Rejected, UnreadableVersion, UpcastFailed
 from ...actors.message import (
     Command,
     is_boxed,
@@ -107,6 +107,8 @@ class Call:
     key_type: str = ""
     """The key's type, if only the replica can check it (key_checks.py). For a message whose id only
     the replica knows, it is NAMED followed by the name."""
+    rejection: ClassVar = Rejected
+    """request.c calls it with the reason of a rejection that has no details."""
 
     def result(self, reply: "frames.Reply | frames.Answer") -> Any:
         """Return the reply object, or raise the error that the reply reports."""

@@ -13,7 +13,7 @@
 enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ROUTE_FIELDS };
 
 PyTypeObject *request_type;
-static PyObject *empty_string, *run_name, *outcome_name, *call_soon_name, *popleft_name, *context_keyword;
+static PyObject *empty_string, *run_name, *outcome_name, *rejection_name, *call_soon_name, *popleft_name, *context_keyword;
 
 struct request *as_request(PyObject *object)
 {
@@ -280,17 +280,29 @@ PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long ver
     return decoded;
 }
 
-static PyObject *new_reply(const struct request *self)
+/* NULL without an exception for a subclass of Rejected. Its details follow a byte that no UTF-8 text has. */
+static PyObject *new_rejection(PyObject *call, const char *body, size_t length)
 {
-    if (!self->readers || !PyBytes_CheckExact(self->reply) || Py_SIZE(self->reply) < REPLY_BYTES)
+    PyObject *reason = memchr(body, 0xFF, length) ? NULL : PyUnicode_DecodeUTF8(body, (Py_ssize_t)length, "replace");
+    PyObject *rejection = reason ? PyObject_CallMethodObjArgs(call, rejection_name, reason, NULL) : NULL;
+    Py_XDECREF(reason);
+    return rejection;
+}
+
+/* The reply, or a Rejected. NULL without an exception leaves the request to Python. */
+static PyObject *new_outcome(const struct request *self, int *is_rejected)
+{
+    if (!self->readers || !self->call || !PyBytes_CheckExact(self->reply) || Py_SIZE(self->reply) < REPLY_BYTES)
         return NULL;
     const uint8_t *frame = (const uint8_t *)PyBytes_AsString(self->reply);
     struct reply head;
     memcpy(&head, frame, sizeof head);
+    size_t length = (size_t)Py_SIZE(self->reply) - REPLY_BYTES;
+    if ((*is_rejected = head.status == STATUS_REJECTED))
+        return new_rejection(self->call, (const char *)frame + REPLY_BYTES, length);
     PyObject *message_id = head.status == STATUS_OK ? PyLong_FromLong(head.tag) : NULL;
     if (!message_id)
         return NULL;
-    size_t length = (size_t)Py_SIZE(self->reply) - REPLY_BYTES;
     PyObject *reply = new_decoded(self->readers, message_id, head.version, frame + REPLY_BYTES, length);
     Py_DECREF(message_id);
     return reply;
@@ -304,7 +316,12 @@ static PyObject *request_outcome(struct request *self, PyObject *Py_UNUSED(unuse
     }
     if (!self->reply || !self->call)
         return PyErr_Format(PyExc_AssertionError, "the request has no outcome");
-    PyObject *reply = new_reply(self);
+    int is_rejected = 0;
+    PyObject *reply = new_outcome(self, &is_rejected);
+    if (reply && is_rejected) {
+        PyErr_SetObject((PyObject *)Py_TYPE(reply), reply);
+        Py_CLEAR(reply);
+    }
     return reply || PyErr_Occurred() ? reply : PyObject_CallMethodObjArgs(self->call, outcome_name, self->reply, NULL);
 }
 
@@ -316,8 +333,8 @@ static PyObject *take_replies(PyObject *Py_UNUSED(module), PyObject *const *argu
     for (int taken = popleft != NULL; taken && PySequence_Size(requests) > 0;) {
         PyObject *first = PySequence_GetItem(requests, 0), *removed = NULL;
         struct request *request = first ? as_request(first) : NULL;
-        int is_fast_path = request && request->reply && !request->error && !request->recording;
-        PyObject *reply = is_fast_path ? new_reply(request) : NULL;
+        int is_fast_path = request && request->reply && !request->error && !request->recording, is_rejected;
+        PyObject *reply = is_fast_path ? new_outcome(request, &is_rejected) : NULL;
         if (reply && PyList_Append(arguments[1], reply) == 0)
             removed = PyObject_Vectorcall(popleft, NULL, 0, NULL);
         taken = removed != NULL;
@@ -530,7 +547,8 @@ static PyMethodDef functions[] = {
      "(routes, iterator, append, submit, fail): pass the Request of each (key, command) to `append` and `submit`, and an "
      "Exception of the iterator to `fail`. Returns a tuple with the first item that is left to Python, or an empty one."},
     {"take_replies", FASTCALL(take_replies),
-     "(deque of requests, list): move replies to the list, up to a request that is unanswered or left to Python."},
+     "(deque of requests, list): move replies and rejections to the list, up to a request that is unanswered or left "
+     "to Python."},
     {"wake", FASTCALL(wake), "(requests, limit): remove up to `limit` requests from the list, and resume their tasks."},
     {0},
 };
@@ -539,6 +557,7 @@ int add_request(PyObject *module)
 {
     return (empty_string = PyUnicode_InternFromString("")) && (run_name = PyUnicode_InternFromString("run")) &&
            (outcome_name = PyUnicode_InternFromString("outcome")) &&
+           (rejection_name = PyUnicode_InternFromString("rejection")) &&
            (popleft_name = PyUnicode_InternFromString("popleft")) &&
            (call_soon_name = PyUnicode_InternFromString("call_soon")) &&
            (context_keyword = Py_BuildValue("(N)", PyUnicode_InternFromString("context"))) &&

@@ -26,6 +26,7 @@ from leftfold.actors.ledger import BalanceOf, Deposit, Withdraw, app
 from leftfold.actors.limits import Limits
 from leftfold.actors.post import POST
 from leftfold.actors.protocol.slot_layout import AUDIENCE_SHIFT, EVENT, REPLY, SlotType, Status
+from leftfold.actors.rejections import encode_rejection
 from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.client import codec
 from leftfold.runtime.client.batch import Batch
@@ -161,6 +162,30 @@ def test_boxed_replies_match_the_python_implementation(hint: Any) -> None:
         assert session.take(bytearray(reply), 0) == len(reply)
         expected = attempt(call(b"", command).result, frames.decode(reply))
         assert repr(attempt(request.outcome)) == repr(expected)
+
+
+class Scarce(Rejected):
+    left: int
+
+
+def test_a_batch_returns_the_same_rejections_as_the_python_implementation() -> None:
+    typed = encode_rejection(Scarce("too few", left=3), 100, 1000)
+    bodies = [b"no", b"no", b"", "é".encode(), b"cut \xc3", typed, b"no", b"odd\xff", b"no"]
+    requests, session, command = Codec(), opened(), Nothing()
+    batch = Batch(session, requests.request, None, None, requests.routes)
+    batch.add([("a", command)] * len(bodies), len(bodies))
+    expected = []
+    for number, body in enumerate(bodies, 1):
+        fields = (SlotType.REPLY, 0, session.id, number, 9, number, Status.REJECTED, 0)
+        reply = REPLY.pack(REPLY.size + len(body), *fields) + body
+        assert session.take(bytearray(reply), 0) == len(reply)
+        with pytest.raises(Rejected) as raised:
+            call("a", command).result(frames.decode(reply))
+        expected.append((raised.type, raised.value.args, vars(raised.value)))
+    batch.take()
+    assert [(type(error), error.args, vars(error)) for error in batch.outcomes] == expected
+    assert len({*map(id, batch.outcomes)}) == len(bodies)
+    assert batch.outcomes[5].left == 3
 
 
 def test_a_batch_builds_the_same_requests_as_single_calls() -> None:
