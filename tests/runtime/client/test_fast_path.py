@@ -373,6 +373,14 @@ def test_each_call_has_its_own_deadline(served: RunningGateway) -> None:
 def test_calls_share_one_timer_and_start_no_tasks(served: RunningGateway) -> None:
     class CountingLoop(asyncio.SelectorEventLoop):
         scheduled = 0
+        now_s: float | None = None
+        """Once set, the clock advances only when it is read, so no timer fires on a slow machine."""
+
+        def time(self) -> float:
+            if self.now_s is None:
+                return super().time()
+            self.now_s += 1e-6
+            return self.now_s
 
         def call_at(self, *arguments: Any, **options: Any) -> Any:
             self.scheduled += 1
@@ -384,11 +392,12 @@ def test_calls_share_one_timer_and_start_no_tasks(served: RunningGateway) -> Non
 
     async def run(loop: CountingLoop) -> None:
         async with Client(served.host, served.port) as client:
-            before = loop.scheduled
+            before, loop.now_s = loop.scheduled, loop.time()
             for _ in range(50):
                 await client.ask(*DEPOSIT)
                 await client.query("bank", BalanceOf("alice"))
                 await client.ask_many([DEPOSIT] * 2)
+            loop.now_s = None
             assert loop.scheduled - before < 10
 
     with asyncio.Runner(loop_factory=CountingLoop) as runner:

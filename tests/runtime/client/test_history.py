@@ -174,6 +174,8 @@ def test_a_load_with_leader_changes_and_disconnects_passes_the_check(
                 cluster.leader = None
                 before = progress.unknown
                 until(lambda before=before: progress.unknown > before, "a request times out")
+                # That request may have been sent before the last answer to another one.
+                until(lambda: working.silent_s() > 0.1, "the answers have stopped")
             cluster.leader = rng.choice(cluster.replicas)
             if old is not None and rng.random() < 0.5:
                 old.hang_up()

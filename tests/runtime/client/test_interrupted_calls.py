@@ -11,6 +11,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 from harnesses.gateway_thread import Fold, RunningGateway, until
@@ -40,7 +41,7 @@ from leftfold.actors.machine.machine import Outputs
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.runtime.client import batch, blocking_client
+from leftfold.runtime.client import batch, blocking_client, blocking_socket
 
 WINDOW = 16
 NEVER_S = 3_600
@@ -256,22 +257,28 @@ def test_a_name_lookup_ends_at_the_deadline(monkeypatch):
 
 def test_a_name_whose_first_address_never_answers_is_reached_at_its_second(served, monkeypatch):
     connect, look_up, silent = socket.create_connection, socket.getaddrinfo, "127.0.0.99"
+    attempts, skipped_s, attempt_s = [], [], NEVER_S / 10
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + sum(skipped_s))
 
     def two_addresses(host, *rest, **named):
         hosts = (silent, served.host) if host == "localhost" else (host,)
         return [found for each in hosts for found in look_up(each, *rest, **named)]
 
     def connect_unless_silent(address, timeout_s):
+        attempts.append((address[0], timeout_s))
         if address[0] != silent:
-            return connect(address, NEVER_S)
-        time.sleep(timeout_s)
+            return connect(address, timeout_s)
+        skipped_s.append(timeout_s)
         raise TimeoutError
 
     monkeypatch.setattr(socket, "getaddrinfo", two_addresses)
     monkeypatch.setattr(socket, "create_connection", connect_unless_silent)
-    monkeypatch.setattr(blocking_client, "ATTEMPT_S", 0.1)
-    with BlockingClient.connect([("localhost", served.port), (silent, served.port)]) as client:
+    monkeypatch.setattr(blocking_socket, "time", clock)
+    monkeypatch.setattr(blocking_client, "ATTEMPT_S", attempt_s)
+    addresses = [("localhost", served.port), (silent, served.port)]
+    with BlockingClient.connect(addresses, connect_s=NEVER_S, deadline_s=NEVER_S) as client:
         assert client.ask("a", Tally.add(1)) == 1
+    assert attempts == [(silent, attempt_s), (served.host, attempt_s)]
 
 
 @contextmanager

@@ -34,7 +34,7 @@ def run_case(name: str, connect: Callable[[], Peer]) -> None:
             if (action, text) == ("i", "CONNECT"):
                 peers[which] = connect()
             elif action == "i":
-                peers.pop(which).close()
+                peers.pop(which).leave()
             elif action == "e":
                 assert peers[which].fields() is None, where
                 peers.pop(which).close()
@@ -47,7 +47,7 @@ def run_case(name: str, connect: Callable[[], Peer]) -> None:
                 _compare(fields, expected, where)
     finally:
         for peer in peers.values():
-            peer.close()
+            peer.leave()
 
 
 def _with_times(text: str, time_s: float) -> str:

@@ -1,5 +1,6 @@
 """Members that write and read raw messages. They share no code with the acceptor's parser."""
 
+import errno
 import itertools
 import re
 import socket
@@ -70,6 +71,10 @@ class Peer:
         assert message is not None, "the connection was closed"
         return tuple(map(message.get, tags))
 
+    def leave(self) -> None:
+        """Close, and return once the acceptor knows it, so that the member can log on again."""
+        self.close()
+
 
 class FoldedPeer(Peer):
     """Log time passes while it waits for a message."""
@@ -127,6 +132,16 @@ class SocketPeer(Peer):
 
     def close(self) -> None:
         self.socket.close()
+
+    def leave(self) -> None:
+        with self.socket:
+            try:
+                self.socket.shutdown(socket.SHUT_WR)
+                while self._read():
+                    pass
+            except OSError as error:
+                if error.errno not in (errno.ENOTCONN, errno.ECONNRESET, errno.EPIPE):
+                    raise
 
     def _read(self) -> bytes:
         return self.socket.recv(1 << 16)

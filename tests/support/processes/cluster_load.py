@@ -285,6 +285,10 @@ class Load:
         else:
             self._answered(worker, amount)
 
+    def silent_s(self) -> float:
+        """How long ago the last answer arrived."""
+        return time.monotonic() - self._answered_s
+
     def _answered(self, worker: Worker, amount: int) -> None:
         now_s = time.monotonic()
         if now_s - self._answered_s > self.report.gap_s:
