@@ -20,6 +20,7 @@ from .history import Recording
 from .request import Request
 
 POSITION = "leftfold.position"
+REJECTED = "leftfold.rejected"
 
 
 def is_on() -> bool:
@@ -44,16 +45,16 @@ def end(span: Any, error: BaseException | None = None) -> None:
     if not span.is_recording():
         return
     if isinstance(error, Rejected):
-        span.set_attribute("leftfold.rejected", True)
+        span.set_attribute(REJECTED, True)
     elif error is not None:
-        _mark_failed(span, type(error).__name__)
+        mark_failed(span, type(error).__name__)
     span.end()
 
 
 def note_failure(error: str) -> None:
     """Give the current span, if there is one, the status ERROR."""
     if is_on():
-        _mark_failed(_current_span(), error)
+        mark_failed(_current_span(), error)
 
 
 def note_reply(reply: frames.Reply | frames.Answer) -> None:
@@ -68,7 +69,8 @@ def _current_span() -> Any:
     return get_current_span()
 
 
-def _mark_failed(span: Any, error: str) -> None:
+def mark_failed(span: Any, error: str) -> None:
+    """Give a span the status ERROR."""
     from opentelemetry.trace import StatusCode
 
     span.set_attribute("error.type", error)

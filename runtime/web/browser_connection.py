@@ -22,6 +22,7 @@ from ...actors.protocol.system_requests import NO_KEY, SYSTEM
 from ...actors.protocol.web_requests import SetWill
 from ...actors.schema.routes import encode_body
 from .._native import lib
+from ..client import tracing
 from ..client.session import MEMORY_FULL
 from ..protocol import client_frames as frames
 from .actor_quota import Sent
@@ -56,6 +57,7 @@ from .event_stream import Cursor
 from .exposure import LOGIN_NEEDED
 from .live_queries import WRAPPER_BYTES, Request
 from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
+from .page_spans import PageSpans
 from .presence import owner_of, page_owners
 from .websocket import WebSocket
 
@@ -115,6 +117,7 @@ class BrowserConnection:
         """Status and reason of the commands that were not passed on, by number."""
         self._sync: tuple[int, int] | None = None
         """The lowest and the highest index that the page waits for."""
+        self._spans = PageSpans() if tracing.is_on() else None
         self._behind = False
         self._closing: tuple[WSCloseCode, str] | None = None
         self._reading: asyncio.Timeout | None = None
@@ -201,6 +204,9 @@ class BrowserConnection:
             self._stop(number)
         if self._page is not None:
             self.server.presence.disconnect(self._page[0])
+        if self._spans is not None:
+            self._spans.end(self._out)
+            self._spans.close()
         self.server.closed(self)
 
     # From the browser
@@ -293,6 +299,9 @@ class BrowserConnection:
     async def _take_frames(self, requests: list[Frame]) -> None:
         server = self.server
         denied: set[Sent] = set()
+        if self._spans is not None:
+            for frame in requests:
+                self._spans.begin(server.exposure, frame.kind, frame.message_id, frame.number)
         if self._account:
             commands = server.exposure.commands
             sent = {
@@ -555,6 +564,8 @@ class BrowserConnection:
     def _send_out(self) -> None:
         if self._out:
             out, self._out = self._out, []
+            if self._spans is not None:
+                self._spans.end(out)
             self._send(WSMsgType.BINARY, b"".join(out))
 
     def _send(self, kind: WSMsgType, message: bytes) -> None:

@@ -12,10 +12,13 @@ from urllib.error import HTTPError, URLError
 from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
+from msgspec.msgpack import encode
 from paths import APPS
 from processes.cluster import STEADY, cluster
 from processes.replica import DEADLINE_S, replica, wait_until
+from processes.web_server import plain_browser, web_server
 
+from leftfold.runtime.protocol import client_frames as frames
 from leftfold.tools.replicas.local_cluster import free_ports
 
 pytestmark = pytest.mark.campaign
@@ -173,3 +176,40 @@ def test_the_web_server_and_a_worker_make_spans(tmp_path, sources) -> None:
     assert attempt["leftfold.attempt"] == 1 and attempt["leftfold.effect_key"]
     assert finish["trace"] == attempt["trace"] and "leftfold.position" in finish
     assert not spans(sources, "ReadyEffects") and not spans(sources, "LeaseEffect")
+
+
+def test_the_requests_of_a_page_make_spans(tmp_path, sources) -> None:
+    lookup = "from traced import *\nfor m in Till.sell(1), Till.total(): print(app.encode(m)[0])"
+    sell, total = map(int, run(sources, sys.executable, "-c", lookup).split())
+    with (
+        replica(tmp_path / "replica", APP, app_directory=str(sources)) as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", app=APP, cwd=sources) as server,
+        plain_browser(server) as page,
+    ):
+
+        def reply_to(frame: bytes):
+            page.connection.send(frame)
+            return frames.Decoder().receive(page.bytes())[0]
+
+        page.hello()
+        reply_to(frames.open_session(page.session))
+        replies = [
+            reply_to(
+                frames.command(sell, page.session, number, 1, b"ann", encode({"cents": cents}))
+            )
+            for number, cents in enumerate((1, -1, 0), 1)
+        ]
+        answer = reply_to(frames.query(total, page.session, 1, b"ann", encode({})))
+
+    sales = spans(sources, "Till.sell")
+    assert [span["leftfold.position"] for span in sales] == [
+        f"{reply.index}.{reply.ordinal}" for reply in replies
+    ]
+    assert [(s["status"], s.get("leftfold.rejected"), s.get("error.type")) for s in sales] == [
+        ("UNSET", None, None),
+        ("UNSET", True, None),
+        ("ERROR", None, "FAILED"),
+    ]
+    assert len({span["trace"] for span in sales}) == 3
+    (query,) = spans(sources, "Till.total")
+    assert (query["status"], query["leftfold.position"]) == ("UNSET", str(answer.index))

@@ -65,7 +65,7 @@ class Till(Actor[str]):
     @on_result
     def printed(self, receipt: Receipt, result: GaveUp | None) -> None: ...
 
-    @query
+    @query(web=True, allow="anyone")
     def total(self) -> int:
         log.error("counted")
         return self.cents
