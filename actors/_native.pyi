@@ -61,8 +61,10 @@ class RetainedEvents:
         key: bytes,
         bytes_max: int,
         caller: bytes | None = None,
+        owned_keys: dict[int, bytes | None] | None = None,
         /,
     ) -> tuple[bytes, int, bool]: ...
+    def last_public(self, actor_type: int, /) -> Position: ...
 
 class Table:
     def copy(self) -> Self: ...

@@ -472,7 +472,7 @@ class Machine:
 
     def subscribe(self, slot: bytes | memoryview) -> bytes:
         """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events."""
-        return self.state.events.answer(bytes(slot), self.state.index)
+        return self.state.events.answer(bytes(slot), self.state.index, self.app.actor_types)
 
     def actor_behind(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
         """The actor whose effect or imported command ran at a recent position, if any."""

@@ -169,7 +169,22 @@ struct wanted {
     Py_ssize_t key_length;
     const char *caller; /* between two separators, as in an audience; NULL: every private event is wanted */
     Py_ssize_t caller_length;
+    PyObject *owned_keys; /* None, or by actor type the only key whose public events are wanted (unguarded_events.py) */
 };
+
+/* Whether a public event belongs to another caller; -1 after an error. */
+static int is_withheld(PyObject *owned_keys, const struct event *event, const uint8_t *key)
+{
+    if (event->audience_length || !PyDict_Check(owned_keys))
+        return 0;
+    PyObject *new_type = PyLong_FromLong(event->actor_type);
+    PyObject *owned = new_type ? PyDict_GetItemWithError(owned_keys, new_type) : NULL;
+    Py_XDECREF(new_type);
+    if (!owned)
+        return PyErr_Occurred() ? -1 : 0;
+    return !PyBytes_Check(owned) || PyBytes_Size(owned) != event->key_length ||
+           memcmp(PyBytes_AsString(owned), key, event->key_length) != 0;
+}
 
 static int is_wanted(const struct wanted *wanted, const struct event *event, const uint8_t *key)
 {
@@ -219,9 +234,10 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
     const struct fifo *kept = &as_events(self)->kept;
     unsigned long long bytes_max;
     struct position after;
-    struct wanted wanted = {0};
-    if (!PyArg_ParseTuple(arguments, "KIIIy#K|z#", &after.index, &after.ordinal, &after.number, &wanted.actor_type,
-                          &wanted.key, &wanted.key_length, &bytes_max, &wanted.caller, &wanted.caller_length))
+    struct wanted wanted = {.owned_keys = Py_None};
+    if (!PyArg_ParseTuple(arguments, "KIIIy#K|z#O", &after.index, &after.ordinal, &after.number, &wanted.actor_type,
+                          &wanted.key, &wanted.key_length, &bytes_max, &wanted.caller, &wanted.caller_length,
+                          &wanted.owned_keys))
         return NULL;
     struct fifo run = {0};
     int partial = 0;
@@ -233,8 +249,9 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
         offset += length;
         if (!is_wanted(&wanted, &event, slot + EVENT_BYTES))
             continue;
-        partial = run.count && fifo_bytes(&run) + length > bytes_max;
-        if (!partial && !fifo_append(&run, slot, length)) {
+        int withheld = is_withheld(wanted.owned_keys, &event, slot + EVENT_BYTES);
+        partial = !withheld && run.count && fifo_bytes(&run) + length > bytes_max;
+        if (withheld < 0 || (!withheld && !partial && !fifo_append(&run, slot, length))) {
             fifo_free(&run);
             return NULL;
         }
@@ -243,6 +260,22 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
                                     (Py_ssize_t)fifo_bytes(&run), (Py_ssize_t)run.count, partial ? Py_True : Py_False);
     fifo_free(&run);
     return result;
+}
+
+static PyObject *events_last_public(PyObject *self, PyObject *value)
+{
+    const struct fifo *kept = &as_events(self)->kept;
+    long actor_type = PyLong_AsLong(value);
+    if (actor_type == -1 && PyErr_Occurred())
+        return NULL;
+    struct position last = {0};
+    struct event event;
+    for (size_t offset = kept->start; offset < kept->end; offset += slot_padded(event.length)) {
+        memcpy(&event, kept->bytes + offset, sizeof event);
+        if (event.actor_type == actor_type && !event.audience_length)
+            last = (struct position){event.index, event.ordinal, event.number};
+    }
+    return Py_BuildValue("KII", last.index, last.ordinal, last.number);
 }
 
 static int parse_position(PyObject *value, struct position *position)
@@ -348,8 +381,10 @@ static PyMethodDef methods[] = {
     {"expire", events_expire, METH_O, "Drop the events up to this log time, except those after the hold."},
     {"bytes_after", events_bytes_after, METH_O, "The size of the kept events after a position."},
     {"after", events_after, METH_VARARGS,
-     "(index, ordinal, number, actor type or 0, key or b'', bytes_max, caller or None): the kept events after that "
-     "position that match, as a run of at most bytes_max, one at least; how many; whether any were left out."},
+     "(index, ordinal, number, actor type or 0, key or b'', bytes_max, caller or None, owned keys or None): the kept "
+     "events after that position that match, as a run of at most bytes_max, one at least; how many; whether any were "
+     "left out."},
+    {"last_public", events_last_public, METH_O, "The position of an actor type's last public event, or zeros."},
     {NULL, NULL, 0, NULL},
 };
 

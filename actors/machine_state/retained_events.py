@@ -22,6 +22,7 @@ from ..protocol.slot_layout import (
     SUBSCRIBED,
     SlotType,
 )
+from .unguarded_events import ActorTypes, UnguardedEvents
 
 Position = tuple[int, int, int]
 SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)
@@ -44,6 +45,7 @@ class RetainedEvents:
 
     def __init__(self, kept_max: int, kept_bytes_max: int) -> None:
         self.kept = _native.RetainedEvents(kept_max, kept_bytes_max)
+        self._unguarded: UnguardedEvents | None = None
 
     def __repr__(self) -> str:
         # This is replicated: it appears in the reply if a handler's error includes its context.
@@ -82,25 +84,32 @@ class RetainedEvents:
         """The next events after a position: as many as fit, but at least one if there are any."""
         return self.kept.after(*after, 0, b"", bytes_max, None if private else SEPARATOR * 2)[0]
 
-    def answer(self, slot: bytes, index: int) -> bytes:
-        """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events."""
+    def answer(self, slot: bytes, index: int, actors: ActorTypes | None = None) -> bytes:
+        """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events.
+        The guards of `actors` also cover public events."""
         length, _, _, session, request, after_index, ordinal, number, actor, key_length, flags = (
             SUBSCRIBE.unpack_from(slot)
         )
         key = slot[SUBSCRIBE.size : min(length, SUBSCRIBE.size + key_length)]
-        caller = SEPARATOR + slot[SUBSCRIBE.size + key_length : length] + SEPARATOR
-        wanted = None if flags & SUBSCRIBE_ALL_PRIVATE else caller
+        caller = slot[SUBSCRIBE.size + key_length : length]
+        wanted = None if flags & SUBSCRIBE_ALL_PRIVATE else SEPARATOR + caller + SEPARATOR
         after = (after_index, ordinal, number)
         from_now = bool(flags & SUBSCRIBE_FROM_NOW)
         run, count, partial = b"", 0, False
+        floor, owned = self.floor, None
         if not from_now:
-            run, count, partial = self.kept.after(*after, actor, key, ANSWER_BYTES_MAX, wanted)
+            if actors is not None and wanted is not None:
+                if self._unguarded is None or self._unguarded.actors is not actors:
+                    self._unguarded = UnguardedEvents(actors, self.kept)
+                floor = max(floor, self._unguarded.floor(actor))
+                owned = self._unguarded.owned_keys(caller) or None
+            run, count, partial = self.kept.after(
+                *max(after, floor), actor, key, ANSWER_BYTES_MAX, wanted, owned
+            )
         head = SUBSCRIBED.pack(
             SUBSCRIBED.size, SUBSCRIBED_TYPE, partial, session, request, index, len(run), count
         )
-        if from_now or after >= self.floor:
+        if from_now or after >= floor:
             return head + run
-        lost = EVENTS_LOST.pack(
-            EVENTS_LOST.size, EVENTS_LOST_TYPE, 0, session, request, *self.floor
-        )
+        lost = EVENTS_LOST.pack(EVENTS_LOST.size, EVENTS_LOST_TYPE, 0, session, request, *floor)
         return lost + head + run

@@ -1,0 +1,46 @@
+"""The public events that a class emitted before an upgrade gave it `allow=`.
+
+They are retained without an audience, and must not stay public. With "owner" they go to the owner. A
+function cannot say whom it would have allowed then, so they count as no longer retained. The web
+server, which subscribes to all private events, applies the same rule (runtime/web/exposure.py).
+"""
+
+from contextlib import suppress
+
+from .. import _native
+from ..access import OWNER, class_guard
+from ..schema.routes import ActorType, encode_key
+
+Position = tuple[int, int, int]
+ActorTypes = dict[int, ActorType]
+
+
+class UnguardedEvents:
+    """Valid while one build is active, since a guarded class emits no more public events."""
+
+    def __init__(self, actors: ActorTypes, kept: _native.RetainedEvents) -> None:
+        self.actors = actors
+        self._owned: dict[int, type] = {}
+        """The key types of the classes with "owner", by actor type."""
+        self._floors: dict[int, Position] = {}
+        """The last public event of each class with a function."""
+        for id, actor in actors.items():
+            guard = class_guard(actor.cls)
+            if guard is not None and guard.allow == OWNER:
+                self._owned[id] = actor.key
+            elif guard is not None and guard.is_function:
+                self._floors[id] = kept.last_public(id)
+
+    def floor(self, actor_type: int) -> Position:
+        """The position up to which the events of this type (0: of any) count as lost."""
+        floors = (floor for id, floor in self._floors.items() if actor_type in (0, id))
+        return max(floors, default=(0, 0, 0))
+
+    def owned_keys(self, caller: bytes) -> dict[int, bytes | None]:
+        """For each class with "owner", the key of the caller's actor; None if there can be none."""
+        keys: dict[int, bytes | None] = dict.fromkeys(self._owned)
+        for id, kind in self._owned.items() if caller else ():
+            with suppress(ValueError, OverflowError):
+                if str(key := kind(name := caller.decode())) == name:
+                    keys[id] = encode_key(kind, key)
+        return keys
