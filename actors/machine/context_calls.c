@@ -48,6 +48,36 @@ static Py_ssize_t count_buffered(const struct transaction *self) { return (Py_ss
 
 int has_room(const struct transaction *self) { return Py_SIZE(self->outputs) + count_buffered(self) < self->outputs_max; }
 
+struct transaction *ready_for_output(PyObject *context)
+{
+    struct transaction *self = active_log ? active_transaction() : NULL;
+    return self && self->context == context && self->current && !self->is_read_only && has_room(self) ? self : NULL;
+}
+
+int add_output(struct transaction *self, const struct output_class *class, PyObject *const *new_values)
+{
+    PyObject *new_output = PyType_GenericAlloc(class->type, 0);
+    int done = new_output != NULL;
+    for (size_t at = 0; at < class->count; at++) {
+        done = done && new_values[at];
+        if (new_output)
+            *(PyObject **)((char *)new_output + class->offsets[at]) = new_values[at];
+        else
+            Py_XDECREF(new_values[at]);
+    }
+    done = done && PyList_Append(self->outputs, new_output) == 0;
+    Py_XDECREF(new_output);
+    return done;
+}
+
+int find_output_fields(struct output_class *class, const char *const *fields)
+{
+    for (; fields[class->count]; class->count++)
+        if (!(class->offsets[class->count] = slot_offset(class->type, fields[class->count])))
+            return 0;
+    return 1;
+}
+
 static void reuse_later(struct transaction *self, PyObject *message)
 {
     if (self->spent_count < SPENT_MAX)
@@ -275,6 +305,7 @@ static PyObject *add_context_methods(PyObject *module, PyObject *class)
         {"emit", FAST(emit), METH_FASTCALL | METH_KEYWORDS, "Context.emit"},
         {"set_timer", FAST(set_timer), METH_FASTCALL | METH_KEYWORDS, "Context.set_timer"},
         {"cancel_timer", FAST(cancel_timer), METH_FASTCALL | METH_KEYWORDS, "Context.cancel_timer"},
+        {"delete", FAST(delete_actor), METH_FASTCALL | METH_KEYWORDS, "Context.delete"},
     };
     if (!PyType_Check(class))
         return PyErr_Format(PyExc_TypeError, "it takes a class");
@@ -292,6 +323,7 @@ int add_context_calls(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"add_context_methods", add_context_methods, METH_O, "(class): give it the methods that are written in C."},
+        {"create_actor", create_from_python, METH_VARARGS, "(class, key as bytes): add a new actor to the state."},
         {"first_uuid", FAST(first_uuid), METH_FASTCALL, "(seed, index, ordinal): as an integer; None if they are too large."},
         {"queue_send", queue_send, METH_VARARGS, "(key as bytes, message): deliver it when the first handler has returned."},
         {"call_actor", call_actor, METH_VARARGS, "(key as bytes, message): run its handler now, behind a savepoint."},

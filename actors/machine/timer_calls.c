@@ -42,35 +42,9 @@ static int64_t next_id_of(const struct transaction *self)
     return next_id > first_id ? next_id : first_id;
 }
 
-/* Append an instance of an attrs class, without running its __init__. Steals the values, of which any may be NULL. */
-static int add_output(struct transaction *self, const struct output_class *class, PyObject *const *new_values)
-{
-    PyObject *new_output = PyType_GenericAlloc(class->type, 0);
-    int done = new_output != NULL;
-    for (size_t at = 0; at < class->count; at++) {
-        done = done && new_values[at];
-        if (new_output)
-            *(PyObject **)((char *)new_output + class->offsets[at]) = new_values[at];
-        else
-            Py_XDECREF(new_values[at]);
-    }
-    done = done && PyList_Append(self->outputs, new_output) == 0;
-    Py_XDECREF(new_output);
-    return done;
-}
-
-static int may_add_output(const struct transaction *self) { return self->current && !self->is_read_only && has_room(self); }
-
-/* A context that was kept, or is used outside of a handler, gets Python's errors. */
-static struct transaction *transaction_of(PyObject *context)
-{
-    struct transaction *self = active_log ? active_transaction() : NULL;
-    return self && self->context == context && may_add_output(self) ? self : NULL;
-}
-
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
-    struct transaction *self = count == 1 && keywords && Py_SIZE(keywords) == 1 ? transaction_of(context) : NULL;
+    struct transaction *self = count == 1 && keywords && Py_SIZE(keywords) == 1 ? ready_for_output(context) : NULL;
     PyObject *id_and_codec = self ? look_up_class(self, self->current->timers, (PyObject *)Py_TYPE(arguments[0])) : NULL;
     uint8_t body[CODEC_TEXT_BYTES];
     size_t length = 0;
@@ -95,19 +69,11 @@ PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t co
 
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
-    struct transaction *self = count == 1 && !keywords ? transaction_of(context) : NULL;
+    struct transaction *self = count == 1 && !keywords ? ready_for_output(context) : NULL;
     if (!self)
         return call_context_method(context, "_cancel_timer", arguments, count, keywords);
     PyObject *new_values[] = {Py_NewRef(arguments[0]), Py_NewRef(self->current->id), Py_NewRef(*context_slot(self, self->key_at))};
     return add_output(self, &self->timers.cancellation, new_values) ? Py_NewRef(Py_None) : NULL;
-}
-
-static int find_fields(struct output_class *class, const char *const *fields)
-{
-    for (; fields[class->count]; class->count++)
-        if (!(class->offsets[class->count] = slot_offset(class->type, fields[class->count])))
-            return 0;
-    return 1;
 }
 
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type)
@@ -121,7 +87,7 @@ int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject
     return parse_named(described, "OO!O!O!O!y*nii", parameters, &self->all, &PyDict_Type, &self->by_id, &PyType_Type,
                        &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
                        &self->timers_max, &self->ordinal_shift, &self->index_shift) &&
-           find_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", NULL}) &&
-           find_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}) &&
+           find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", NULL}) &&
+           find_output_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}) &&
            (self->time_at = slot_offset(context_type, "time_ns")) && (self->index_at = slot_offset(context_type, "_index"));
 }

@@ -4,7 +4,7 @@
 #include "tracked.h"
 #include "type_object.h"
 
-enum { ADMIT, CREATE, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
+enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
        REPORT_COPIES, SETTLE, QUERY_WROTE, CHECK_DELETIONS, HANDLER_MODE, QUERY_MODE, NAMES };
 static PyObject *names[NAMES];
 
@@ -28,11 +28,16 @@ struct actors *actors_for(struct transaction *self, PyObject *class)
     return number ? &self->all_actors[PyLong_AsSize_t(number)] : NULL;
 }
 
-static int call_context(struct transaction *self, int name, PyObject *first, PyObject *second, PyObject *third)
+int tell_context(struct transaction *self, PyObject *name, PyObject *first, PyObject *second, PyObject *third)
 {
-    PyObject *new_none = PyObject_CallMethodObjArgs(self->context, names[name], first, second, third, NULL);
+    PyObject *new_none = PyObject_CallMethodObjArgs(self->context, name, first, second, third, NULL);
     Py_XDECREF(new_none);
     return new_none != NULL;
+}
+
+static int call_context(struct transaction *self, int name, PyObject *first, PyObject *second, PyObject *third)
+{
+    return tell_context(self, names[name], first, second, third);
 }
 
 /* Visits */
@@ -70,9 +75,11 @@ PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject 
     if (self->is_strict && !call_context(self, WATCH_ACTOR, actors->actor, key, NULL))
         return NULL;
     if (!instance) {
-        instance = PyDict_Size(self->quarantined) ? NULL : table_object(actors->instances, bytes, (uint32_t)length);
-        if (!instance && call_context(self, ADMIT, actors->actor, key, self->touched.count ? Py_True : Py_False) &&
-            !(instance = table_object(actors->instances, bytes, (uint32_t)length)))
+        instance = table_object(actors->instances, bytes, (uint32_t)length);
+        int may_be_refused = PyDict_Size(self->quarantined) || (!instance && actors->is_created_explicitly);
+        if (may_be_refused && !call_context(self, ADMIT, actors->actor, key, NULL))
+            return NULL;
+        if (!instance && create_actor(self, actors, key) && !(instance = table_object(actors->instances, bytes, (uint32_t)length)))
             PyErr_SetString(PyExc_AssertionError, "an actor was admitted and is not there");
         if (!instance)
             return NULL;
@@ -176,15 +183,14 @@ int begin_transaction(struct transaction *self, int is_query)
     return 1;
 }
 
-static int create_actor(struct transaction *self, const struct actors *actors, PyObject *key)
+static int create_explicitly(struct transaction *self, const struct actors *actors, PyObject *key)
 {
-    return (!self->is_strict || call_context(self, WATCH_ACTOR, actors->actor, key, NULL)) &&
-           call_context(self, CREATE, actors->actor, key, self->touched.count ? Py_True : Py_False);
+    return (!self->is_strict || call_context(self, WATCH_ACTOR, actors->actor, key, NULL)) && create_actor(self, actors, key);
 }
 
 PyObject *run_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *instance, PyObject *message)
 {
-    if ((route->creates && !create_actor(self, route->actors, key)) || !(instance = reach_actor(self, route->actors, key, instance)))
+    if ((route->creates && !create_explicitly(self, route->actors, key)) || !(instance = reach_actor(self, route->actors, key, instance)))
         return NULL;
     enter_actor(self, route->actors, key);
     return call_handler(self->times, route->row, route->call, (PyObject *[]){instance, message, self->context}, 3, NULL);
@@ -548,7 +554,8 @@ static PyObject *delivering(PyObject *object, PyObject *unused)
 static int read_tables(struct transaction *self, PyObject *all_actors, PyObject *routes)
 {
     static char *of_actors[] = {"actor",    "id",           "cls",       "instances", "emits", "indexes",
-                                "key_type", "is_inspected", "keeps_key", "is_created_explicitly", "timers", NULL};
+                                "key_type", "is_inspected", "keeps_key", "is_created_explicitly", "timers",
+                                "create", "has_text_keys", "posts", NULL};
     static char *of_route[] = {"actors",   "call",       "replies",  "codec",   "row",
                                "is_query", "is_command", "is_boxed", "creates", NULL};
     Py_ssize_t actors_count = PyTuple_Size(all_actors);
@@ -559,10 +566,11 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         return PyErr_NoMemory() != NULL;
     for (Py_ssize_t at = 0; at < actors_count; at++) {
         struct actors *actors = &self->all_actors[at];
-        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pppO!", of_actors, &actors->actor, &actors->id,
+        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pppO!Opp", of_actors, &actors->actor, &actors->id,
                          &actors->class, table_type, &actors->instances, &PyDict_Type, &actors->emits, &PyTuple_Type,
                          &actors->indexes, &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key,
-                         &actors->is_created_explicitly, &PyDict_Type, &actors->timers))
+                         &actors->is_created_explicitly, &PyDict_Type, &actors->timers, &actors->create,
+                         &actors->has_text_keys, &actors->posts))
             return 0;
         self->has_indexes |= Py_SIZE(actors->indexes) != 0;
     }
@@ -598,8 +606,8 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     static char *parameters[] = {"context", "outputs", "quarantined", "get_decimal_context", "command_times", "query_times",
                                  "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
                                  "message_bytes_max", "key_bytes_max", "send_depth_max", "is_strict",
-                                 "covers_all_writes", "hook_runs", "timers", NULL};
-    static const char *strings[NAMES] = {"_admit",       "_create",      "_check_actors", "_wrong_reply", "_too_deep",
+                                 "covers_all_writes", "hook_runs", "timers", "lifetimes", NULL};
+    static const char *strings[NAMES] = {"_admit", "_check_actors", "_wrong_reply", "_too_deep",
                                        "_watch_actor", "_copy_answer", "_keep_fields",
                                        "_release_locals", "_report_copies", "settle", "_query_wrote",
                                        "_check_deletions", "handler", "query"};
@@ -609,16 +617,17 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     struct transaction *self = new_instance(type);
     if (!self)
         return NULL;
-    PyObject *all_actors, *routes, *timers;
+    PyObject *all_actors, *routes, *timers, *lifetimes;
     self->owned = Py_BuildValue("ON", arguments, named ? PyDict_Copy(named) : Py_NewRef(Py_None));
     if (!self->owned ||
         !PyArg_ParseTupleAndKeywords(
-            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!", parameters, &self->context, &PyList_Type, &self->outputs,
+            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!O!", parameters, &self->context, &PyList_Type, &self->outputs,
             &PyDict_Type, &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
             handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
             &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
             &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_strict,
-            &self->log.covers_all_writes, &self->log.hook_runs, &PyDict_Type, &timers) ||
+            &self->log.covers_all_writes, &self->log.hook_runs, &PyDict_Type, &timers, &PyDict_Type, &lifetimes) ||
+        !read_lifetime_calls(&self->lifetimes, lifetimes, Py_TYPE(self->context)) ||
         !read_timer_calls(&self->timers, timers, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||
         !read_tables(self, all_actors, routes) || !find_slots(self, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||
         !note_decimal_context(self))

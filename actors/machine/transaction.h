@@ -13,7 +13,7 @@ enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8, SPEN
 
 /* The actors of one type. */
 struct actors {
-    PyObject *actor, *id, *class, *instances;
+    PyObject *actor, *id, *class, *instances, *create;
     PyObject *indexes; /* a tuple (plain/index.c) */
     PyObject *emits; /* (message id, codec) by class, for the events that need no Python */
     PyObject *timers; /* the same for timers */
@@ -21,6 +21,7 @@ struct actors {
     int is_inspected; /* their depth has no bound, so it has to be watched */
     int keeps_key;    /* they are a struct keyed_actor */
     int is_created_explicitly; /* only by a route that `creates` */
+    int has_text_keys, posts;
 };
 
 /* The base of actors that know their key. */
@@ -74,6 +75,14 @@ struct timer_calls {
     size_t time_at, index_at; /* slots of the context */
 };
 
+/* What lifetime_calls.c needs. */
+struct lifetime_calls {
+    PyObject *state, *creation; /* creation: see transaction/conversion.py */
+    struct output_class lifetime;
+    Py_ssize_t actors_max, sample; /* sample: DELETIONS_SAMPLE of lost_writes.py */
+    size_t deletions_at, starts_position_at; /* slots of the context */
+};
+
 struct transaction {
     PyObject_HEAD
     struct undo_log log;
@@ -87,6 +96,7 @@ struct transaction {
     int send_depth_max, is_strict;
     size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at, has_deleted_at; /* slots of the context */
     struct timer_calls timers;
+    struct lifetime_calls lifetimes;
 
     int has_indexes;
     int has_rolled_back; /* to a savepoint, in this transaction */
@@ -142,6 +152,9 @@ static inline void copy_decimal_settings(const struct transaction *self, void *t
 
 /* Clear the exception that is set, and return it as an object. */
 PyObject *take_raised(void);
+
+/* Call a method of the context that returns nothing. The arguments end at the first NULL. */
+int tell_context(struct transaction *self, PyObject *name, PyObject *first, PyObject *second, PyObject *third);
 
 /* NULL with RuntimeError: no handler runs. */
 struct transaction *active_transaction(void);
@@ -205,6 +218,13 @@ int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
 
+/* lifetime_calls.c */
+
+int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyTypeObject *context_type);
+int create_actor(struct transaction *self, const struct actors *actors, PyObject *key);
+PyObject *create_from_python(PyObject *module, PyObject *arguments);
+PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
+
 /* first_uuid.c */
 PyObject *first_uuid(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
 
@@ -213,6 +233,12 @@ PyObject *first_uuid(PyObject *module, PyObject *const *arguments, Py_ssize_t co
 PyObject *call_context_method(PyObject *context, const char *name, PyObject *const *arguments, Py_ssize_t count, PyObject *names);
 /* Whether the command may have another output. */
 int has_room(const struct transaction *self);
+/* The running transaction, if it is this context's and its handler may add an output; otherwise NULL, without an exception. */
+struct transaction *ready_for_output(PyObject *context);
+/* Append an instance of an attrs class, without running its __init__. Steals the values, of which any may be NULL. */
+int add_output(struct transaction *self, const struct output_class *class, PyObject *const *new_values);
+/* `fields` ends with NULL. */
+int find_output_fields(struct output_class *class, const char *const *fields);
 
 /* A key as bytes; NULL, without an exception: it is left to Python. */
 PyObject *encode_key(const struct transaction *self, const struct actors *actors, PyObject *key);

@@ -1,9 +1,9 @@
 """The context of handlers that run as transactions (cluster version 6 and later).
 
-`send`, `emit`, `ask`, `set_timer` and `cancel_timer` are C (context_calls.c, timer_calls.c), which
-leaves all but the common case to the methods here.
-transaction.c also calls this class whenever it needs Python: it must not refer to the executor,
-or a machine that is replaced would wait for a garbage collection.
+`send`, `emit`, `ask`, `set_timer`, `cancel_timer` and `delete` are C (the files *_calls.c), which
+leaves all but the common case to the methods here. transaction.c also calls this class whenever it
+needs Python: it must not refer to the executor, or a machine that is replaced would wait for a
+garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
@@ -40,7 +40,7 @@ from ..schema.routes import (
     encode_body,
     key_and_message,
 )
-from ..transaction.conversion import creation, warn_of_subclasses
+from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from . import strict_mode
 from .creation_log import CreationLog
@@ -141,9 +141,11 @@ class TransactionContext(Context):
                 end.check = Deletion.of(actor, instance, is_strict=bool(self._before)).check
                 self._has_deleted = True
         if actor.indexes:
-            _native.index_actor(instance, False)
+            _native.unindex_actor(instance)
         del state.actors[actor.id][key]
         state.actors_count -= 1
+
+    _delete = delete
 
     def start(self, effect: Effect[Any]) -> str:
         actor = self._actor
@@ -272,23 +274,16 @@ class TransactionContext(Context):
 
     # What transaction.c calls
 
-    def _admit(self, actor: ActorType, key: bytes, is_from_handler: bool) -> None:
-        """Make sure that the actor exists and is in service. Unless some actor is quarantined, C
-        has found it missing."""
-        if self._state.quarantined:
-            self._check_not_quarantined(actor, key)
-            if key in self._state.actors[actor.id]:
-                return
-        if actor.is_created_explicitly:
+    def _admit(self, actor: ActorType, key: bytes) -> None:
+        """Raise if the actor is out of service, or is missing and may not be created by any use."""
+        self._check_not_quarantined(actor, key)
+        if actor.is_created_explicitly and key not in self._state.actors[actor.id]:
             raise Rejected(f"there is no {_named(actor, key)}")
-        self._create(actor, key, is_from_handler)
 
-    def _create(self, actor: ActorType, key: bytes, is_from_handler: bool) -> None:
+    def _check_creation(self, actor: ActorType, key: bytes) -> None:
         state = self._state
-        if state.quarantined:
-            self._check_not_quarantined(actor, key)
-        instances = state.actors[actor.id]
-        if key in instances:
+        self._check_not_quarantined(actor, key)
+        if key in state.actors[actor.id]:
             self._exists_already(actor, key)
         if state.actors_count >= self._limits.actors_max:
             raise Rejected("there are too many actors")
@@ -297,33 +292,23 @@ class TransactionContext(Context):
                 actor.decode_key(key)
             except ValueError as error:
                 raise Rejected(str(error)) from None
-        instance = _native.create_in_mode(self._call_mode, actor.create)
-        shape = self._app.shapes.classes[actor.cls]
-        creation.actor = actor.cls
-        try:
-            shape.adopt(instance)
-        finally:
-            creation.actor = None
-        instances[key] = instance
-        state.actors_count += 1
-        if is_from_handler and (caller := self.caller):
+
+    def _note_creation(self, actor: ActorType, key: bytes, caller: str | None) -> None:
+        """`caller` is None unless a handler has created the actor."""
+        if caller:
             self._creations.add(self.position, caller, self._position[2])
             _native.on_rollback(CreationLog.undo, self._creations)
-        if self._depths:
-            self._depths.pop((actor.id, key), None)
+        self._depths.pop((actor.id, key), None)
         if actor.id in self._posting:
             self._outputs.append(Lifetime(actor.id, key, begins=True))
-        if actor.indexes:
-            _native.set_key(instance, key)
-            _native.index_actor(instance, True)
-        try:
-            shape.check(instance)
-        except TypeError:
-            # A default is wrong or missing. The handler may still replace it, so the commit has to check it.
-            for name in field_names(actor.cls):
-                value = getattr(instance, name)
-                object.__setattr__(instance, name, object())
-                object.__setattr__(instance, name, value)
+
+    def _recheck_fields(self, instance: object) -> None:
+        """A default is wrong or missing. The handler may still replace it, so the commit has to
+        check it."""
+        for name in field_names(type(instance)):
+            value = getattr(instance, name)
+            object.__setattr__(instance, name, object())
+            object.__setattr__(instance, name, value)
 
     def _check_actors(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
         """Check whole actors: all of them after a wrong write, and otherwise those that may

@@ -26,7 +26,7 @@ from ..access import Guard
 from ..app_warnings import warn
 from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
-from ..context import CancelTimer
+from ..context import CancelTimer, Lifetime
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, ORDINAL_SHIFT, Timer, Timers
@@ -39,10 +39,12 @@ from ..schema.constraints import checker
 from ..schema.routes import NO_KEY, ActorType, Route
 from ..table import Table
 from ..transaction import shapes
+from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
 from . import strict_mode
 from .execution import CODES, FATAL, OK, Answer, Executor
 from .failures import Failure, frames_of_the_app, stack_of
+from .lost_writes import DELETIONS_SAMPLE
 from .targets import Target
 from .transaction_context import TransactionContext
 
@@ -117,6 +119,13 @@ class TransactionExecutor(Executor):
                 "ordinal_shift": ORDINAL_SHIFT,
                 "index_shift": INDEX_SHIFT,
             },
+            lifetimes={
+                "state": state,
+                "creation": creation,
+                "lifetime": Lifetime,
+                "actors_max": limits.actors_max,
+                "sample": DELETIONS_SAMPLE,
+            },
         )
 
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
@@ -136,6 +145,9 @@ class TransactionExecutor(Executor):
             "instances": self._state.actors[actor.id],
             "emits": emits,
             "timers": timers,
+            "create": actor.create,
+            "has_text_keys": actor.has_text_keys,
+            "posts": actor.id in self.context._posting,
             "indexes": tuple(self.context._indexes[actor.id].values()),
             "key_type": actor.key,
             "is_inspected": self._app.shapes.is_recursive(actor.cls),
@@ -170,7 +182,7 @@ class TransactionExecutor(Executor):
             try:
                 self._transaction.begin(is_query)
                 if guard.takes_actor and key not in target.instances:
-                    context._create(actor, key, False)
+                    _native.create_actor(actor.cls, key)
                 return self._transaction.read(lists_caller)
             finally:
                 self._transaction.roll_back()

@@ -491,37 +491,41 @@ int prepare_indexes(struct transaction *transaction)
     return 1;
 }
 
-/* Functions */
-
-static PyObject *index_actor(PyObject *module, PyObject *arguments)
+int index_actor(struct transaction *transaction, PyObject *instance, int adds)
 {
-    (void)module;
-    PyObject *instance;
-    int adds;
-    struct transaction *transaction = active_transaction();
-    if (!transaction || !PyArg_ParseTuple(arguments, "O!p", actor_base_type, &instance, &adds) ||
-        (!adds && !update_indexes(transaction, 0)))
-        return NULL;
+    if (!adds && !update_indexes(transaction, 0))
+        return 0;
     const struct actors *actors = actors_of(transaction, instance);
     for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
         struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
         /* The writes of its constructor must not later pass for the values that it was indexed by. */
         if (adds && index->fields_count > 1 && !update_indexes(transaction, 0))
-            return NULL;
+            return 0;
         PyObject *values[2] = {NULL, NULL};
         values[adds] = new_value_of(index, instance);
         int done = (values[adds] || !PyErr_Occurred()) && apply_move(&transaction->log, index, ((struct keyed_actor *)instance)->key, values);
         Py_XDECREF(values[adds]);
         if (!done)
-            return NULL;
+            return 0;
     }
-    Py_RETURN_NONE;
+    return 1;
+}
+
+/* Functions */
+
+static PyObject *unindex_actor(PyObject *module, PyObject *instance)
+{
+    (void)module;
+    if (!PyObject_TypeCheck(instance, actor_base_type))
+        return PyErr_Format(PyExc_TypeError, "it takes an actor");
+    struct transaction *transaction = active_transaction();
+    return transaction && index_actor(transaction, instance, 0) ? Py_NewRef(Py_None) : NULL;
 }
 
 int add_index_functions(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"index_actor", index_actor, METH_VARARGS, "(actor, adds): it was just created, or is about to be deleted."},
+        {"unindex_actor", unindex_actor, METH_O, "(actor): it is about to be deleted."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, INDEX_FIELDS_MAX) == 0;

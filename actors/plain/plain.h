@@ -8,6 +8,8 @@ extern PyType_Spec actor_base_spec, method_spec, index_spec;
 int add_actor_functions(PyObject *module);
 int add_method_functions(PyObject *module);
 int add_index_functions(PyObject *module);
+/* The actor was just created, or is about to be deleted. */
+int index_actor(struct transaction *transaction, PyObject *instance, int adds);
 
 /* The actors of this one's type, if it is in the state of the running transaction or was; NULL without an exception. */
 struct actors *actors_of(struct transaction *transaction, PyObject *instance);

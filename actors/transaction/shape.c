@@ -187,7 +187,7 @@ static PyObject *shape_check(PyObject *object, PyObject *arguments)
     return is_valid ? PyLong_FromSize_t(check.height) : NULL;
 }
 
-static PyObject *shape_adopt(PyObject *object, PyObject *instance)
+PyObject *shape_adopt(PyObject *object, PyObject *instance)
 {
     struct shape *self = (struct shape *)object;
     struct undo_log *log = active_log;

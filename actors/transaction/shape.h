@@ -101,6 +101,9 @@ static inline struct shape *class_shape(struct undo_log *log, PyTypeObject *type
     return log->class_cache[at].type == type ? log->class_cache[at].shape : find_class_shape(log, type);
 }
 
+/* Adopt the fields of an actor, outside of the log. Returns None. */
+PyObject *shape_adopt(PyObject *shape, PyObject *instance);
+
 /* The part of a place that describes this value; NULL: it has to be converted. */
 struct shape *shape_for(const struct shape *declared, PyObject *value);
 /* Borrowed; NULL, without an exception: the field is not set. */

@@ -1,4 +1,4 @@
-"""The context's shortcuts for timers, effects and UUIDs give what its general methods give."""
+"""The context's shortcuts for timers, effects, UUIDs and deletion give what its general methods give."""
 
 from contextlib import suppress
 from datetime import timedelta
@@ -7,9 +7,21 @@ from uuid import UUID
 
 import pytest
 
-from leftfold import Actor, ActorFailed, App, Effect, Folded, Rejected, command, effect, timer
+from leftfold import (
+    Actor,
+    ActorFailed,
+    App,
+    Effect,
+    Folded,
+    Rejected,
+    command,
+    effect,
+    index,
+    timer,
+)
 from leftfold.actors import _native
 from leftfold.actors.context import Context
+from leftfold.actors.machine.lost_writes import DELETIONS_SAMPLE
 from leftfold.actors.machine.transaction_context import TransactionContext
 
 DELAYS = [
@@ -29,9 +41,15 @@ class Send(Effect[str]):
 
 
 class Ticket(Actor[UUID]):
+    group: int = index(0)
+
     @command
-    def stamp(self) -> None:
-        pass
+    def stamp(self, group: int) -> None:
+        self.group = group
+
+    @command
+    def tear(self) -> None:
+        self.context.delete()
 
 
 class Alarm(Actor[int]):
@@ -43,7 +61,7 @@ class Alarm(Actor[int]):
         rng, context = Random(seed), self.context
         for _ in range(rng.randrange(6)):
             try:
-                match rng.randrange(8):
+                match rng.randrange(10):
                     case 0 | 1:
                         message = Alarm.ring(rng.choice(NOTES))
                         self.ids.append(context.set_timer(message, **rng.choice(DELAYS)))
@@ -57,13 +75,18 @@ class Alarm(Actor[int]):
                         self.seen.append(repr(context.rng.random()))
                     case 6:
                         Alarm.at(rng.randrange(3)).act(rng.getrandbits(32))
+                    case 7:
+                        Ticket.at(UUID(int=rng.randrange(4))).stamp(rng.randrange(2))
+                        self.seen.append(repr([ticket.key for ticket in Ticket.find(group=1)]))
+                    case 8:
+                        Ticket.at(UUID(int=rng.randrange(4))).tear()
                     case _:
                         context.schedule(Alarm.ring("again"), every=timedelta(days=400))
             except Exception as error:  # noqa: BLE001
                 self.seen.append(repr(error))
         if rng.random() < 0.2:
             raise Rejected("undo it")
-        if rng.random() < 0.02:
+        if rng.random() < 0.1:
             context.delete()
 
     @timer
@@ -74,6 +97,7 @@ class Alarm(Actor[int]):
 
 def history(seed):
     fold, rng, digests = Folded(App(actors=[Alarm, Ticket]), strict=False), Random(seed), []
+    fold.machine.context._deletions = DELETIONS_SAMPLE  # Python checks the first ones.
     for _ in range(150):
         with suppress(Rejected, ActorFailed):
             fold.ask(rng.randrange(3), Alarm.act(rng.getrandbits(32)))
@@ -88,6 +112,7 @@ def test_the_shortcuts_change_no_output_and_no_state(seed, monkeypatch):
     fast = history(seed)
     for name in ("set_timer", "cancel_timer", "uuid"):
         monkeypatch.setattr(TransactionContext, name, getattr(Context, name))
+    monkeypatch.setattr(TransactionContext, "delete", TransactionContext._delete)
     monkeypatch.setattr("leftfold.actors.context.codec_for", lambda cls: None)
 
     assert history(seed) == fast
@@ -95,11 +120,11 @@ def test_the_shortcuts_change_no_output_and_no_state(seed, monkeypatch):
 
 @pytest.mark.parametrize("seed", [0, 1, 2**32 - 1, 2**32, 2**64 - 1])
 def test_the_first_uuid_is_that_of_the_standard_generator(seed):
-    for index in (0, 1, 2**32 - 1, 2**32, 2**64 - 1):
+    for entry in (0, 1, 2**32 - 1, 2**32, 2**64 - 1):
         for ordinal in (*range(9), 2**32 - 1):
-            bits = Random(seed << 96 | index << 32 | ordinal).getrandbits(128)
+            bits = Random(seed << 96 | entry << 32 | ordinal).getrandbits(128)
 
-            assert _native.first_uuid(seed, index, ordinal) == UUID(int=bits, version=4).int
+            assert _native.first_uuid(seed, entry, ordinal) == UUID(int=bits, version=4).int
 
 
 @pytest.mark.parametrize("numbers", [(-1, 1, 0), (2**64, 1, 0), (1, 2**64, 0), (1, 1, 2**32)])

@@ -1,0 +1,147 @@
+/* Creates and deletes actors within a transaction.
+ *
+ * Every actor is created here. The context (transaction_context.py) is called wherever a creation may be refused, or has to
+ * be recorded. It also defines `delete`, of which this file has the common case.
+ */
+#include "plain.h"
+
+enum { ACTORS_COUNT, ACTOR, CALLER, CHECK_CREATION, NOTE_CREATION, RECHECK_FIELDS, NAMES };
+static PyObject *names[NAMES];
+
+/* Negative: an exception is set. */
+static Py_ssize_t count_actors(const struct transaction *self)
+{
+    PyObject *new_count = PyObject_GetAttr(self->lifetimes.state, names[ACTORS_COUNT]);
+    Py_ssize_t count = new_count ? PyLong_AsSsize_t(new_count) : -1;
+    Py_XDECREF(new_count);
+    return count;
+}
+
+static int add_to_count(const struct transaction *self, Py_ssize_t added)
+{
+    Py_ssize_t count = count_actors(self);
+    PyObject *new_count = count < 0 ? NULL : PyLong_FromSsize_t(count + added);
+    int done = new_count && PyObject_SetAttr(self->lifetimes.state, names[ACTORS_COUNT], new_count) == 0;
+    Py_XDECREF(new_count);
+    return done;
+}
+
+static PyObject *find_actor(const struct actors *actors, PyObject *key)
+{
+    return table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key));
+}
+
+/* Creation */
+
+static int adopt_defaults(struct transaction *self, const struct actors *actors, PyObject *shape, PyObject *instance)
+{
+    if (PyObject_SetAttr(self->lifetimes.creation, names[ACTOR], actors->class) < 0)
+        return 0;
+    PyObject *new_none = shape_adopt(shape, instance), *new_type, *new_error, *new_traceback;
+    PyErr_Fetch(&new_type, &new_error, &new_traceback);
+    int done = PyObject_SetAttr(self->lifetimes.creation, names[ACTOR], Py_None) == 0 && new_none;
+    if (new_type)
+        PyErr_Restore(new_type, new_error, new_traceback);
+    Py_XDECREF(new_none);
+    return done;
+}
+
+static int note_creation(struct transaction *self, const struct actors *actors, PyObject *key)
+{
+    PyObject *new_caller = self->touched.count ? PyObject_GetAttr(self->context, names[CALLER]) : Py_NewRef(Py_None);
+    int done = new_caller && ((new_caller == Py_None && !actors->posts && !actors->is_inspected) ||
+                              tell_context(self, names[NOTE_CREATION], actors->actor, key, new_caller));
+    Py_XDECREF(new_caller);
+    return done;
+}
+
+static int check_defaults(struct transaction *self, const struct shape *shape, PyObject *instance)
+{
+    struct check check = {.validates = 1, .is_whole = 1};
+    if (check_object(&check, shape, instance, 0))
+        return 1;
+    if (!PyErr_ExceptionMatches(PyExc_TypeError))
+        return 0;
+    PyErr_Clear();
+    return tell_context(self, names[RECHECK_FIELDS], instance, NULL, NULL);
+}
+
+int create_actor(struct transaction *self, const struct actors *actors, PyObject *key)
+{
+    Py_ssize_t count = count_actors(self);
+    int may_be_refused =
+        count >= self->lifetimes.actors_max || actors->has_text_keys || PyDict_Size(self->quarantined) || find_actor(actors, key);
+    if (count < 0 || (may_be_refused && !tell_context(self, names[CHECK_CREATION], actors->actor, key, NULL)))
+        return 0;
+    struct shape *shape = class_shape(&self->log, (PyTypeObject *)actors->class);
+    PyObject *new_instance = call_in_mode(self->command_times->mode, actors->create, NULL, 0, NULL);
+    int done = new_instance && adopt_defaults(self, actors, (PyObject *)shape, new_instance) &&
+               PyObject_SetItem(actors->instances, key, new_instance) == 0 && add_to_count(self, 1) && note_creation(self, actors, key);
+    if (done && Py_SIZE(actors->indexes)) {
+        if (!((struct keyed_actor *)new_instance)->key)
+            ((struct keyed_actor *)new_instance)->key = Py_NewRef(key);
+        done = index_actor(self, new_instance, 1);
+    }
+    done = done && check_defaults(self, shape, new_instance);
+    Py_XDECREF(new_instance);
+    return done;
+}
+
+PyObject *create_from_python(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    struct transaction *self = active_transaction();
+    PyObject *class, *key;
+    if (!self || !PyArg_ParseTuple(arguments, "OS", &class, &key))
+        return NULL;
+    const struct actors *actors = actors_for(self, class);
+    if (!actors)
+        return PyErr_Format(PyExc_TypeError, "it takes an actor class of the app");
+    return create_actor(self, actors, key) ? Py_NewRef(Py_None) : NULL;
+}
+
+/* Deletion */
+
+/* Whether the running command may have started an effect: whether the last one was started at its ordinal. */
+static int may_have_started(const struct transaction *self)
+{
+    PyObject *position = *context_slot(self, self->lifetimes.starts_position_at);
+    return PyLong_AsLongLong(PyTuple_GetItem(position, 1)) == (int64_t)((uint64_t *)self->timers.position.buf)[1] &&
+           PyObject_RichCompareBool(PyTuple_GetItem(position, 0), *context_slot(self, self->timers.index_at), Py_EQ);
+}
+
+PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
+{
+    struct transaction *self = count || keywords ? NULL : ready_for_output(context);
+    PyObject **deletions = self ? context_slot(self, self->lifetimes.deletions_at) : NULL;
+    int64_t number = self ? PyLong_AsLongLong(*deletions) + 1 : 0;
+    int is_common = self && !self->is_strict && number > self->lifetimes.sample && number % self->lifetimes.sample && !may_have_started(self);
+    PyObject *key = is_common ? *context_slot(self, self->key_at) : NULL, *instance = key ? find_actor(self->current, key) : NULL;
+    if (!instance)
+        return call_context_method(context, "_delete", arguments, count, keywords);
+    const struct actors *actors = self->current;
+    PyObject *new_number = PyLong_FromLongLong(number);
+    if (!new_number)
+        return NULL;
+    Py_DECREF(*deletions);
+    *deletions = new_number;
+    int done = add_output(self, &self->lifetimes.lifetime,
+                          (PyObject *[]){Py_NewRef(actors->id), Py_NewRef(key), Py_NewRef(Py_False), Py_NewRef(Py_None)}) &&
+               (!Py_SIZE(actors->indexes) || index_actor(self, instance, 0)) && PyObject_DelItem(actors->instances, key) == 0 &&
+               add_to_count(self, -1);
+    return done ? Py_NewRef(Py_None) : NULL;
+}
+
+int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyTypeObject *context_type)
+{
+    static const char *strings[NAMES] = {"actors_count", "actor", "caller", "_check_creation", "_note_creation", "_recheck_fields"};
+    static char *parameters[] = {"state", "creation", "lifetime", "actors_max", "sample", NULL};
+    for (int at = 0; at < NAMES; at++)
+        if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
+            return 0;
+    return parse_named(described, "OOO!nn", parameters, &self->state, &self->creation, &PyType_Type, &self->lifetime.type,
+                       &self->actors_max, &self->sample) &&
+           find_output_fields(&self->lifetime, (const char *[]){"actor_type", "key", "begins", "check", NULL}) &&
+           (self->deletions_at = slot_offset(context_type, "_deletions")) &&
+           (self->starts_position_at = slot_offset(PyType_GetSlot(context_type, Py_tp_base), "_starts_position"));
+}
