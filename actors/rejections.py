@@ -148,7 +148,8 @@ def decode_rejection(body: bytes, message: type | None = None) -> Rejected:
     if details is None or cls is None:
         return Rejected(reason_in(body))
     error = Exception.__new__(cls)  # Its `__init__` may take anything.
-    values = {"args": (reason_in(body),), "reason": reason_in(body)} | read_fields(cls, details)
+    reason = reason_in(body)
+    values = {"args": (reason,), "reason": reason} | read_fields(cls, details)
     for name, value in values.items():
         with suppress(AttributeError):  # It is a property.
             object.__setattr__(error, name, value)
@@ -170,13 +171,16 @@ def _class_named(name: str, message: type | None) -> type[Rejected] | None:
     """Of several classes with this name, the one that the message's module has imported, or else
     one from its package, or else the newest."""
     module = getattr(message, "__module__", "")
-    imported = getattr(sys.modules.get(module), "__dict__", {}).get(name.partition(".")[0])
+    imported: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name.partition(".")[0])
     for part in name.split(".")[1:]:
         imported = getattr(imported, part, None)
+    is_class = isinstance(imported, type)
+    if is_class and Rejected in imported.__mro__[1:] and name_of(imported) == name:
+        return imported
 
-    def closeness(cls: type) -> tuple[bool, bool, bool]:
+    def closeness(cls: type) -> tuple[bool, bool]:
         is_in_package = cls.__module__.partition(".")[0] == module.partition(".")[0]
-        return cls is imported, cls.__module__ == module, is_in_package
+        return cls.__module__ == module, is_in_package
 
     named = [cls for cls in _subclasses(Rejected) if name_of(cls) == name]
     return max(reversed(named), key=closeness, default=None)

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, cast, overload
 
 from attrs import define, field
 
-from ...actors._native import encode_request, wake
+from ...actors._native import encode_request, set_deadlines, wake
 from ...actors.message import Command
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
@@ -161,9 +161,7 @@ class Client(ClusterClient):
         except BaseException as error:
             self._interrupted(request, error)
             raise
-        if request.settled and request.recording is None:
-            return request.outcome()
-        return self._outcome(request)
+        return request.outcome() if request.is_ready else self._outcome(request)
 
     def ask_many(
         self,
@@ -185,8 +183,7 @@ class Client(ClusterClient):
 
             def watch(requests: list[Request]) -> None:
                 due_s = loop.time() + limit_s if per_command else end_s
-                for request in requests:
-                    request.deadline_s = due_s
+                set_deadlines(requests, due_s)
                 self._watch(due_s)
 
             return send_all(batch, pairs, watch)
@@ -210,9 +207,7 @@ class Client(ClusterClient):
         except BaseException as error:
             self._interrupted(request, error)
             raise
-        if request.settled and request.recording is None:
-            return request.outcome()
-        return self._outcome(request)
+        return request.outcome() if request.is_ready else self._outcome(request)
 
     async def query_with_position(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
@@ -234,8 +229,7 @@ class Client(ClusterClient):
             not self._is_observed and encode_request(self._codec.routes, key, message, is_query)
         ) or self._request(key, message, is_query)
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
-        request.loop, request.deadline_s = loop, due_s
-        self.session.submit(request)
+        self.session.submit_timed(request, loop, due_s)
         if due_s < self._deadlines.due_s or not self._flushing:
             self._watch(due_s)
         return request

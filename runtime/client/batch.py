@@ -109,8 +109,7 @@ class Batch:
             request = requests[0]
             self._taking = request, len(outcomes)
             try:
-                is_simple = request.settled and request.recording is None
-                outcome = request.outcome() if is_simple else self.outcome(request)
+                outcome = request.outcome() if request.is_ready else self.outcome(request)
             except (Rejected, ClientError) as error:
                 outcome = error
             except Exception as error:

@@ -294,11 +294,6 @@ def _reader(cls: type) -> ReaderEntry:
     return (version, codec, "value") if codec else (version, _declining_decoder(cls))
 
 
-def _body_decoder(cls: type) -> Callable[[bytes], Any]:
-    decode: Any = decoder(_prepared(cls))
-    return (lambda body: decode(body).value) if is_boxed(cls) else decode
-
-
 @lru_cache(maxsize=4096)
 def _native_codec(cls: type) -> "_native.MessageCodec | None":
     try:
@@ -308,11 +303,12 @@ def _native_codec(cls: type) -> "_native.MessageCodec | None":
 
 
 def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
-    decode = _body_decoder(cls)
+    decode: Any = decoder(_prepared(cls))
+    unwraps = is_boxed(cls)
 
     def decoded(body: bytes) -> Any:
         try:
-            return decode(body)
+            return decode(body).value if unwraps else decode(body)
         except Exception:  # noqa: BLE001 (`_decoder` raises it again, in its place in the stream)
             return NotImplemented
 
@@ -322,7 +318,8 @@ def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
 def _decoder(cls: type) -> Callable[[int, bytes], Any]:
     """Decodes any version of the class, upcast to the current one."""
     versions = message_versions(cls)
-    decode = _body_decoder(cls)
+    decode: Any = decoder(_prepared(cls))
+    unwraps = is_boxed(cls)
 
     def decoded(version: int, body: bytes) -> Any:
         if version != versions.current:
@@ -331,7 +328,7 @@ def _decoder(cls: type) -> Callable[[int, bytes], Any]:
             except (UnreadableVersion, UpcastFailed) as error:
                 raise Unreadable(str(error)) from error
         try:
-            return decode(body)
+            return decode(body).value if unwraps else decode(body)
         except msgspec.MsgspecError as error:
             raise Unreadable(f"{cls.__qualname__} has other fields here: {error}") from error
 

@@ -104,6 +104,7 @@ static int request_clear(struct request *self)
 {
     PyObject **held[] = {&self->key_type,  &self->reason,   &self->full,  &self->settle, &self->call,     &self->readers,
                          &self->recording, &self->reply, &self->error, &self->loop,   &self->callback, &self->context};
+#pragma GCC unroll 12
     for (size_t at = 0; at < sizeof held / sizeof *held; at++)
         replace(held[at], NULL);
     return 0;
@@ -400,6 +401,18 @@ static PyObject *wake(PyObject *Py_UNUSED(module), PyObject *const *arguments, P
     return PyErr_Occurred() || PyList_SetSlice(requests, 0, woken, NULL) < 0 ? NULL : Py_NewRef(Py_None);
 }
 
+static PyObject *set_deadlines(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    double deadline_s = has_arguments(count, 2) ? PyFloat_AsDouble(arguments[1]) : 0;
+    for (Py_ssize_t at = PyErr_Occurred() ? 0 : PyList_Size(arguments[0]); at > 0; at--) {
+        struct request *request = as_request(PyList_GetItem(arguments[0], at - 1));
+        if (!request)
+            break;
+        request->deadline_s = deadline_s;
+    }
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+}
+
 /* The first outcome is final. */
 static PyObject *request_call(struct request *self, PyObject *arguments, PyObject *Py_UNUSED(named))
 {
@@ -475,6 +488,11 @@ static PyObject *request_settle(struct request *self, void *Py_UNUSED(closure))
     return Py_NewRef(self->settle ? self->settle : (PyObject *)self);
 }
 
+static PyObject *request_is_ready(struct request *self, void *Py_UNUSED(closure))
+{
+    return Py_NewRef(self->settled && (!self->recording || self->recording == Py_None) ? Py_True : Py_False);
+}
+
 static PyObject *request_key(struct request *self, void *Py_UNUSED(closure))
 {
     return bytes_from(self->content, (size_t)self->key_length);
@@ -525,6 +543,7 @@ static PyMethodDef methods[] = {
 static PyGetSetDef properties[] = {
     {"key", (getter)request_key, NULL, NULL, NULL},
     {"body", (getter)request_body, NULL, NULL, NULL},
+    {"is_ready", (getter)request_is_ready, NULL, NULL, NULL},
     {"settle", (getter)request_settle, NULL, NULL, NULL},
     {0},
 };
@@ -549,6 +568,7 @@ static PyMethodDef functions[] = {
     {"take_replies", FASTCALL(take_replies),
      "(deque of requests, list): move replies and rejections to the list, up to a request that is unanswered or left "
      "to Python."},
+    {"set_deadlines", FASTCALL(set_deadlines), "(list of requests, deadline_s): give each of them this deadline."},
     {"wake", FASTCALL(wake), "(requests, limit): remove up to `limit` requests from the list, and resume their tasks."},
     {0},
 };

@@ -13,6 +13,7 @@
     reason, full  why it was last rejected, and the same if the cause was a full disk or memory
 
     settled       it has an outcome
+    is_ready      it has an outcome, and nothing has to be recorded
     reply         the reply, as a frame or as its bytes
     call          decodes the reply in the cases that C does not handle (codec.py)
     recording     its entry in the history, if one is recorded

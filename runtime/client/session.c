@@ -122,6 +122,17 @@ static PyObject *core_submit(struct core *self, PyObject *argument)
     return admission == UNSENDABLE ? PyObject_CallMethodObjArgs((PyObject *)self, admit_name, NULL) : Py_NewRef(Py_None);
 }
 
+static PyObject *core_submit_timed(struct core *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    struct request *request = has_arguments(count, 3) ? as_request(arguments[0]) : NULL;
+    double deadline_s = request ? PyFloat_AsDouble(arguments[2]) : -1;
+    if (deadline_s == -1 && PyErr_Occurred())
+        return NULL;
+    replace(&request->loop, arguments[1]);
+    request->deadline_s = deadline_s;
+    return core_submit(self, arguments[0]);
+}
+
 static PyObject *core_admit(struct core *self, PyObject *Py_UNUSED(unused))
 {
     for (int is_query = 0; is_query < 2; is_query++) {
@@ -147,11 +158,16 @@ static PyObject *core_admit(struct core *self, PyObject *Py_UNUSED(unused))
 
 /* Framing */
 
+static int has_unchecked_key(const struct request *request)
+{
+    return request->key_type && request->key_type != empty_string;
+}
+
 /* Whether the replica has to be asked about the type of the key first (key_checks.py); -1 after a failure. Once a request
  * is cleared, that is final, since it may be in a log from then on. */
 static int needs_key_check(struct request *request, PyObject *accepted)
 {
-    if (!request->key_type || request->key_type == empty_string)
+    if (!has_unchecked_key(request))
         return 0;
     PyObject *pair = Py_BuildValue("(HO)", request->message_id, request->key_type);
     int is_accepted = pair ? PySet_Contains(accepted, pair) : -1;
@@ -205,36 +221,59 @@ static struct request *pending_request(const struct lane *lane, PyObject *number
     return request ? as_request(request) : NULL;
 }
 
+/* Clear the unsent requests from this position on, up to one that needs a key check. */
+static void clear_accepted_keys(const struct lane *lane, Py_ssize_t at, PyObject *accepted)
+{
+    for (int stops = 0; !stops && at < Py_SIZE(lane->unsent); at++) {
+        struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, at));
+        Py_XINCREF((PyObject *)request); /* The check allocates, so the garbage collector may run. */
+        stops = request ? needs_key_check(request, accepted) : PyErr_Occurred() != NULL;
+        Py_XDECREF((PyObject *)request);
+    }
+}
+
+/* The unsent requests up to one with an unchecked key, borrowed, with NULL for each that was answered meanwhile. Python
+ * must not run before the array is freed. */
+static struct request **new_sendable(const struct lane *lane, Py_ssize_t *count)
+{
+    struct request **requests = PyMem_New(struct request *, (size_t)Py_SIZE(lane->unsent));
+    if (!requests)
+        PyErr_NoMemory();
+    for (*count = 0; requests && *count < Py_SIZE(lane->unsent); ++*count) {
+        struct request *request = requests[*count] = pending_request(lane, PyList_GetItem(lane->unsent, *count));
+        if (request ? has_unchecked_key(request) : PyErr_Occurred() != NULL)
+            break;
+    }
+    return requests;
+}
+
+static PyObject *new_frames(struct core *self, struct request *const *requests, Py_ssize_t count)
+{
+    size_t length = 0;
+    for (Py_ssize_t at = 0; at < count; at++)
+        length += requests[at] ? frame_length(self, requests[at]) : 0;
+    PyObject *frames = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)length);
+    uint8_t *end = frames ? (uint8_t *)PyBytes_AsString(frames) : NULL;
+    for (Py_ssize_t at = 0; frames && at < count; at++)
+        end = requests[at] ? put_frame(self, requests[at], end) : end;
+    return frames;
+}
+
 static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ssize_t argument_count)
 {
     if (!has_arguments(argument_count, 2))
         return NULL;
     struct lane *lane = lane_of(self, arguments[0] == Py_True);
-    Py_ssize_t count = 0;
-    for (; count < Py_SIZE(lane->unsent); count++) {
-        struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, count));
-        Py_XINCREF((PyObject *)request); /* The check allocates, so the garbage collector may run. */
-        int stops = request ? needs_key_check(request, arguments[1]) : PyErr_Occurred() != NULL;
-        Py_XDECREF((PyObject *)request);
-        if (stops)
-            break;
+    Py_ssize_t count;
+    struct request **requests = new_sendable(lane, &count);
+    if (!PyErr_Occurred() && count < Py_SIZE(lane->unsent)) {
+        PyMem_Free(requests);
+        clear_accepted_keys(lane, count, arguments[1]);
+        requests = PyErr_Occurred() ? NULL : new_sendable(lane, &count);
     }
-    if (PyErr_Occurred() || !has_identity(self))
-        return NULL;
-    size_t length = 0;
-    for (Py_ssize_t at = 0; at < count; at++) {
-        struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, at));
-        length += request ? frame_length(self, request) : 0;
-    }
-    PyObject *frames = PyErr_Occurred() ? NULL : PyBytes_FromStringAndSize(NULL, (Py_ssize_t)length);
-    if (!frames)
-        return NULL;
-    uint8_t *end = (uint8_t *)PyBytes_AsString(frames);
-    for (Py_ssize_t at = 0; at < count; at++) {
-        struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, at));
-        end = request ? put_frame(self, request, end) : end;
-    }
-    if (PyList_SetSlice(lane->unsent, 0, count, NULL) < 0)
+    PyObject *frames = !PyErr_Occurred() && has_identity(self) ? new_frames(self, requests, count) : NULL;
+    PyMem_Free(requests);
+    if (frames && PyList_SetSlice(lane->unsent, 0, count, NULL) < 0)
         Py_CLEAR(frames);
     return frames;
 }
@@ -359,6 +398,7 @@ static PyMemberDef members[] = {
 
 static PyMethodDef methods[] = {
     {"submit", (PyCFunction)core_submit, METH_O, "(request): number it, or add it to the backlog."},
+    {"submit_timed", FASTCALL(core_submit_timed), "(request, loop, deadline_s): set these two fields, and submit it."},
     {"_admit", (PyCFunction)core_admit, METH_NOARGS,
      "Number the backlog as far as there is room. Stops at a request that can never be sent, and returns it."},
     {"_frame", FASTCALL(core_frame),
