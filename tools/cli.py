@@ -113,7 +113,7 @@ def _module_of(command: str) -> str:
 
 
 def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
-    """Fill in the options of `run`, `web` and `fix` from the environment and leftfold.toml."""
+    """Fill in options from the environment, leftfold.toml, or the cluster that is running here."""
     if commands == ("run",):
         from .replicas.run_settings import fill_in
 
@@ -122,6 +122,10 @@ def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentColl
         from .replicas.run_settings import fill_in_server
 
         fill_in_server(commands[0], arguments)
+    elif commands in (("console",), ("profile",), ("sql",), ("stat",), ("status",), ("top",)):
+        from .replicas.run_settings import fill_in_local_replica
+
+        fill_in_local_replica(arguments)
 
 
 cli = App(

@@ -22,6 +22,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from ...actors.protocol.plain_text import one_line
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
@@ -206,6 +207,7 @@ class ClusterRunner:
                     self.output.put("state", state(self.members.layout))
 
     def _report(self, id: int, event: dict[str, Any]) -> None:
+        output = self.members.layout.directory / "output.txt"
         match event:
             case {"event": "ended", "code": int(code)}:
                 if code < 0:
@@ -213,7 +215,6 @@ class ClusterRunner:
                     self._announce(id, f"was killed by signal {-code}")
                 else:
                     self.failed.add(id)
-                    output = self.members.layout.directory / "output.txt"
                     reason = self.members.members[id].failure or _last_line(output)
                     self._announce(id, f"exited with code {code}: {reason} (from {output})")
             case {"event": "role", "role": role, "term": term, "leader": leader}:
@@ -235,6 +236,17 @@ class ClusterRunner:
                     f"refuses or fails {counted(count, 'command')} of entries {first} to {last}, "
                     "as --accept-build allows",
                 )
+            case {"event": "handler_failed", "handler": handler, "error": error}:
+                self._announce(id, f"{handler} failed: {one_line(error)} (traceback in {output})")
+            case {"event": "overrun", "budget_ms": budget_ms}:
+                self._announce(
+                    id, f"has been in one handler for {budget_ms} ms (stack in {output})"
+                )
+            case {"event": "quarantined"}:
+                from ...runtime.logic.quarantine_reports import quarantine_lines
+
+                for message in quarantine_lines(event, new=True):
+                    self._announce(id, message)
             case {"event": "died", "process": process, "status": status}:
                 self._announce(id, f"lost its {process} process (status {status})")
             case _:

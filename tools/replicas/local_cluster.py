@@ -351,18 +351,17 @@ class Members:
             for key, _ in selector.select(seconds):
                 member = self.members[key.data]
                 for event in member.events():
-                    self._keep_output(key.data, event)
+                    if text := _output_text(event, member.replica):
+                        self._keep_output(f"{event['time']} replica {key.data}, {text}\n")
                     yield key.data, event
                 if not member.alive:
                     member.close()
                     yield key.data, {"event": "ended", "code": _exit_code(member)}
 
-    def _keep_output(self, id: int, event: dict[str, Any]) -> None:
-        """Write handlers' output and tracebacks to the replicas' error file."""
-        if event["event"] == "output" and self.errors is not None:
-            line = f"{event['time']} replica {id}, {event['process']}: {event['line']}\n"
+    def _keep_output(self, text: str) -> None:
+        if self.errors is not None:
             with contextlib.suppress(OSError):
-                self.errors.write(line.encode(errors="backslashreplace"))
+                self.errors.write(text.encode(errors="backslashreplace"))
                 self.errors.flush()
 
     def wait_ready(self, seconds: float = 120.0) -> None:
@@ -393,6 +392,21 @@ class Members:
                 member.process.kill()
                 kill(member.replica)
             member.close()
+
+
+def _output_text(event: dict[str, Any], replica: LocalReplica) -> str:
+    """What an event adds to the replicas' error file: handlers' output, tracebacks and stacks."""
+    match event["event"]:
+        case "output":
+            return f"{event['process']}: {event['line']}"
+        case "handler_failed":
+            from ...runtime.logic.failure_reports import traceback_text
+
+            return traceback_text(event, replica.directory)
+        case "overrun":
+            return f"a handler is over its budget, at:\n{event['stack'].rstrip()}"
+        case _:
+            return ""
 
 
 def _exit_code(member: Member) -> int:

@@ -9,6 +9,7 @@ uses the member's last start or the default.
 import difflib
 import os
 import re
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, cast, get_args, get_origin
@@ -19,6 +20,9 @@ from cyclopts import Argument, ArgumentCollection, Token
 from ...actors.settings import KINDS
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile, nearest
+from .find_leader import running_directory
+from .local_cluster import Layout, leader_of
+from .status_file import DEFAULT_DIRECTORY
 
 PREFIX = "LEFTFOLD_"
 PATHS = (
@@ -210,3 +214,14 @@ def _kind(option: Argument) -> type:
     for hint in hints:
         hints += get_args(hint)
     return next((kind for kind in (bool, int, float) if kind in hints), str)
+
+
+def fill_in_local_replica(arguments: ArgumentCollection) -> None:
+    """Where there is no single replica, a command that reads one takes the leader of `leftfold up`."""
+    (argument,) = (each for each in arguments if each.field_info.name == "directory")
+    if argument.tokens or DEFAULT_DIRECTORY.exists() or running_directory() == DEFAULT_DIRECTORY:
+        return
+    layout = Layout.load(running_directory())
+    directory = layout.replica(leader_of(layout) or min(layout.replicas)).directory
+    print(f"leftfold: Reading {directory}.", file=sys.stderr)
+    argument.append(Token(value=str(directory), source="the local cluster"))

@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, redirect_stdout
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ import pytest
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 from rich.console import Console
 
+from leftfold import ActorFailed, BlockingClient
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.replica.topology import CONSENSUS
 from leftfold.shm import Counters
@@ -125,6 +127,7 @@ def test_an_operators_commands_find_the_cluster_in_the_current_directory(tmp_pat
         assert default_addresses() == ",".join(f"{host}:{port}" for host, port in addresses)
         for command in ("parked", "effects", "streams", "quarantined"):
             assert json.loads(leftfold(command, "--json"))
+        assert json.loads(leftfold("status", "--json"))["state"] == "ready"
     assert default_addresses() == DEFAULT_ADDRESS
 
 
@@ -192,6 +195,33 @@ def test_up_starts_a_cluster_that_supports_transfer_kill_pause_and_restart(
         again.process.terminate()
         assert again.process.wait(DEADLINE_S) == 0
         assert not any(pids_of(replica) for replica in layout.replicas.values())
+
+
+@pytest.mark.campaign
+def test_a_handlers_failure_is_announced_and_its_traceback_is_kept(tmp_path, monkeypatch):
+    directory = tmp_path / "cluster"
+    (tmp_path / "dividing_app.py").write_text(
+        "from leftfold import Actor, App, command\n"
+        "class Divider(Actor[str]):\n"
+        "    @command\n"
+        "    def divide(self, by: int) -> int:\n"
+        "        return 1 // by\n"
+        "app = App(actors=[Divider])\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    divider = import_module("dividing_app").Divider
+    with up(directory, "dividing_app:app", tmp_path) as running:
+        running.all_follow()
+        addresses = ",".join(f"{host}:{port}" for host, port in Layout.load(directory).addresses)
+        with BlockingClient.connect(addresses) as client, pytest.raises(ActorFailed):
+            client.at(divider, "a").divide(0)
+        said = running.until(lambda event: "failed" in event.get("text", ""), "it is reported")
+
+    assert "Divider.divide failed: ZeroDivisionError" in said["text"]
+    assert str(directory / "output.txt") in said["text"]
+    output = (directory / "output.txt").read_text()
+    assert 'dividing_app.py", line 5, in Divider.divide' in output
+    assert f"leftfold replay {directory}/replica-" in output
 
 
 @pytest.mark.campaign
