@@ -132,7 +132,7 @@ def _switch(
     if members["build"] == before["build"]:
         raise OperatorError(
             f"Build {before['build']} stays active: the other one cannot load the state. The "
-            "replicas' output says why, and so does `leftfold upgrade --check` with the new code."
+            "replicas' output says why, and so does `leftfold upgrade --check` with that build's code."
         )
     return members
 
@@ -219,6 +219,8 @@ def _print_check(result: UpgradeCheck) -> None:
     if result.refused:
         console.print(f"error: {result.refused}")
         return
+    if result.raises_a_version:
+        console.print("An actor's version rises, so `leftfold upgrade --back` cannot undo this.")
     _print_replay(console, result.replay)
     if not result.commands:
         console.print("The log holds no command that could be replayed.")

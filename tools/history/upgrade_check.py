@@ -61,6 +61,8 @@ class UpgradeCheck:
     """The first of them."""
     state: StateDifferences = field(factory=StateDifferences)
     """Between the result of the active build, as the new code reads it, and that of the new code."""
+    raises_a_version: bool = False
+    """Whether the new code has a later version of an actor, which the active build cannot read."""
     upcast: StateDifferences = field(factory=StateDifferences)
     """What the new code's upcasters make of the current state. That is their job, so it passes."""
     migrations: list[str] = field(factory=list[str])
@@ -96,6 +98,7 @@ class UpgradeCheck:
             "different_answers": self.answers,
             "answers": [attrs.asdict(difference) for difference in self.shown],
             "state": self.state.to_dict(),
+            "raises_a_version": self.raises_a_version,
             "upcast": self.upcast.to_dict(),
             "migrations": self.migrations,
             "migrated": self.migrated.to_dict(),
@@ -140,9 +143,10 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
         progress("comparing", last - first + 1, "entries") as advance,
     ):
         lines = new.lines(), old.lines()
-        schema, active = (decode(next(side, b"{}")) for side in lines)
+        active = decode(next(lines[1], b"{}"))  # First, since the new code may refuse the state.
         result.active, result.is_known = active["build"], active["has_sources"]
         result.rules = active["rules"]
+        schema = decode(next(lines[0], b"{}"))
         result.findings = compare(active["schema"], schema["schema"])
         now, was = (read_answers(takewhile(b"\n".__ne__, side)) for side in lines)
         for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):
@@ -151,7 +155,8 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
                 result.shown.append(difference)
         for old_line, new_line in pairs(*reversed(lines)):
             result.state.add(old_line, new_line)
-    if _raises_a_version(active["schema"], schema["schema"]):
+    result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
+    if result.raises_a_version:
         _compare_upcast(side, result)
     if any("migration" in message for message in schema["schema"]["messages"].values()):
         _try_migrations(side, result)

@@ -108,11 +108,13 @@ def test_equivalent_code_passes(log: WrittenLog, sources: dict[str, Path], name:
 def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
     log: WrittenLog, sources: dict[str, Path]
 ) -> None:
-    refused = check(log, sources["renamed"], code=1)["refused"]
+    report = check(log, sources["renamed"], code=1)
+    refused = report["refused"]
     broken = upgrade(sources["broken"], "--check", NAME, "--dir", log.directory, code=1)
 
     assert "cannot load the state" in refused
     assert "cents" in refused
+    assert report["build"], "the active build is known although the new code is refused"
     assert "SyntaxError" in broken.stderr
 
 
