@@ -38,8 +38,10 @@ from .log_tables import JSON, LOG_TABLES, LogTable, Recorder
 from .runner import Job, Report, Result, out_of_memory, resident_bytes
 from .statement import EVERYTHING, Needs, analyze
 
+# The listing reads no values, and those decide how many places a DECIMAL has.
 LIST_TABLES = """
-    select table_name as "table", column_name as "column", data_type as "type"
+    select table_name as "table", column_name as "column",
+        replace(data_type, 'DECIMAL(38,0)', 'DECIMAL') as "type"
     from information_schema.columns order by lower(table_name), ordinal_position
 """
 SANDBOX = {

@@ -96,9 +96,9 @@ class ProgressBar:
         text = f"{format_count(done)}{total} {self.unit}"
         if rate >= 1:
             text += f", {format_count(rate)} {self.unit}/s"
-        remaining = (
-            f", {max(0, self.total - done) / rate:.0f} s left" if rate and self.total else ""
-        )
+        remaining = ""
+        if self.total and done * 100 >= self.total:  # Until then, the rate is mostly startup.
+            remaining = f", {max(0, self.total - done) / rate:.0f} s left"
         if not sys.stderr.isatty():
             print(f"{self.what}: {text}{remaining}", file=sys.stderr, flush=True)
             self.next_s = now_s + PLAIN_INTERVAL_S

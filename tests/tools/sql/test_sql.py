@@ -165,6 +165,7 @@ def test_without_a_statement_the_tables_are_listed(query: Query) -> None:
     tables = {table for table, _, _ in query(None)}
 
     assert tables == {"Shelf", "Shelf_bins", "Shelf_site_docks", "Order", *LOG_TABLES}
+    assert "DECIMAL" in {kind for table, _, kind in query(None) if table == "Order"}
 
 
 def test_csv_holds_no_formula(query: Query) -> None:
