@@ -187,7 +187,8 @@ def _indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
     if len(kinds) != 1 or not kinds <= ENCODERS.keys():
         raise DefinitionError(
             f"{where}: an index needs a single type that has an order, such as int, str, "
-            "datetime or an enum, with or without `| None`"
+            "datetime or an enum, with or without `| None`. For a tuple, make a field of each "
+            'part, and write indexes=[Index("first", "second")]'
         )
     return IndexedField(name, kinds.pop(), converter(hint_of(info)), where)
 

@@ -48,3 +48,5 @@ def test_an_installation_runs_the_demo_and_a_new_project(source: str, tmp_path: 
     assert re.search(r"^same +the whole state", shell("leftfold demo"), re.MULTILINE)
     shell("leftfold new my-app")
     assert_project_works(home / "my-app", programs / "python")
+    shell("leftfold new --react my-page")
+    shell("python -m pytest -q && npm install && npm run build", home / "my-page")
