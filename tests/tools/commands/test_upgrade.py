@@ -273,6 +273,7 @@ def test_the_check_shows_what_an_upcaster_does(
     output = upgrade(new, "--check", NAME, "--dir", log.directory, code=2 - factor).stdout
 
     assert re.search(r"is now +after the upgrade *\nTill +a +cents +100 +200", output)
+    assert "`leftfold upgrade --back` cannot undo this" in output
     differs = r"after the upgrade +had the new code run *\nTill +a +cents +200 +100"
     assert bool(re.search(differs, output)) == (factor == 1)
     assert check(log, new, code=2 - factor)["upcast"]["different_actors"] == 1
