@@ -9,6 +9,7 @@ import dis
 import itertools
 from collections import deque
 from collections.abc import Callable, Iterator
+from decimal import Decimal
 from enum import Enum
 from functools import partial
 from random import Random
@@ -164,6 +165,8 @@ class HiddenState:
         elif issubclass(cls, list | set | deque | tuple):
             items = value
         elif cls.__module__ in ("builtins", "decimal", "datetime", "uuid"):
+            if isinstance(value, Decimal) and value.is_snan():  # Comparing it would raise.
+                return id(value)
             return value if cls.__eq__ is not object.__eq__ and value == value else id(value)  # noqa: PLR0124
         elif self._is_own_class(cls):
             names = field_names(cls) if is_record(cls) else getattr(value, "__dict__", ())
