@@ -3,6 +3,8 @@
 field_types.py     the table of supported types
 message_codec.py   decides which classes C can encode and decode itself; message_codec.c does it
 message_base.c     the base of all message classes, with fast construction
+typed_values.c     the part of that for decimals, enums, dates, UUIDs and nested records
+msgpack_reader.h   reads msgpack from C
 msgpack_writer.h   writes msgpack from C
 integers.py        integers of any size
 object_keys.py     the same, beside a dict whose keys are objects

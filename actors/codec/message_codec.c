@@ -5,100 +5,10 @@
 
 #include <structmember.h>
 
+#include "msgpack_reader.h"
 #include "msgpack_writer.h"
 
 /* Reading */
-
-struct reader {
-    const uint8_t *at, *end;
-};
-
-/* The next bytes, or NULL if too few remain. */
-static const uint8_t *next(struct reader *reader, size_t bytes)
-{
-    if ((size_t)(reader->end - reader->at) < bytes)
-        return NULL;
-    reader->at += bytes;
-    return reader->at - bytes;
-}
-
-/* A big-endian number. */
-static int next_number(struct reader *reader, size_t bytes, uint64_t *number)
-{
-    const uint8_t *digits = next(reader, bytes);
-    if (!digits)
-        return 0;
-    *number = 0;
-    for (size_t at = 0; at < bytes; at++)
-        *number = *number << 8 | digits[at];
-    return 1;
-}
-
-/* The integer with this head, in two's complement. It is unsigned only after the head 0xcf. */
-static inline int next_int(struct reader *reader, uint8_t head, uint64_t *number)
-{
-    *number = (uint64_t)(int8_t)head;
-    if (head <= 0x7f || head >= 0xe0)
-        return 1;
-    size_t bytes = (size_t)1 << (head & 3);
-    if (head < 0xcc || head > 0xd3 || !next_number(reader, bytes, number))
-        return 0;
-    unsigned int shift = head < 0xd0 ? 0 : 64 - 8 * (unsigned int)bytes;
-    *number = (uint64_t)((int64_t)(*number << shift) >> shift);
-    return 1;
-}
-
-static PyObject *read_int(struct reader *reader, uint8_t head)
-{
-    uint64_t number;
-    if (!next_int(reader, head, &number))
-        return NULL;
-    return head == 0xcf ? PyLong_FromUnsignedLongLong(number) : PyLong_FromLongLong((int64_t)number);
-}
-
-static PyObject *read_float(struct reader *reader)
-{
-    uint64_t number;
-    double value;
-    if (!next_number(reader, 8, &number))
-        return NULL;
-    memcpy(&value, &number, sizeof value);
-    return PyFloat_FromDouble(value);
-}
-
-/* Read the length after a head, which has 1, 2 or 4 bytes by its size class, and then that many bytes. */
-static const uint8_t *next_run(struct reader *reader, unsigned int size_class, uint64_t *length)
-{
-    if (!next_number(reader, (size_t)1 << size_class, length))
-        return NULL;
-    return next(reader, (size_t)*length);
-}
-
-static inline const uint8_t *next_str(struct reader *reader, uint8_t head, uint64_t *length)
-{
-    if (head >> 5 == 5)
-        return next(reader, *length = head & 0x1f);
-    return head >= 0xd9 && head <= 0xdb ? next_run(reader, head - 0xd9u, length) : NULL;
-}
-
-static inline const uint8_t *next_bytes(struct reader *reader, uint8_t head, uint64_t *length)
-{
-    return head >= 0xc4 && head <= 0xc6 ? next_run(reader, head - 0xc4u, length) : NULL;
-}
-
-static PyObject *read_str(struct reader *reader, uint8_t head)
-{
-    uint64_t length;
-    const uint8_t *text = next_str(reader, head, &length);
-    return text ? PyUnicode_DecodeUTF8((const char *)text, (Py_ssize_t)length, NULL) : NULL;
-}
-
-static PyObject *read_bytes(struct reader *reader, uint8_t head)
-{
-    uint64_t length;
-    const uint8_t *bytes = next_bytes(reader, head, &length);
-    return bytes ? bytes_from(bytes, (size_t)length) : NULL;
-}
 
 static inline PyObject *read_value(struct reader *reader, unsigned int holds)
 {
@@ -142,6 +52,13 @@ static PyObject *read_nested(struct reader *reader, unsigned int holds, unsigned
     return list;
 }
 
+PyObject *read_field(const struct message_codec *codec, const struct codec_field *field, struct reader *reader)
+{
+    if (field->form && reader->at < reader->end && *reader->at != 0xc0)
+        return read_typed(reader, field->form, &codec->typed[field - codec->fields]);
+    return read_nested(reader, field->holds, field->lists);
+}
+
 /* Read the name of a field; NULL: the class has no such field. Usually it is the expected one. */
 static const struct codec_field *read_name(const struct message_codec *codec, struct reader *reader, size_t expected)
 {
@@ -165,7 +82,8 @@ static int read_fields(const struct message_codec *codec, struct reader *reader,
     for (size_t at = 0; at < present; at++) {
         const struct codec_field *field = read_name(codec, reader, at);
         if (!field || *field_address(message, field) ||
-            !(*field_address(message, field) = read_nested(reader, field->holds, field->lists)))
+            !(*field_address(message, field) = field->form ? read_field(codec, field, reader)
+                                                          : read_nested(reader, field->holds, field->lists)))
             return 0;
     }
     for (size_t at = 0; present < codec->count && at < codec->count; at++) {
@@ -182,7 +100,7 @@ PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, s
     PyObject *message = empty_message(codec->type);
     if (message && !read_fields(codec, &reader, message)) {
         Py_CLEAR(message); /* this also releases the fields that were read */
-        if (PyErr_Occurred() && !PyErr_ExceptionMatches(PyExc_MemoryError))
+        if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_Exception) && !PyErr_ExceptionMatches(PyExc_MemoryError))
             PyErr_Clear();
     }
     return message;
@@ -227,7 +145,7 @@ size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_
     *at++ = (uint8_t)(0x80 | codec->count);
     for (size_t field_at = 0; field_at < codec->count; field_at++) {
         const struct codec_field *field = &codec->fields[field_at];
-        if (!write_name(&at, end, field) || !write_value(&at, end, *field_address(message, field)))
+        if (!write_name(&at, end, field) || !write_field_value(&at, end, codec, field_at, *field_address(message, field)))
             return 0;
     }
     return (size_t)(at - text);
@@ -268,7 +186,25 @@ int codec_check(const struct message_codec *codec, PyObject *actor)
 
 /* The class */
 
-static int add_field(struct message_codec *codec, PyObject *pair)
+static int set_form(struct message_codec *codec, size_t at, PyObject *description)
+{
+    struct typed_field *field = &codec->typed[at];
+    uint8_t form;
+    if (!PyArg_Parse(description, "(bO!OO)", &form, &PyType_Type, &field->type, &field->read, &field->write))
+        return 0;
+    if (!PyTuple_Check(description) || !form || form > FORM_RECORD || (form == FORM_ENUM && !PyDict_Check(field->read)) ||
+        (form == FORM_RECORD &&
+         (Py_TYPE(field->read) != message_codec_type || ((struct message_codec *)field->read)->type != field->type))) {
+        PyErr_SetString(PyExc_TypeError, "a form is its number, its class, what reads it and what writes it");
+        return 0;
+    }
+    field->owned = Py_NewRef(description);
+    codec->fields[at].form = form;
+    codec->has_forms = 1;
+    return 1;
+}
+
+static int add_field(struct message_codec *codec, PyObject *pair, PyObject *forms)
 {
     const char *name;
     struct codec_field *field = &codec->fields[codec->count];
@@ -282,17 +218,22 @@ static int add_field(struct message_codec *codec, PyObject *pair)
     field->name[0] = (uint8_t)(0xa0 | length);
     memcpy(field->name + 1, name, length);
     field->name_bytes = 1 + length;
-    field->offset = slot_offset(codec->type, name);
     Py_XINCREF(field->default_value);
-    codec->count++;
-    return field->offset != 0;
+    size_t at = codec->count++;
+    if (!codec->is_in_dict && !(field->offset = slot_offset(codec->type, name)))
+        return 0;
+    if (!(codec->typed[at].name = PyUnicode_InternFromString(name)))
+        return 0;
+    PyObject *description = forms ? PyDict_GetItem(forms, codec->typed[at].name) : NULL;
+    return !description || set_form(codec, at, description);
 }
 
 static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
-    PyObject *class, *fields;
-    if (!PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &class, &PyTuple_Type, &fields))
+    PyObject *class, *fields, *forms = NULL;
+    int is_in_dict = 0;
+    if (!PyArg_ParseTuple(arguments, "O!O!|O!p", &PyType_Type, &class, &PyTuple_Type, &fields, &PyDict_Type, &forms, &is_in_dict))
         return NULL;
     if (PyTuple_Size(fields) > CODEC_FIELDS_MAX) {
         PyErr_SetString(PyExc_ValueError, "too many fields");
@@ -303,9 +244,10 @@ static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *na
         return NULL;
     Py_INCREF(class);
     codec->type = (PyTypeObject *)class;
+    codec->is_in_dict = is_in_dict;
     for (Py_ssize_t at = 0; at < PyTuple_Size(fields); at++) {
         PyObject *pair = PyTuple_GetItem(fields, at);
-        if (!PyTuple_Check(pair) || !add_field(codec, pair)) {
+        if (!PyTuple_Check(pair) || !add_field(codec, pair, forms)) {
             if (!PyErr_Occurred())
                 PyErr_SetString(PyExc_TypeError, "a field is a name and what it holds");
             Py_DECREF((PyObject *)codec);
@@ -315,10 +257,17 @@ static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *na
     return (PyObject *)codec;
 }
 
+static int has_slots(PyObject *self)
+{
+    if (((struct message_codec *)self)->is_in_dict)
+        PyErr_SetString(PyExc_TypeError, "a class without slots can only be a field of a message");
+    return !((struct message_codec *)self)->is_in_dict;
+}
+
 static PyObject *decode(PyObject *self, PyObject *body)
 {
     Py_ssize_t length;
-    const uint8_t *bytes = bytes_of(body, &length);
+    const uint8_t *bytes = has_slots(self) ? bytes_of(body, &length) : NULL;
     PyObject *message = bytes ? codec_decode((struct message_codec *)self, bytes, (size_t)length) : NULL;
     return message || PyErr_Occurred() ? message : Py_NewRef(Py_None);
 }
@@ -331,6 +280,8 @@ static PyObject *encode(PyObject *self, PyObject *message)
         PyErr_SetString(PyExc_TypeError, "a message of another class");
         return NULL;
     }
+    if (!has_slots(self))
+        return NULL;
     size_t length = codec_encode(codec, message, text);
     return length ? bytes_from(text, length) : Py_NewRef(Py_None);
 }
@@ -342,13 +293,16 @@ static PyObject *check(PyObject *self, PyObject *actor)
         PyErr_SetString(PyExc_TypeError, "an actor of another class");
         return NULL;
     }
-    return codec_check(codec, actor) ? Py_NewRef(Py_None) : NULL;
+    return has_slots(self) && codec_check(codec, actor) ? Py_NewRef(Py_None) : NULL;
 }
 
 static int traverse(PyObject *self, visitproc visit, void *arg)
 {
     Py_VISIT(Py_TYPE(self));
-    Py_VISIT((PyObject *)((struct message_codec *)self)->type);
+    struct message_codec *codec = (struct message_codec *)self;
+    Py_VISIT((PyObject *)codec->type);
+    for (size_t at = 0; at < codec->count; at++)
+        Py_VISIT(codec->typed[at].owned);
     return 0;
 }
 
@@ -362,8 +316,11 @@ static void end(PyObject *self)
 {
     PyObject_GC_UnTrack(self);
     struct message_codec *codec = (struct message_codec *)self;
-    for (size_t at = 0; at < codec->count; at++)
+    for (size_t at = 0; at < codec->count; at++) {
         Py_XDECREF(codec->fields[at].default_value);
+        Py_XDECREF(codec->typed[at].name);
+        Py_XDECREF(codec->typed[at].owned);
+    }
     Py_XDECREF((PyObject *)codec->type);
     end_instance(self);
 }
@@ -376,7 +333,8 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(class, ((field, what it holds[, lists[, default]]), ...) in the map's order): reads and writes its messages."},
+    {Py_tp_doc, "(class, ((field, what it holds[, lists[, default]]), ...) in the map's order[, {field: form}[, whether "
+                "the fields are in a __dict__]]): reads and writes its messages."},
     {Py_tp_new, plain_new},
     {Py_tp_dealloc, end},
     {Py_tp_traverse, traverse},

@@ -1,4 +1,4 @@
-/* Reads and writes messages whose fields are numbers, strings, bytes or None, without msgspec; see message_codec.py.
+/* Reads and writes messages of simple fields, without Python; see message_codec.py.
  *
  * The bytes and the values are the same as msgspec's. Anything unusual is left to msgspec: an unknown field,
  * a repeated one, a value of another type, text that is not UTF-8, a large message. So this code never has to say what
@@ -12,8 +12,20 @@ enum { CODEC_FIELDS_MAX = 15, CODEC_TEXT_BYTES = 512 };
 /* What a field may hold: a set of these. */
 enum { HOLDS_NONE = 1, HOLDS_BOOL = 2, HOLDS_INT = 4, HOLDS_FLOAT = 8, HOLDS_STR = 16, HOLDS_BYTES = 32 };
 
+/* How a class that is not plain is read and written (typed_values.c). msgspec does that for a TEXT or a MOMENT. */
+enum form { FORM_PLAIN, FORM_DECIMAL, FORM_ENUM, FORM_TEXT, FORM_MOMENT, FORM_RECORD };
+
+struct typed_field {
+    PyObject *name;
+    PyObject *owned; /* everything below points into this */
+    PyTypeObject *type;
+    PyObject *read; /* ENUM: the members by value. RECORD: its codec. TEXT and MOMENT: a function, as is `write` */
+    PyObject *write;
+};
+
 struct codec_field {
     uint8_t name[33]; /* as in the map: a msgpack str of at most 31 bytes, with its head, and a zero */
+    uint8_t form;
     size_t name_bytes;
     size_t offset; /* of the value in the object */
     unsigned int holds;
@@ -25,7 +37,10 @@ struct message_codec {
     PyObject_HEAD
     PyTypeObject *type;
     size_t count;
+    int has_forms;  /* writing a message may then allocate objects */
+    int is_in_dict; /* of a nested record without slots, whose fields have no offsets */
     struct codec_field fields[CODEC_FIELDS_MAX];
+    struct typed_field typed[CODEC_FIELDS_MAX]; /* apart, so that plain messages touch less memory */
 };
 
 static inline PyObject **field_address(PyObject *message, const struct codec_field *field)
@@ -48,6 +63,10 @@ static inline unsigned int kind_of(PyObject *value)
 
 extern PyTypeObject *message_codec_type;
 extern PyType_Spec message_codec_spec;
+
+int prepare_typed_values(void);
+/* Of a datetime. Sets no exception. */
+int is_in_utc(PyObject *moment);
 
 /* The message with this body; NULL: it is left to msgspec, or an exception is set. */
 PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length);

@@ -1,20 +1,26 @@
 """Finds the messages that C can read and write itself (message_codec.h), which is faster than
 msgspec.
 
-Their fields hold int, bool, float, str, bytes or None, or lists of these, and no code of the class
-runs when a message is decoded. msgspec still defines the bytes: the order of the fields is taken from
-what it writes, and it gets every message that is unusual in any way.
+Their fields hold int, bool, float, str, bytes or None, or lists of these; or else a Decimal, an enum,
+a date, a UUID or a record of such fields. No code of the app runs when a message is decoded. msgspec
+still defines the bytes: the order of the fields is taken from what it writes, and it gets every
+message that is unusual in any way.
 """
 
+from decimal import Decimal
+from enum import EnumType, Flag, IntEnum
 from functools import lru_cache
-from types import MemberDescriptorType, NoneType, UnionType
-from typing import Any, Final, Union, cast, get_args, get_origin, get_type_hints
+from inspect import getattr_static
+from types import FunctionType, MemberDescriptorType, NoneType, UnionType
+from typing import Annotated, Any, Final, Union, cast, get_args, get_origin, get_type_hints
 
 import attrs
 import msgspec
 
 from .. import _native
 from ..table import dict_hint
+from .field_types import BY_NAME
+from .records import field_names, is_record
 
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
 TABLE_DEPTH_MAX = 3
@@ -24,6 +30,13 @@ HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 OWN = ("__new__", "__setattr__", "__getattribute__")
 CLASSES_MAX = 4_096
 """Results are cached by class: every machine needs them, and a simulation makes thousands."""
+MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
+MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
+LEAVES = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))
+
+Form = IntEnum("Form", "DECIMAL ENUM TEXT MOMENT RECORD")
+Typed = tuple[int, type, object, object]
+"""A form, and the rest of a `struct typed_field`: the class, what reads it and what writes it."""
 
 
 @lru_cache(CLASSES_MAX)
@@ -34,19 +47,96 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
     return _codec(cls, get_type_hints(cls, include_extras=True))
 
 
-def _codec(cls: type, hints: dict[str, Any]) -> _native.MessageCodec | None:
-    holds = {field.name: _described(field, hints[field.name]) for field in attrs.fields(cls)}
-    if len(holds) > FIELDS_MAX or not all(holds.values()):
+def _codec(
+    cls: type, hints: dict[str, Any], outer: tuple[type, ...] = ()
+) -> _native.MessageCodec | None:
+    """`outer`: the classes in which this one is nested."""
+    names, is_in_dict = field_names(cls), cls.__dictoffset__ != 0
+    defaults = {} if outer else {field.name: field.default for field in attrs.fields(cls)}
+    holds = {name: _described(defaults.get(name, attrs.NOTHING), hints[name]) for name in names}
+    forms: dict[str, Typed] = {}
+    for name in [name for name in names if not holds[name]]:
+        hint, is_optional = _without_none(hints[name])
+        try:
+            form = _form_of(hint, (*outer, cls))
+        except Exception:  # noqa: BLE001 (such as a type that is not defined yet; C is optional)
+            return None
+        if form is None:
+            return None
+        default = [None] if is_optional and name in defaults and defaults[name] is None else []
+        forms[name], holds[name] = form, (KINDS[NoneType] * is_optional, 0, *default)
+    is_stored = _is_dict_entry if is_in_dict else _has_own_slot
+    if len(names) > FIELDS_MAX or (forms and vars(cls).get("__union_fields__")):
         return None
-    if any(len(name.encode()) > NAME_BYTES_MAX or not _has_own_slot(cls, name) for name in holds):
+    if any(len(name.encode()) > NAME_BYTES_MAX or not is_stored(cls, name) for name in names):
         return None
     empty = cast(Any, object).__new__(cls)
-    for name in holds:
-        setattr(empty, name, None)
-    order = cast(dict[str, Any], msgspec.msgpack.decode(msgspec.msgpack.encode(empty)))
-    if set(order) != set(holds):
+    for name in names:
+        object.__setattr__(empty, name, None)
+    body = msgspec.msgpack.encode(empty)
+    order = cast(dict[str, Any], msgspec.msgpack.decode(body))
+    if set(order) != set(names) or body != msgspec.msgpack.encode(order):
         return None
-    return _native.MessageCodec(cls, tuple((name, *holds[name]) for name in order))
+    fields = tuple((name, *holds[name]) for name in order)
+    return _native.MessageCodec(cls, fields, forms, is_in_dict)
+
+
+def _without_none(hint: Any) -> tuple[Any, bool]:
+    """X and True for `X | None`."""
+    parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else ()
+    others = [part for part in parts if part is not NoneType]
+    return (others[0], True) if len(others) == 1 else (hint, False)
+
+
+def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
+    """None if the values of this type are left to msgspec."""
+    if hint is Decimal:
+        return Form.DECIMAL, hint, None, None
+    if hint in LEAVES:
+        form, cls = (Form.MOMENT, MOMENT) if hint in MOMENTS else (Form.TEXT, hint)
+        return form, cls, msgspec.msgpack.Decoder(hint).decode, msgspec.msgpack.Encoder().encode
+    if type(hint) is EnumType:
+        members = list(cast(Any, hint))
+        kinds = {type(member._value_) for member in members}
+        has_code = issubclass(hint, Flag) or isinstance(hint.__getattribute__, FunctionType)
+        if has_code or kinds not in ({str}, {int}):
+            return None
+        by_value = {member._value_: member for member in members}
+        # msgspec may write the text of a str member, which need not be its value.
+        is_same = msgspec.msgpack.encode(members) == msgspec.msgpack.encode([*by_value])
+        return (Form.ENUM, hint, by_value, None) if is_same else None
+    if type(hint) is type and hint not in outer and _is_passive_record(hint):
+        codec = _codec(hint, get_type_hints(hint, include_extras=True), outer)
+        return codec and (Form.RECORD, hint, codec, None)
+    return None
+
+
+def _is_passive_record(cls: type) -> bool:
+    """Whether it is a record that msgspec reads and writes as its fields, and runs no code of."""
+    if not is_record(cls) or issubclass(cls, _native.ActorBase):
+        return False
+    # msgspec writes whatever is in the __dict__ or the slots of an attrs instance.
+    if attrs.has(cls) and (
+        cls.__dictoffset__ or any(field.validator is not None for field in attrs.fields(cls))
+    ):
+        return False
+    return (
+        all(getattr(cls, name) is getattr(object, name) for name in ("__new__", "__getattribute__"))
+        and not any(hasattr(cls, name) for name in (*HOOKS, "__post_init__", "__del__"))
+        and not any(name.startswith("_") for name in field_names(cls))
+        and {*_slots_of(cls)} <= {*field_names(cls), "__weakref__", "__dict__"}
+    )
+
+
+def _slots_of(cls: type) -> list[str]:
+    return [name for base in cls.__mro__ for name in vars(base).get("__slots__", ())]
+
+
+def _is_dict_entry(cls: type, name: str) -> bool:
+    """Whether the field is in an instance's `__dict__`, and behind no property."""
+    attribute = cast(object, getattr_static(cls, name, None))
+    is_direct = type(attribute) is _native.TrackedAttribute or not hasattr(attribute, "__set__")
+    return is_direct and name not in _slots_of(cls)
 
 
 def row_codec(cls: type) -> _native.MessageCodec | None:
@@ -68,15 +158,15 @@ def _has_own_slot(cls: type, name: str) -> bool:
     return isinstance(slot, MemberDescriptorType) and slot.__objclass__ is cls
 
 
-def _described(field: "attrs.Attribute[Any]", hint: Any) -> tuple[Any, ...]:
+def _described(default: object, hint: Any) -> tuple[Any, ...]:
     """What a field holds, its list nesting depth, and its default if that is a plain value. Empty
     if C cannot read it."""
     lists = 0
     while get_origin(hint) is list and len(get_args(hint)) == 1:
         hint, lists = get_args(hint)[0], lists + 1
     kinds = kinds_of(hint)
-    default = [field.default] if type(field.default) in KINDS else []
-    return (kinds, lists, *default) if kinds else ()
+    known = [default] if type(default) in KINDS else []
+    return (kinds, lists, *known) if kinds else ()
 
 
 def state_codec(cls: type) -> _native.MessageCodec | None:

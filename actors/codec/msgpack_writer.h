@@ -134,3 +134,16 @@ static inline int write_name(uint8_t **at, const uint8_t *end, const struct code
     *at += field->name_bytes;
     return 1;
 }
+
+/* typed_values.c */
+int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct typed_field *field, PyObject *value);
+
+/* The value of the codec's field with this number; NULL: it is not set. */
+static inline int write_field_value(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number,
+                                    PyObject *value)
+{
+    enum form form = codec->fields[number].form;
+    if (form && value && Py_TYPE(value) == codec->typed[number].type)
+        return write_typed(at, end, form, &codec->typed[number], value);
+    return write_value(at, end, value);
+}

@@ -200,43 +200,157 @@ int unbuffer_events(struct transaction *self)
 }
 
 /* Encode an event in the free room of the buffer, without adding it. NULL, without an exception: it is left to Python. */
-static const struct buffered_event *encode_event(struct transaction *self, PyObject *message)
+static const struct buffered_event *encode_event(struct transaction *self, PyObject *id, const struct message_codec *codec,
+                                                 PyObject *message)
 {
-    PyObject *id_and_codec = look_up_class(self, self->current->emits, (PyObject *)Py_TYPE(message));
     PyObject *key = *context_slot(self, self->key_at);
     size_t key_length = (size_t)Py_SIZE(key), head_bytes = sizeof(struct buffered_event) + key_length;
-    uint8_t *room = id_and_codec ? fifo_room(&self->events, slot_padded(head_bytes + CODEC_TEXT_BYTES)) : NULL;
-    size_t length = room ? codec_encode((struct message_codec *)PyTuple_GetItem(id_and_codec, 1), message, room + head_bytes) : 0;
+    uint8_t *room = fifo_room(&self->events, slot_padded(head_bytes + CODEC_TEXT_BYTES));
+    size_t length = room ? codec_encode(codec, message, room + head_bytes) : 0;
     if (!length || (Py_ssize_t)length > self->message_bytes_max)
         return NULL;
     struct buffered_event *event = (struct buffered_event *)room;
     event->length = (uint32_t)(head_bytes + length);
     event->actor_type = (uint16_t)PyLong_AsSize_t(self->current->id);
-    event->id = (uint16_t)PyLong_AsSize_t(PyTuple_GetItem(id_and_codec, 0));
+    event->id = (uint16_t)PyLong_AsSize_t(id);
     event->key_length = (uint16_t)key_length;
     memcpy(event + 1, PyBytes_AsString(key), key_length);
     return event;
 }
 
+enum { CALLERS_MAX = 16, SEPARATOR = 0xff };
+
+/* An `EmitTo` of context.py. */
+static struct {
+    PyTypeObject *type;
+    size_t event_at, audience_at;
+} emit_to;
+
+static PyObject **part_of(PyObject *output, size_t offset) { return (PyObject **)((char *)output + offset); }
+
+PyObject *event_in(PyObject *output, PyObject **audience)
+{
+    *audience = NULL;
+    if (Py_TYPE(output) == emit_to.type) {
+        *audience = *part_of(output, emit_to.audience_at);
+        output = *audience ? *part_of(output, emit_to.event_at) : NULL;
+    }
+    return output && PyTuple_CheckExact(output) ? output : NULL;
+}
+
+struct caller {
+    const char *name;
+    Py_ssize_t length;
+};
+
+static int compare_callers(const void *one, const void *other)
+{
+    const struct caller *first = one, *second = other;
+    int order = memcmp(first->name, second->name, (size_t)(first->length < second->length ? first->length : second->length));
+    return order ? order : (first->length > second->length) - (first->length < second->length);
+}
+
+/* `encode_audience` of private_events.py, for a short list. Returns its length, or 0 to leave it to Python. */
+static size_t encode_audience(PyObject *to, uint8_t text[CODEC_TEXT_BYTES])
+{
+    int is_list = PyList_CheckExact(to) || (is_tracked(to) && PyList_Check(to));
+    if ((!is_list && !PyTuple_CheckExact(to)) || Py_SIZE(to) > CALLERS_MAX)
+        return 0;
+    struct caller callers[CALLERS_MAX];
+    size_t count = 0, length = 0;
+    for (Py_ssize_t at = 0; at < Py_SIZE(to); at++) {
+        PyObject *name = is_list ? PyList_GetItem(to, at) : PyTuple_GetItem(to, at);
+        if (name == Py_None)
+            continue;
+        if (!PyUnicode_CheckExact(name) || !(callers[count].name = PyUnicode_AsUTF8AndSize(name, &callers[count].length))) {
+            PyErr_Clear();
+            return 0;
+        }
+        count += callers[count].length > 0;
+    }
+    if (count > 1)
+        qsort(callers, count, sizeof *callers, compare_callers);
+    text[length++] = SEPARATOR;
+    for (size_t at = 0; at < count; at++) {
+        if (at && !compare_callers(&callers[at - 1], &callers[at]))
+            continue;
+        if ((size_t)callers[at].length >= CODEC_TEXT_BYTES - length)
+            return 0;
+        memcpy(text + length, callers[at].name, (size_t)callers[at].length);
+        length += (size_t)callers[at].length;
+        text[length++] = SEPARATOR;
+    }
+    return length;
+}
+
+/* The output for an event, for everybody if `to` is None. NULL: it is left to Python, or an exception is set. */
+static PyObject *event_output(struct transaction *self, PyObject *id, const struct message_codec *codec, PyObject *message,
+                              PyObject *to)
+{
+    uint8_t body[CODEC_TEXT_BYTES], audience[CODEC_TEXT_BYTES];
+    size_t length = codec_encode(codec, message, body), audience_length = 0;
+    if (!length || (to != Py_None && !(audience_length = encode_audience(to, audience))) ||
+        (Py_ssize_t)(length + audience_length) > self->message_bytes_max)
+        return NULL;
+    PyObject *new_body = bytes_from(body, length);
+    PyObject *new_event = new_body ? PyTuple_Pack(4, self->current->id, *context_slot(self, self->key_at), id, new_body) : NULL;
+    Py_XDECREF(new_body);
+    if (!new_event || !audience_length)
+        return new_event;
+    PyObject *new_output = PyType_GenericAlloc(emit_to.type, 0);
+    if (!new_output) {
+        Py_DECREF(new_event);
+        return NULL;
+    }
+    *part_of(new_output, emit_to.event_at) = new_event;
+    if (!(*part_of(new_output, emit_to.audience_at) = bytes_from(audience, audience_length)))
+        Py_CLEAR(new_output);
+    return new_output;
+}
+
+/* Only public events of plain fields are buffered. Old logs may hold the context's repr, which shows all others. */
 static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     (void)context;
     struct transaction *self = active_transaction();
     if (!self)
         return NULL;
-    int is_common = count == 1 && !names && self->current && !self->is_read_only && has_room(self);
-    const struct buffered_event *event = is_common ? encode_event(self, arguments[0]) : NULL;
-    if (!event)
+    int is_common = count == 1 && self->current && !self->is_read_only && has_room(self) &&
+                    (!names || (Py_SIZE(names) == 1 && !PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "to")));
+    PyObject *id_and_codec = is_common ? look_up_class(self, self->current->emits, (PyObject *)Py_TYPE(arguments[0])) : NULL;
+    if (!id_and_codec)
         return call_context_method(self->context, "_emit", arguments, count, names);
-    reuse_later(self, arguments[0]);
-    if (!Py_SIZE(self->outputs)) {
+    PyObject *id = PyTuple_GetItem(id_and_codec, 0);
+    const struct message_codec *codec = (struct message_codec *)PyTuple_GetItem(id_and_codec, 1);
+    if (names || codec->has_forms || Py_SIZE(self->outputs)) {
+        PyObject *new_output = event_output(self, id, codec, arguments[0], names ? arguments[1] : Py_None);
+        if (!new_output)
+            return PyErr_Occurred() ? NULL : call_context_method(self->context, "_emit", arguments, count, names);
+        int done = PyList_Append(self->outputs, new_output) == 0;
+        Py_DECREF(new_output);
+        if (!done)
+            return NULL;
+    } else {
+        const struct buffered_event *event = encode_event(self, id, codec, arguments[0]);
+        if (!event)
+            return call_context_method(self->context, "_emit", arguments, count, names);
         fifo_grow(&self->events, slot_padded(event->length));
-        Py_RETURN_NONE;
     }
-    PyObject *new_event = event_tuple(event);
-    int done = new_event && PyList_Append(self->outputs, new_event) == 0;
-    Py_XDECREF(new_event);
-    return done ? Py_NewRef(Py_None) : NULL;
+    if (!codec->has_forms) /* it would be a second reference to a record, which the commit would then copy */
+        reuse_later(self, arguments[0]);
+    Py_RETURN_NONE;
+}
+
+static PyObject *set_private_event_class(PyObject *module, PyObject *class)
+{
+    (void)module;
+    if (!PyType_Check(class))
+        return PyErr_Format(PyExc_TypeError, "it takes a class");
+    if (!(emit_to.event_at = slot_offset((PyTypeObject *)class, "event")) ||
+        !(emit_to.audience_at = slot_offset((PyTypeObject *)class, "audience")))
+        return NULL;
+    emit_to.type = (PyTypeObject *)Py_NewRef(class);
+    Py_RETURN_NONE;
 }
 
 /* For transaction_context.py, which has checked the arguments */
@@ -325,6 +439,7 @@ int add_context_calls(PyObject *module)
         {"add_context_methods", add_context_methods, METH_O, "(class): give it the methods that are written in C."},
         {"create_actor", create_from_python, METH_VARARGS, "(class, key as bytes): add a new actor to the state."},
         {"first_uuid", FAST(first_uuid), METH_FASTCALL, "(seed, index, ordinal): as an integer; None if they are too large."},
+        {"set_private_event_class", set_private_event_class, METH_O, "(class): the output that `emit` makes for `to=`."},
         {"queue_send", queue_send, METH_VARARGS, "(key as bytes, message): deliver it when the first handler has returned."},
         {"call_actor", call_actor, METH_VARARGS, "(key as bytes, message): run its handler now, behind a savepoint."},
         {"buffered_outputs", buffered_outputs, METH_NOARGS, "The number of sends and events that C holds."},

@@ -224,9 +224,11 @@ static inline struct event event_head(const struct command_loop *self, const str
     };
 }
 
-/* Emit an event: (actor type, key, message id, body), as Context.emit leaves it. */
+/* Emit an event: (actor type, key, message id, body), with or without an audience, as Context.emit leaves it. */
 static int emit(struct command_loop *self, const struct execution *execution, uint32_t number, PyObject *output)
 {
+    PyObject *audience;
+    output = event_in(output, &audience);
     PyObject *key_object = PyTuple_GetItem(output, 1), *body_object = PyTuple_GetItem(output, 3);
     if (!key_object || !body_object)
         return 0;
@@ -237,7 +239,16 @@ static int emit(struct command_loop *self, const struct execution *execution, ui
     if (PyErr_Occurred())
         return 0;
     struct event event = event_head(self, execution, number, (uint16_t)actor_type, id, (uint16_t)key_length);
-    return put_event(self->slots, self->events, &event, key, body, (size_t)body_length);
+    if (!audience)
+        return put_event(self->slots, self->events, &event, key, body, (size_t)body_length);
+    PyObject *new_both = Py_NewRef(body_object);
+    PyBytes_Concat(&new_both, audience);
+    if (!new_both)
+        return 0;
+    event.audience_length = (uint16_t)(Py_SIZE(new_both) - body_length);
+    int done = put_event(self->slots, self->events, &event, key, (uint8_t *)PyBytes_AsString(new_both), (size_t)Py_SIZE(new_both));
+    Py_DECREF(new_both);
+    return done;
 }
 
 /* Apply the handler's outputs: here if all of them are events, otherwise in Python. */
@@ -245,7 +256,8 @@ static int commit(struct command_loop *self, const struct execution *execution)
 {
     Py_ssize_t count = PyList_Size(self->outputs);
     for (Py_ssize_t at = 0; at < count; at++) {
-        if (!PyTuple_CheckExact(PyList_GetItem(self->outputs, at))) {
+        PyObject *audience;
+        if (!event_in(PyList_GetItem(self->outputs, at), &audience)) {
             self->context_target = NULL; /* a delivery sets the context */
             PyObject *new_none = PyObject_CallFunctionObjArgs(self->commit, NULL);
             Py_XDECREF(new_none);

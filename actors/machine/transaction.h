@@ -244,4 +244,6 @@ int find_output_fields(struct output_class *class, const char *const *fields);
 PyObject *encode_key(const struct transaction *self, const struct actors *actors, PyObject *key);
 /* Move the buffered events to the front of `outputs`, where Python can see them. */
 int unbuffer_events(struct transaction *self);
+/* The tuple of an output that is an event, else NULL. Sets `*audience`, to NULL for a public one. */
+PyObject *event_in(PyObject *output, PyObject **audience);
 int add_context_calls(PyObject *module);

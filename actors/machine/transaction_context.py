@@ -20,7 +20,7 @@ from ..app_warnings import UNKNOWN
 from ..codec.records import field_names
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
-from ..context import Context, Lifetime, Output, SetTimer
+from ..context import Context, EmitTo, Lifetime, Output, SetTimer
 from ..effect import Effect
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
 from ..machine_state.pending_effects import EFFECT
@@ -418,6 +418,7 @@ class TransactionContext(Context):
 
 
 _native.add_context_methods(TransactionContext)
+_native.set_private_event_class(EmitTo)
 
 
 @define

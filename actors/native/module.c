@@ -78,7 +78,7 @@ PyMODINIT_FUNC PyInit__native(void)
     if (!hash_table_seed())
         return PyErr_SetFromErrno(PyExc_OSError);
     PyObject *module = PyModule_Create(&native_module);
-    if (module && add_client(module) && add_type(module, &slots_spec, &slots_type) && add_type(module, &sessions_spec, &sessions_type) &&
+    if (module && prepare_typed_values() && add_client(module) && add_type(module, &slots_spec, &slots_type) && add_type(module, &sessions_spec, &sessions_type) &&
         add_type(module, &retained_events_spec, &retained_events_type) &&
         add_type(module, &table_spec, &table_type) && add_type(module, &table_iterator_spec, &table_iterator_type) &&
         add_type(module, &command_loop_spec, &command_loop_type) &&

@@ -148,7 +148,8 @@ struct unpacking {
     PyObject *function, *keywords, *box_reply; /* keywords: the names of the last arguments, or NULL */
     PyTypeObject *message, *box;               /* box: the class whose one field carries the reply, or NULL */
     size_t box_offset, count, offsets[ARGUMENTS_MAX];
-    unsigned int holds; /* the replies that need no check */
+    unsigned int holds;           /* the replies that need no check */
+    const struct shape *declared; /* of the box's field */
     int takes_actor, takes_context;
 };
 
@@ -168,7 +169,7 @@ static PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t f
     PyObject *new_reply = PyObject_Vectorcall(unpacking->function, arguments, total, unpacking->keywords);
     if (!new_reply || !unpacking->box)
         return new_reply;
-    int is_plain = (kind_of(new_reply) & unpacking->holds) != 0;
+    int is_plain = kind_of(new_reply) & unpacking->holds || fits_exactly(unpacking->declared, new_reply);
     PyObject *new_box = is_plain ? empty_message(unpacking->box) : PyObject_Vectorcall(unpacking->box_reply, &new_reply, 1, NULL);
     if (is_plain && new_box)
         *(PyObject **)((char *)new_box + unpacking->box_offset) = new_reply;
@@ -217,10 +218,10 @@ static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
 {
     (void)module;
     struct unpacking unpacking = {.call = call_unpacked, .owned = arguments};
-    PyObject *names, *box;
-    if (!PyArg_ParseTuple(arguments, "OppO!O!O!OIO", &unpacking.function, &unpacking.takes_actor, &unpacking.takes_context,
+    PyObject *names, *box, *shape;
+    if (!PyArg_ParseTuple(arguments, "OppO!O!O!OIOO", &unpacking.function, &unpacking.takes_actor, &unpacking.takes_context,
                           &PyType_Type, &unpacking.message, &PyTuple_Type, &names, &PyTuple_Type, &unpacking.keywords, &box,
-                          &unpacking.holds, &unpacking.box_reply))
+                          &unpacking.holds, &unpacking.box_reply, &shape))
         return NULL;
     if (Py_SIZE(names) > ARGUMENTS_MAX || Py_SIZE(unpacking.keywords) > Py_SIZE(names))
         return PyErr_Format(PyExc_ValueError, "too many arguments");
@@ -233,6 +234,11 @@ static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
         unpacking.keywords = NULL;
     if (PyType_Check(box) && !(unpacking.box_offset = slot_offset(unpacking.box = (PyTypeObject *)box, "value")))
         return NULL;
+    if (unpacking.box) {
+        if (Py_TYPE(shape) != shape_type || ((struct shape *)shape)->count != 1)
+            return PyErr_Format(PyExc_TypeError, "a box needs its shape");
+        unpacking.declared = ((struct shape *)shape)->parts[0].shape;
+    }
     struct unpacking *self = new_instance(unpacking_type);
     if (self) {
         unpacking.ob_base = self->ob_base;
@@ -247,7 +253,8 @@ int add_method_functions(PyObject *module)
     static PyMethodDef functions[] = {
         {"unpacking", new_unpacking, METH_VARARGS,
          "(function, takes the actor, takes the context, message class, its fields, those of them that go by keyword, class "
-         "of the boxed reply or None, plain replies, function that boxes the others): the function as a handler."},
+         "of the boxed reply or None, plain replies, function that checks and boxes the others, shape of the box): the "
+         "function as a handler."},
         {NULL, NULL, 0, NULL},
     };
     return (unpacking_type = (PyTypeObject *)PyType_FromSpec(&unpacking_spec)) && PyModule_AddFunctions(module, functions) == 0 &&

@@ -383,6 +383,7 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
     keywords = tuple(field.name for field in fields if field.kw_only)
     box = next(filter(is_boxed, reply_types(method.message)), None)
     holds = kinds_of(get_type_hints(box, include_extras=True)["value"]) if box else 0
+    shape = Shapes([box]).classes[box] if box else None
     return _native.unpacking(
         method.function,
         not vars(method.message)["__is_keyless__"],
@@ -392,13 +393,12 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
         keywords,
         box,
         holds,
-        box and _boxing(box),
+        box and shape and _boxing(box, shape),
+        shape,
     )
 
 
-def _boxing(box: type) -> Callable[[object], object]:
-    shape = Shapes([box]).classes[box]
-
+def _boxing(box: type, shape: _native.Shape) -> Callable[[object], object]:
     def checked(reply: object) -> object:
         boxed = box(reply)
         try:

@@ -5,8 +5,36 @@
  */
 #include "shape.h"
 
+static int is_settled_moment(const struct shape *declared, PyObject *value)
+{
+    return Py_TYPE(value) == declared->type && is_in_utc(value);
+}
+
+int fits_exactly(const struct shape *declared, PyObject *value)
+{
+    if (is_settled(declared, value))
+        return 1;
+    if (declared->constraint || declared->flags & IS_RECURSIVE)
+        return 0;
+    const struct shape *shape = shape_for(declared, value);
+    if (!shape)
+        return is_settled_moment(declared, value);
+    if (shape->kind != OBJECT || shape->function)
+        return shape->kind == LEAF;
+    for (Py_ssize_t at = 0; at < shape->count; at++) {
+        PyObject *new_field = Py_XNewRef(get_field(value, &shape->parts[at]));
+        int fits = new_field && fits_exactly(shape->parts[at].shape, new_field);
+        Py_XDECREF(new_field);
+        if (!fits)
+            return 0;
+    }
+    return 1;
+}
+
 PyObject *convert_value(const struct shape *declared, PyObject *value)
 {
+    if (is_settled_moment(declared, value))
+        return Py_NewRef(value);
     if (declared->constraint && kind_of(value) & declared->holds && (!PyUnicode_CheckExact(value) || is_utf8(value)))
         return Py_NewRef(value);
     if (PyLong_CheckExact(value) && declared->holds & HOLDS_FLOAT && !(declared->holds & HOLDS_INT)) {

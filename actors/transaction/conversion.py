@@ -15,9 +15,8 @@ from typing import Any, Union, cast, get_args, get_origin
 import msgspec
 
 from ..app_warnings import running_handler, warn
-from ..codec.field_types import BY_NAME
 from ..codec.integers import decoder, encode
-from ..codec.message_codec import KINDS
+from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import field_names, is_record
 from ..codec.subclasses import describe_subclass, subclasses_in
 from ..protocol.plain_text import shown
@@ -38,16 +37,18 @@ creation = Creation()
 """An instance, since each write to a class would empty the interpreter's caches for it."""
 
 
+def takes_moments(hint: Any) -> bool:
+    """Whether a place of this type keeps any datetime in UTC as it is."""
+    return hint is MOMENT or (get_origin(hint) is Union and MOMENT in get_args(hint))
+
+
 def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
     """Returns a value as a snapshot would restore it: the value itself, if the two are the same."""
     decode = cache(lambda: decoder(hint))  # Most types never need one.
-    moment = cast(
-        type[datetime], BY_NAME["datetime"].cls
-    )  # freezegun replaces the name `datetime`.
-    takes_moments = hint is moment or (get_origin(hint) is Union and moment in get_args(hint))
+    moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
 
     def convert(value: Any) -> Any:
-        if takes_moments and type(value) is moment and value.tzinfo is UTC:
+        if is_for_moments and type(value) is moment and value.tzinfo is UTC:
             return value
         try:
             decoded = decode()(encode(value))

@@ -90,9 +90,10 @@ PyObject *get_field(PyObject *object, const struct part *field)
     if (field->offset)
         return *(PyObject **)((char *)object + field->offset);
     PyObject *new_fields = PyObject_GenericGetDict(object, NULL);
-    PyObject *value = new_fields ? PyDict_GetItem(new_fields, field->name) : NULL;
+    PyObject *value = new_fields ? PyDict_GetItemWithError(new_fields, field->name) : NULL;
     Py_XDECREF(new_fields);
-    PyErr_Clear();
+    if (!value)
+        PyErr_Clear();
     return value;
 }
 

@@ -33,7 +33,7 @@ struct shape {
     enum shape_kind kind;
     unsigned int flags;
     unsigned int holds;    /* of a PLACE: the plain values that need no further check (message_codec.h) */
-    PyTypeObject *type;    /* the class of the values, as a snapshot gives them back */
+    PyTypeObject *type;    /* the class of the values, as a snapshot gives them back. PLACE: datetime, or NULL */
     PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
     PyObject *function;    /* PLACE: converts a value, or raises. LEAF: the allowed values. Others: validates one */
     PyObject *constraint;  /* of a PLACE or a container: a StateCheck (schema/constraints.py), or NULL */
@@ -114,6 +114,8 @@ int set_field(PyObject *object, const struct part *field, PyObject *new_value);
 /* check_value.c */
 
 int check_value(struct check *check, const struct shape *declared, PyObject *value, size_t depth);
+/* Whether `check_value` would accept the value without calling Python. It may say no to any value. */
+int fits_exactly(const struct shape *declared, PyObject *value);
 /* What concerns a container as a whole, such as its length. */
 int check_container(const struct check *check, const struct shape *shape, PyObject *container);
 /* The fields of an object, and its validators. */

@@ -23,7 +23,7 @@ from .._native import Shape
 from ..app_warnings import warn
 from ..codec.containers import DequeType, MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import class_of_values, scalar_class
-from ..codec.message_codec import KINDS
+from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import field_names, is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
@@ -33,7 +33,7 @@ from ..schema.default_values import DefaultValue, defaults_of
 from ..schema.hooks import hook_of
 from ..table import Table, table_hint
 from . import tracked
-from .conversion import converter, has_own_behavior
+from .conversion import converter, has_own_behavior, takes_moments
 from .hook_runs import is_validated, may_be_validated_by_others, validator
 
 Kind = IntEnum(
@@ -170,8 +170,9 @@ class Shapes:
             else:
                 values.append(self._value(member, choice))
         parts: list[Part] = [(value, "", None) for value in values]
+        moment = MOMENT if takes_moments(hint) else None
         return self._define(
-            declared, Kind.PLACE, None, parts, holds, converter(hint, self._is_state)
+            declared, Kind.PLACE, moment, parts, holds, converter(hint, self._is_state)
         )
 
     def _value(self, info: inspect.Type, choice: Member | None = None) -> Shape:

@@ -1,0 +1,102 @@
+/* Reads plain values from msgpack.
+ *
+ * Each function advances the reader. It returns 0 or NULL if the bytes end early or hold something else; the caller
+ * then leaves everything to msgspec.
+ */
+#pragma once
+#include "message_codec.h"
+
+struct reader {
+    const uint8_t *at, *end;
+};
+
+/* The next bytes, or NULL if too few remain. */
+static inline const uint8_t *next(struct reader *reader, size_t bytes)
+{
+    if ((size_t)(reader->end - reader->at) < bytes)
+        return NULL;
+    reader->at += bytes;
+    return reader->at - bytes;
+}
+
+/* A big-endian number. */
+static inline int next_number(struct reader *reader, size_t bytes, uint64_t *number)
+{
+    const uint8_t *digits = next(reader, bytes);
+    if (!digits)
+        return 0;
+    *number = 0;
+    for (size_t at = 0; at < bytes; at++)
+        *number = *number << 8 | digits[at];
+    return 1;
+}
+
+/* The integer with this head, in two's complement. It is unsigned only after the head 0xcf. */
+static inline int next_int(struct reader *reader, uint8_t head, uint64_t *number)
+{
+    *number = (uint64_t)(int8_t)head;
+    if (head <= 0x7f || head >= 0xe0)
+        return 1;
+    size_t bytes = (size_t)1 << (head & 3);
+    if (head < 0xcc || head > 0xd3 || !next_number(reader, bytes, number))
+        return 0;
+    unsigned int shift = head < 0xd0 ? 0 : 64 - 8 * (unsigned int)bytes;
+    *number = (uint64_t)((int64_t)(*number << shift) >> shift);
+    return 1;
+}
+
+static inline PyObject *read_int(struct reader *reader, uint8_t head)
+{
+    uint64_t number;
+    if (!next_int(reader, head, &number))
+        return NULL;
+    return head == 0xcf ? PyLong_FromUnsignedLongLong(number) : PyLong_FromLongLong((int64_t)number);
+}
+
+static inline PyObject *read_float(struct reader *reader)
+{
+    uint64_t number;
+    double value;
+    if (!next_number(reader, 8, &number))
+        return NULL;
+    memcpy(&value, &number, sizeof value);
+    return PyFloat_FromDouble(value);
+}
+
+/* Read the length after a head, which has 1, 2 or 4 bytes by its size class, and then that many bytes. */
+static inline const uint8_t *next_run(struct reader *reader, unsigned int size_class, uint64_t *length)
+{
+    if (!next_number(reader, (size_t)1 << size_class, length))
+        return NULL;
+    return next(reader, (size_t)*length);
+}
+
+static inline const uint8_t *next_str(struct reader *reader, uint8_t head, uint64_t *length)
+{
+    if (head >> 5 == 5)
+        return next(reader, *length = head & 0x1f);
+    return head >= 0xd9 && head <= 0xdb ? next_run(reader, head - 0xd9u, length) : NULL;
+}
+
+static inline const uint8_t *next_bytes(struct reader *reader, uint8_t head, uint64_t *length)
+{
+    return head >= 0xc4 && head <= 0xc6 ? next_run(reader, head - 0xc4u, length) : NULL;
+}
+
+static inline PyObject *read_str(struct reader *reader, uint8_t head)
+{
+    uint64_t length;
+    const uint8_t *text = next_str(reader, head, &length);
+    return text ? PyUnicode_DecodeUTF8((const char *)text, (Py_ssize_t)length, NULL) : NULL;
+}
+
+static inline PyObject *read_bytes(struct reader *reader, uint8_t head)
+{
+    uint64_t length;
+    const uint8_t *bytes = next_bytes(reader, head, &length);
+    return bytes ? bytes_from(bytes, (size_t)length) : NULL;
+}
+
+/* The value of one of the codec's fields (message_codec.c), and a value that is not plain (typed_values.c). */
+PyObject *read_field(const struct message_codec *codec, const struct codec_field *field, struct reader *reader);
+PyObject *read_typed(struct reader *reader, enum form form, const struct typed_field *field);

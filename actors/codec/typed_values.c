@@ -1,0 +1,156 @@
+/* The values of message_codec.h that are not plain: decimals, enums, dates, UUIDs and nested records.
+ *
+ * Only an instance of exactly the declared class is written, and only the form that msgspec writes is read. No code of
+ * the app runs here, so whatever is declined can go to msgspec afterwards as if nothing had happened.
+ */
+#include "msgpack_reader.h"
+#include "msgpack_writer.h"
+
+static PyObject *utc, *name_tzinfo, *name_value;
+
+/* The last datetime that was written, and its bytes. It is usually `context.now`, which all commands of an entry share. */
+static PyObject *last_moment, *last_timestamp;
+
+int prepare_typed_values(void)
+{
+    PyObject *new_module = PyImport_ImportModule("datetime");
+    utc = new_module ? PyObject_GetAttrString(new_module, "UTC") : NULL;
+    Py_XDECREF(new_module);
+    return utc && (name_tzinfo = PyUnicode_InternFromString("tzinfo")) && (name_value = PyUnicode_InternFromString("_value_"));
+}
+
+int is_in_utc(PyObject *moment)
+{
+    if (moment == last_moment)
+        return 1;
+    PyObject *new_zone = PyObject_GetAttr(moment, name_tzinfo);
+    if (!new_zone)
+        PyErr_Clear();
+    int is_utc = new_zone == utc;
+    Py_XDECREF(new_zone);
+    return is_utc;
+}
+
+/* Reading */
+
+static int is_numeral(const uint8_t *text, uint64_t length)
+{
+    for (uint64_t at = 0; at < length; at++)
+        if ((text[at] < '0' || text[at] > '9') && !memchr(".-+E", text[at], 4))
+            return 0;
+    return 1;
+}
+
+static PyObject *decimal_from(PyTypeObject *type, const uint8_t *text, uint64_t length)
+{
+    PyObject *new_text = PyUnicode_FromStringAndSize((const char *)text, (Py_ssize_t)length);
+    PyObject *new_arguments = new_text ? PyTuple_Pack(1, new_text) : NULL;
+    PyObject *new_decimal = new_arguments ? ((newfunc)PyType_GetSlot(type, Py_tp_new))(type, new_arguments, NULL) : NULL;
+    Py_XDECREF(new_arguments);
+    Py_XDECREF(new_text);
+    return new_decimal;
+}
+
+static PyObject *read_record(struct reader *reader, uint8_t head, const struct message_codec *codec)
+{
+    PyObject *new_record = head == (0x80 | codec->count) ? PyType_GenericAlloc(codec->type, 0) : NULL;
+    for (size_t at = 0; new_record && at < codec->count; at++) {
+        const struct codec_field *field = &codec->fields[at];
+        const uint8_t *name = next(reader, field->name_bytes);
+        PyObject *new_value = name && are_equal(name, field->name, field->name_bytes) ? read_field(codec, field, reader) : NULL;
+        if (!new_value || PyObject_GenericSetAttr(new_record, codec->typed[at].name, new_value) < 0)
+            Py_CLEAR(new_record);
+        Py_XDECREF(new_value);
+    }
+    return new_record;
+}
+
+PyObject *read_typed(struct reader *reader, enum form form, const struct typed_field *field)
+{
+    const uint8_t *start = next(reader, 1), *text;
+    uint64_t length;
+    if (!start)
+        return NULL;
+    switch (form) {
+    case FORM_DECIMAL:
+        if (!(text = next_str(reader, *start, &length)) || !is_numeral(text, length))
+            return NULL;
+        return decimal_from(field->type, text, length);
+    case FORM_ENUM: {
+        int is_text = *start >> 5 == 5 || (*start >= 0xd9 && *start <= 0xdb);
+        PyObject *new_value = is_text ? read_str(reader, *start) : read_int(reader, *start);
+        PyObject *new_member = new_value ? Py_XNewRef(PyDict_GetItemWithError(field->read, new_value)) : NULL;
+        Py_XDECREF(new_value);
+        return new_member;
+    }
+    case FORM_RECORD:
+        return read_record(reader, *start, (const struct message_codec *)field->read);
+    case FORM_MOMENT: /* a timestamp has 4, 8 or 12 bytes after its type */
+        length = *start == 0xd6 ? 5 : *start == 0xd7 ? 9 : *start == 0xc7 ? 14 : 0;
+        text = length ? next(reader, (size_t)length) : NULL;
+        break;
+    default:
+        text = next_str(reader, *start, &length);
+    }
+    PyObject *new_bytes = text ? bytes_from(start, (size_t)(reader->at - start)) : NULL;
+    PyObject *new_value = new_bytes ? PyObject_Vectorcall(field->read, &new_bytes, 1, NULL) : NULL;
+    Py_XDECREF(new_bytes);
+    return new_value;
+}
+
+/* Writing */
+
+static int write_record(uint8_t **at, const uint8_t *end, const struct message_codec *codec, PyObject *record)
+{
+    PyObject *new_fields = NULL;
+    int done = write_number(at, end, (uint8_t)(0x80 | codec->count), 0, 0);
+    for (size_t number = 0; done && number < codec->count; number++) {
+        const struct codec_field *field = &codec->fields[number];
+        if (!field->offset && !new_fields && !(new_fields = PyObject_GenericGetDict(record, NULL)))
+            return 0;
+        PyObject *value =
+            field->offset ? *field_address(record, field) : PyDict_GetItemWithError(new_fields, codec->typed[number].name);
+        done = write_name(at, end, field) && write_field_value(at, end, codec, number, value);
+    }
+    Py_XDECREF(new_fields);
+    return done;
+}
+
+/* NULL: it is not in UTC, or an exception is set. */
+static PyObject *timestamp_of(PyObject *moment, PyObject *write)
+{
+    if (moment == last_moment)
+        return Py_NewRef(last_timestamp);
+    PyObject *new_timestamp = is_in_utc(moment) ? PyObject_Vectorcall(write, &moment, 1, NULL) : NULL;
+    if (new_timestamp) {
+        PyObject *former_moment = last_moment, *former_timestamp = last_timestamp;
+        last_moment = Py_NewRef(moment);
+        last_timestamp = Py_NewRef(new_timestamp);
+        Py_XDECREF(former_moment);
+        Py_XDECREF(former_timestamp);
+    }
+    return new_timestamp;
+}
+
+int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct typed_field *field, PyObject *value)
+{
+    PyObject *new_part = NULL;
+    int done;
+    Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
+    if (form == FORM_RECORD) {
+        done = write_record(at, end, (const struct message_codec *)field->read, value);
+    } else if (form == FORM_DECIMAL || form == FORM_ENUM) {
+        /* PyObject_Str would run signal handlers, whose exceptions must not be cleared. */
+        new_part = form == FORM_DECIMAL ? ((reprfunc)PyType_GetSlot(field->type, Py_tp_str))(value) : PyObject_GetAttr(value, name_value);
+        done = write_value(at, end, new_part);
+    } else {
+        new_part = form == FORM_MOMENT ? timestamp_of(value, field->write) : PyObject_Vectorcall(field->write, &value, 1, NULL);
+        done = new_part && PyBytes_CheckExact(new_part) &&
+               write_run(at, end, (const uint8_t *)PyBytes_AsString(new_part), (size_t)Py_SIZE(new_part));
+    }
+    if (!done)
+        PyErr_Clear(); /* msgspec raises this error again */
+    Py_XDECREF(new_part);
+    Py_DECREF(value);
+    return done;
+}
