@@ -14,7 +14,7 @@ import inspect
 import math
 import time
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
@@ -28,6 +28,7 @@ from ..protocol.client_frames import CALLER_BYTES_MAX
 from .config import WebConfig
 
 THREADS_MAX = 256
+CLOSE_WAIT_S = 1.0
 RENEW_BEFORE_S = 10.0
 """How long before its expiry a page is asked for a new token; at most half of what is left."""
 READ_ONLY = "this token has the role read, so it may send no commands"
@@ -84,6 +85,8 @@ class Logins:
     _threads: ThreadPoolExecutor = field(
         factory=lambda: ThreadPoolExecutor(THREADS_MAX, "caller"), init=False
     )
+    _calls: set[Future[object]] = field(factory=set[Future[object]], init=False)
+    """Those that the threads have not finished, even if their pages have stopped waiting."""
 
     def __attrs_post_init__(self) -> None:
         if self.config.caller_of is not None:
@@ -110,8 +113,10 @@ class Logins:
                 if inspect.iscoroutinefunction(function):
                     result = call()
                 else:
-                    loop = asyncio.get_running_loop()
-                    result = await loop.run_in_executor(self._threads, call)
+                    future = self._threads.submit(call)
+                    self._calls.add(future)
+                    future.add_done_callback(self._calls.discard)
+                    result = await asyncio.wrap_future(future)
                 login = _login_of(await result if inspect.isawaitable(result) else result)
         except Exception as error:
             self.warn(f"--caller failed on a token: {error!r}")
@@ -119,6 +124,11 @@ class Logins:
         if login is None or not login.expires_s > time.time():
             return None
         return evolve(login, may_write=may_write)
+
+    def close(self) -> bool:
+        """Wait briefly for the calls in progress, and return whether all have ended."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+        return not wait(self._calls.copy(), CLOSE_WAIT_S).not_done
 
 
 def _takes_request(parameter: inspect.Parameter) -> bool:

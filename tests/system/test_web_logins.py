@@ -209,6 +209,20 @@ def test_a_slow_or_failing_caller_function_delays_only_its_own_page(
         "fay",
         "cookie-monster",
     ]
+    page.run("[slow, failing, other].forEach(app => app.close())")  # Their file will be removed.
+
+
+def test_a_caller_function_that_hangs_does_not_keep_the_server_from_stopping(running, tmp_path):
+    addresses, called = f"127.0.0.1:{running.port}", tmp_path / "called"
+    with web_server(tmp_path, addresses, "--caller", "whispers:who", app=APP) as web:
+        connection = http.client.HTTPConnection("127.0.0.1", web.port, timeout=DEADLINE_S)
+        headers = {"Authorization": f"Bearer sam hangs {called}"}
+        connection.request("POST", "/ask/Room/hall/Say", "{}", headers)
+        wait_until(called.exists, "the function is called")
+        connection.close()
+        web.process.send_signal(signal.SIGTERM)
+
+        assert web.process.wait(DEADLINE_S) == 0
 
 
 def test_a_waiting_command_never_runs_as_the_next_user(

@@ -5,6 +5,7 @@ Needs aiohttp, and uses uvloop if it is installed. The extra `web` has both.
 
 import contextlib
 import json as json_module
+import os
 import sys
 import time
 from collections.abc import Iterator
@@ -202,6 +203,8 @@ def web(
         run_until_sigterm(with_heartbeat(server.run(ready)), fastest_loop())
     except KeyboardInterrupt:
         report("stopped", "Stopped.")
+    if not server.logins.close():
+        os._exit(0)  # Python would wait forever for the thread of a caller function that hangs.
     return 0
 
 

@@ -1,5 +1,6 @@
 """An app with public and private events, and a caller function for it."""
 
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -138,6 +139,9 @@ def who(token: str, request: Any) -> Any:
             while not Path(file).exists():
                 time.sleep(0.01)
             return name
+        case [name, "hangs", file]:
+            Path(file).touch()
+            threading.Event().wait()
         case [name, "reading", file]:
             return Path(file).read_text() and name
         case words:
