@@ -25,11 +25,10 @@ from . import _native
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits
-from .codec.message_codec import codec_for
 from .determinism.secure_random import SecureRandom
-from .effect import Effect, options_of
+from .effect import Effect, patience_ns
 from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, TargetQuarantined
-from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, SECOND_NS, Limits
+from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
 from .machine_state.timers import Schedule, Timer
@@ -56,6 +55,7 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
+EMPTY_HASH = blake2b(digest_size=16)
 VARIANTS = dict(zip("0123456789abcdef", 4 * "89ab", strict=True))
 """What a hexadecimal digit becomes where a UUID names its variant."""
 WRONG_TIME = "a timer's time is an integer of nanoseconds, 0 or more"
@@ -121,8 +121,6 @@ class Lifetime:
 
 Output = Lifetime | Send | Emit | EmitTo | SetTimer | Timer | CancelTimer | Post
 """C sets a timer by adding the `Timer` itself (machine/timer_calls.c)."""
-Outgoing = tuple[Route, _native.MessageCodec | None]
-"""The method that receives the outcome of an effect or a post, and the codec of that message."""
 Mode = Literal["handler", "query"]
 
 
@@ -200,9 +198,6 @@ class Context:
     _secure_rng: SecureRandom | None = attrs.field(default=None, init=False, repr=False)
     _timer_routes: dict[type, Route] = attrs.field(
         factory=dict[type, Route], init=False, repr=False
-    )
-    _outgoing_routes: dict[tuple[int, type, str], Outgoing] = attrs.field(
-        factory=dict[tuple[int, type, str], Outgoing], init=False, repr=False
     )
 
     @property
@@ -448,9 +443,11 @@ class Context:
 
         Returns the effect's key, which every attempt is given.
         """
-        if self._mode == "query":
-            self._check_handler("start")
+        self._check_handler("start")
         route, body = self._encode_outgoing(effect, "on_result")
+        return self._start(route, body, patience_ns(route.message))
+
+    def _start(self, route: Route, body: bytes, span_ns: int | None) -> str:
         # A restored backup fires timers, gets results and imports messages again, at other
         # positions: their effects have to get the keys that they had. New commands reuse old
         # positions there, so the time gives their effects different keys.
@@ -459,8 +456,7 @@ class Context:
             cause = cause.id, cause.deadline_ns, cause.body
         origin = route.actor.id, self._key, route.message_id
         key = effect_key(self._state, (self._seed, cause, origin, self._count_start(origin)))
-        after_s = options_of(route.message).retry.give_up_after_s
-        end_ns = NEVER_NS if after_s is None else self.time_ns + round(after_s * SECOND_NS)
+        end_ns = NEVER_NS if span_ns is None else self.time_ns + span_ns
         version = route.versions.current
         pending = PendingEffect(key, route.message_id, version, body, self.time_ns, end_ns)
         self._put_timer(end_ns, route, EFFECT, pending)
@@ -500,14 +496,16 @@ class Context:
 
     def _encode_outgoing(self, message: object, kind: str) -> tuple[Route, bytes]:
         """The method that receives an outgoing message's outcome, and the message's bytes."""
-        actor = self._actor
+        actor, name = self._actor, type(message).__qualname__
         assert actor is not None
-        known = self._outgoing_routes.get((actor.id, type(message), kind))
-        route, codec = known or self._outgoing_route(actor, message, kind)
-        if codec and (body := codec.encode(message)) and codec.decode(body) is not None:
-            return route, body
+        route = self._app.results.get((actor.id, self._app.id_of(type(message)) or 0))
+        if route is None or route.method.kind != kind or route.message is not type(message):
+            is_effect = isinstance(message, Effect)
+            if kind == "on_result" and issubclass(actor.cls, _native.ActorBase) and not is_effect:
+                raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
+            raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
         self._check_constraints(message)
-        name, body = type(message).__qualname__, self._encode_body(message)
+        body = self._encode_body(message)
         if len(body) > OUTSIDE_BYTES_MAX:
             raise LimitExceeded(f"{name} has {len(body)} bytes, {OUTSIDE_BYTES_MAX} are allowed")
         try:
@@ -515,18 +513,6 @@ class Context:
         except ValueError as error:
             raise Undecodable(f"{name} has a wrong value: {error}") from error
         return route, body
-
-    def _outgoing_route(self, actor: ActorType, message: object, kind: str) -> Outgoing:
-        name = type(message).__qualname__
-        route = self._app.results.get((actor.id, self._app.id_of(type(message)) or 0))
-        if route is None or route.method.kind != kind or route.message is not type(message):
-            is_effect = isinstance(message, Effect)
-            if kind == "on_result" and issubclass(actor.cls, _native.ActorBase) and not is_effect:
-                raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
-            raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
-        known = route, None if checker(route.message) else codec_for(route.message)
-        self._outgoing_routes[actor.id, type(message), kind] = known
-        return known
 
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
         timers = self._state.timers
@@ -589,7 +575,8 @@ def effect_key(state: State, origin: object) -> str:
     services accept no other idempotency keys."""
     while True:
         # The text of a version 4 UUID with these bytes, in a third of the time that `UUID` takes.
-        text = blake2b(encode_64_bits(origin), digest_size=16).hexdigest()
+        (hasher := EMPTY_HASH.copy()).update(encode_64_bits(origin))
+        text = hasher.hexdigest()
         variant = VARIANTS[text[16]]
         origin = key = f"{text[:8]}-{text[8:12]}-4{text[13:16]}-{variant}{text[17:20]}-{text[20:]}"
         if key not in state.timers.effects.by_key:

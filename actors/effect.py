@@ -201,7 +201,13 @@ def is_effect(cls: object) -> bool:
 
 def options_of(cls: type) -> EffectOptions:
     """The options of an effect class."""
-    return cls.__dict__["__effect__"]
+    return vars(cls)["__effect__"]
+
+
+def patience_ns(cls: type) -> int | None:
+    """How long after its start an effect of this class is given up; None if never."""
+    after_s = options_of(cls).retry.give_up_after_s
+    return None if after_s is None else round(after_s * SECOND_NS)
 
 
 def runs(

@@ -488,7 +488,7 @@ class Executor(ABC):
                 if output.begins or state.creations or self.timers:
                     lifetimes.apply(state, output, self.context.position)
             elif type(output) is SetTimer and output.key in state.actors[output.actor_type]:
-                state.timers.set(
+                state.timers.restore(
                     Timer(
                         output.id,
                         output.deadline_ns,

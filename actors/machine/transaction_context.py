@@ -17,11 +17,12 @@ from attrs import Factory, define, field, setters
 
 from .. import _native
 from ..app_warnings import UNKNOWN
+from ..codec.message_codec import codec_for
 from ..codec.records import field_names
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, Lifetime, Output, SetTimer
-from ..effect import Effect
+from ..effect import Effect, patience_ns
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
@@ -30,7 +31,7 @@ from ..plain.lookups import SCAN_MAX, CombinedLookup, Lookup
 from ..plain.missing_actor import MissingActor
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
-from ..schema.constraints import StateCheck
+from ..schema.constraints import StateCheck, checker
 from ..schema.required_fields import NOT_SET, UNSET
 from ..schema.routes import (
     ActorType,
@@ -48,6 +49,8 @@ from .lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
 from .second_references import SecondReferences
 
 Touched = list[tuple[ActorType, bytes, Any]]
+SimpleEffect = tuple[Route, _native.MessageCodec, int | None]
+"""The route of its result, its codec, and its `patience_ns`."""
 
 DEPTHS_KEPT_MAX = 100_000
 PATH_STEPS_MAX = 12
@@ -62,6 +65,8 @@ class TransactionContext(Context):
     _call_mode: int = field(default=0, kw_only=True, alias="call_mode")
     _indexes: dict[int, dict[str, _native.Index]] = field(init=False)
     _lookups: dict[type, Lookup] = field(factory=dict[type, Lookup], init=False)
+    _simple_effects: dict[tuple[object, type], SimpleEffect] = field(init=False)
+    """By actor type and class: the effects that C can encode, and that have no constraints."""
     _posting: set[int] = field(init=False)
     """The actor types to which posts may return."""
     _scan_max: int = field(default=SCAN_MAX, init=False)
@@ -93,6 +98,12 @@ class TransactionContext(Context):
             self._encode_body = _encode_and_warn
         actors, results = self._app.actor_types, self._app.results
         self._indexes = {id: indexes.build(actor, self._state) for id, actor in actors.items()}
+        self._simple_effects = {
+            (route.actor, route.message): (route, codec, patience_ns(route.message))
+            for route in results.values()
+            if route.method.kind == "on_result" and not checker(route.message)
+            if (codec := codec_for(route.message))
+        }
         self._posting = {
             id for (id, _), route in results.items() if route.method.kind == "on_returned"
         }
@@ -151,6 +162,10 @@ class TransactionContext(Context):
         actor = self._actor
         if actor and not actor.is_keyless and self._key not in self._state.actors[actor.id]:
             raise self._effect_would_be_lost()
+        if (simple := self._simple_effects.get((actor, type(effect)))) and self._mode != "query":
+            route, codec, span_ns = simple
+            if (body := codec.encode(effect)) and codec.decode(body) is not None:
+                return self._start(route, body, span_ns)
         return Context.start(self, effect)
 
     def _effect_would_be_lost(self) -> ContextMisuse:

@@ -269,7 +269,7 @@ class TransactionExecutor(Executor):
                 for route in earlier:
                     transaction.run(self._numbers[route], key, route.message())
             reply = transaction.run(self._numbers[target.route], key, message)
-            reply_id = target.replies[type(reply)]
+            reply_id = 0 if reply is None else target.replies[type(reply)]
             # Before the sends, which may change what the reply refers to.
             body = self._with_stack(self.encode, reply) if reply_id else b""
             del reply  # The commit copies whatever has a second reference.

@@ -29,6 +29,10 @@ class Phase(StrEnum):
     FINISHED = "finished"  # the end of its actor's quarantine
 
 
+READY = Phase.READY
+"""Reading a member from its enum is slow."""
+
+
 @frozen
 class Outcome:
     """An encoded result. For a returned post, this is the `Post`."""
@@ -95,7 +99,7 @@ class EffectIndex:
     def add(self, timer_id: int, effect: PendingEffect) -> None:
         """Record that a timer was added with this effect, or changed to it."""
         self.by_key[effect.key] = timer_id
-        if effect.phase is not Phase.READY:
+        if effect.phase is not READY:
             self._remove_ready(effect)
         elif effect.key not in self._hosts:
             host = self._hosts[effect.key] = host_of(effect)

@@ -30,6 +30,10 @@ ORDINAL_SHIFT = 14
 """Enough bits for all the timers that one command can set."""
 INDEX_SHIFT = 13 + ORDINAL_SHIFT
 """Enough bits for all the commands in one entry."""
+ID_BITS = 80
+ID_MASK = (1 << ID_BITS) - 1
+STALE_MIN = 64
+"""The heap is rebuilt once its stale entries outnumber the timers by more than this."""
 PARKED_RUNS_MAX = 100
 """Per schedule."""
 DROPPED_MAX = 1_000
@@ -87,7 +91,8 @@ class Timers:
 
     next_id: int = 1
     by_id: dict[int, Timer] = Factory(dict[int, Timer])
-    _heap: list[tuple[int, int]] = Factory(list[tuple[int, int]])
+    _heap: list[int] = Factory(list[int])
+    """Each entry is a deadline and an id in one integer, which compares faster than a pair."""
     effects: EffectIndex = field(factory=EffectIndex, repr=False, eq=False)
     schedules: dict[int, Schedule] = field(factory=dict[int, Schedule], repr=False, kw_only=True)
     """By timer id."""
@@ -114,10 +119,10 @@ class Timers:
         self.next_id = id + 1
         return id
 
-    def set(self, timer: Timer, effect: PendingEffect | None = None) -> None:
-        """Keep a timer. `effect` is its decoded body, if the caller has that."""
+    def set(self, timer: Timer) -> None:
+        """Keep a timer."""
         assert timer.id not in self.by_id and timer.id < self.next_id
-        self.restore(timer, effect)
+        self.restore(timer)
 
     def replace(self, timer: Timer) -> None:
         """Give the timer of an effect another deadline and body. It keeps its position."""
@@ -156,12 +161,14 @@ class Timers:
 
     def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
         """Remove a timer of this actor, if it has not fired. A string is the key of an effect."""
-        timer = self.by_id.get(self.effects.by_key.get(id, 0) if isinstance(id, str) else id)
+        by_id = self.by_id
+        timer = by_id.get(self.effects.by_key.get(id, 0) if isinstance(id, str) else id)
         if timer is None or timer.key != key or timer.actor_type != actor_type:
             return
         if timer.message_id != EFFECT:
             self.take(timer.id)
-            self._limit_heap()
+            if len(self._heap) > STALE_MIN + 2 * len(by_id):  # As `_limit_heap`, without a call.
+                self._rebuild()
         elif isinstance(id, str):
             self._cancel_effect(timer)
 
@@ -195,11 +202,12 @@ class Timers:
         """
         ids: list[int] = []
         heap, by_id, last = self._heap, self.by_id, None
-        while heap and heap[0][0] <= now_ns and len(ids) < maximum:
-            deadline_ns, id = heappop(heap)
-            timer = by_id.get(id)
+        end = (now_ns + 1) << ID_BITS
+        while heap and heap[0] < end and len(ids) < maximum:
+            entry = heappop(heap)
+            timer = by_id.get(id := entry & ID_MASK)
             # An effect may have had the same deadline before, and be in the heap twice.
-            if timer is None or timer.deadline_ns != deadline_ns or id == last:
+            if timer is None or timer.deadline_ns != entry >> ID_BITS or id == last:
                 continue
             if not waiting or (timer.actor_type, timer.key) not in waiting:
                 ids.append(last := id)
@@ -212,10 +220,11 @@ class Timers:
     def take(self, id: int) -> Timer | None:
         """Remove and return a timer; None if it was already cancelled."""
         timer = self.by_id.pop(id, None)
-        if timer is not None and self._by_actor is not None:
-            del self._by_actor[timer.actor_type, timer.key][id]
-            if not self._by_actor[timer.actor_type, timer.key]:
-                del self._by_actor[timer.actor_type, timer.key]
+        if self._by_actor is not None and timer is not None:
+            ids = self._by_actor[name := (timer.actor_type, timer.key)]
+            del ids[id]
+            if not ids:
+                del self._by_actor[name]
         if self.parked:
             self.parked.pop(id, None)
         if self.schedules:
@@ -230,26 +239,26 @@ class Timers:
         """When the first timer is due."""
         heap = self._heap
         while heap:
-            deadline_ns, id = heap[0]
-            timer = self.by_id.get(id)
-            if timer is not None and timer.deadline_ns == deadline_ns:
-                return deadline_ns
+            timer = self.by_id.get(heap[0] & ID_MASK)
+            if timer is not None and timer.deadline_ns == heap[0] >> ID_BITS:
+                return timer.deadline_ns
             heappop(heap)
         return None
 
     def restore(self, timer: Timer, effect: PendingEffect | None = None) -> None:
-        """Keep a timer read from a snapshot, in the snapshot's order."""
+        """Keep a timer whose id is reserved; those of a snapshot must come in its order. `effect` is
+        the decoded body, if the caller has that."""
         self.by_id[timer.id] = timer
         if self._by_actor is not None:
             self._by_actor.setdefault((timer.actor_type, timer.key), {})[timer.id] = None
-        heappush(self._heap, (timer.deadline_ns, timer.id))
+        heappush(self._heap, timer.deadline_ns << ID_BITS | timer.id)
         if timer.message_id == EFFECT:
             self.effects.add(timer.id, effect or decode_effect(timer.body))
 
     def _limit_heap(self) -> None:
-        if len(self._heap) > 64 + 2 * len(self.by_id):
+        if len(self._heap) > STALE_MIN + 2 * len(self.by_id):
             self._rebuild()
 
     def _rebuild(self) -> None:
-        self._heap = [(timer.deadline_ns, id) for id, timer in self.by_id.items()]
+        self._heap = [timer.deadline_ns << ID_BITS | id for id, timer in self.by_id.items()]
         heapify(self._heap)
