@@ -41,6 +41,7 @@ static inline void unmap_pages(void *block, size_t bytes) { munmap(block, bytes)
 #endif
 
 #ifdef __linux__
+enum { CAN_REMAP_PAGES = 1 };
 static inline void prefer_huge_pages(void *block, size_t bytes) { (void)madvise(block, bytes, MADV_HUGEPAGE); }
 
 /* Grow a mapping without copying it. NULL: it is unchanged. */
@@ -50,6 +51,7 @@ static inline void *remap_pages(void *block, size_t bytes, size_t new_bytes)
     return moved == MAP_FAILED ? NULL : moved;
 }
 #else
+enum { CAN_REMAP_PAGES = 0 };
 static inline void prefer_huge_pages(void *block, size_t bytes) { (void)block, (void)bytes; }
 static inline void *remap_pages(void *block, size_t bytes, size_t new_bytes) { return (void)block, (void)bytes, (void)new_bytes, NULL; }
 #endif

@@ -5,7 +5,14 @@
 
 #define EMPTY 0u
 #define REMOVED UINT32_MAX
-enum { RECORDS_MIN = 4, RECORDS_MAX = 1 << 30, HUGE_PAGE_BYTES = 2 << 20, REBUILD_BATCH = 32 };
+enum { RECORDS_MIN = 4, RECORDS_MAX = 1 << 30, SMALL_PAGE_BYTES = 4096, HUGE_PAGE_BYTES = 2 << 20, INDEX_BATCH = 32 };
+
+/* The index that a table will have once it has doubled. Doubling keeps the holes, so positions are the same in both. */
+struct growth {
+    struct hash_table next; /* only an index, of the same records */
+    size_t touched_bytes;   /* of its cells; their page faults are spread out too */
+    uint32_t indexed;       /* it has exactly the records before this position */
+};
 
 _Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line");
 
@@ -136,21 +143,44 @@ static void add_cell(struct hash_table *table, uint64_t hash, uint32_t number)
     table->cells[at] = tag_of(table, hash) | (number + 1);
 }
 
-/* Memory */
+static void remove_cell(struct hash_table *table, uint64_t hash, const struct record *record)
+{
+    uint32_t at = (uint32_t)hash;
+    while (candidate(table, hash, &at) != record)
+        at++;
+    table->cells[at] = REMOVED;
+}
+
+/* Add the cells of one batch of records, from `at` and before `end`. Returns the position after the batch. */
+static uint32_t index_batch(struct hash_table *table, uint32_t at, uint32_t end)
+{
+    uint64_t hashes[INDEX_BATCH];
+    uint32_t count = end - at < INDEX_BATCH ? end - at : INDEX_BATCH;
+    const struct record *records = &table->records[at];
+    for (uint32_t number = 0; number < count; number++) {
+        hashes[number] = hash_of(&records[number].key);
+        __builtin_prefetch(&table->cells[hashes[number] & table->mask]);
+    }
+    for (uint32_t number = 0; number < count; number++)
+        if (records[number].value)
+            add_cell(table, hashes[number], at + number);
+    return at + count;
+}
+
+/* Memory
+ *
+ * A small table is one block. A large one has a mapping each for its records, rows and cells, so that they can grow
+ * without being copied, return to the system, and use huge pages, without which each lookup would also miss the TLB.
+ */
+
+static size_t cells_bytes(size_t capacity) { return 2 * capacity * sizeof(uint32_t); }
 
 static size_t bytes_for(const struct hash_table *table, size_t capacity)
 {
-    return capacity * (2 * sizeof(uint32_t) + sizeof(struct record) + table->row_bytes);
+    return capacity * (sizeof(struct record) + table->row_bytes) + cells_bytes(capacity);
 }
 
-/* One block holds the records, then their rows, then the cells. The records come first so that it can grow in place. */
-static void lay_out(struct hash_table *table, void *block, size_t capacity)
-{
-    table->records = block;
-    table->mask = (uint32_t)(2 * capacity - 1);
-    table->cells = (uint32_t *)((char *)(table->records + capacity) + capacity * table->row_bytes);
-    large_tables += is_large(table);
-}
+static int is_mapped(const struct hash_table *table) { return bytes_for(table, capacity_of(table)) >= HUGE_PAGE_BYTES; }
 
 static void count_release(const struct hash_table *table)
 {
@@ -158,24 +188,47 @@ static void count_release(const struct hash_table *table)
     large_tables_released += is_large(table);
 }
 
-static int is_mapped(const struct hash_table *table) { return bytes_for(table, capacity_of(table)) >= HUGE_PAGE_BYTES; }
+static void *map_array(size_t bytes)
+{
+    void *array = bytes ? map_pages(bytes) : NULL;
+    if (array)
+        prefer_huge_pages(array, bytes);
+    return array;
+}
 
-/* Allocate an empty table's memory. A large block is mapped, so that it can be returned to the system and can use huge
- * pages, without which each lookup would also miss the TLB. */
+static void unmap_arrays(const struct hash_table *table)
+{
+    size_t capacity = capacity_of(table);
+    if (table->records)
+        unmap_pages(table->records, capacity * sizeof(struct record));
+    if (table->rows)
+        unmap_pages(table->rows, capacity * table->row_bytes);
+    if (table->cells)
+        unmap_pages(table->cells, cells_bytes(capacity));
+}
+
+/* Allocate an empty table's memory. */
 static int allocate(struct hash_table *table, size_t capacity)
 {
-    size_t bytes = bytes_for(table, capacity);
-    void *block;
-    if (bytes < HUGE_PAGE_BYTES) {
-        if (!(block = allocate_aligned(sizeof(struct record), bytes)))
+    struct hash_table made = *table;
+    made.mask = (uint32_t)(2 * capacity - 1);
+    if (is_mapped(&made)) {
+        made.records = map_array(capacity * sizeof(struct record));
+        made.rows = map_array(capacity * made.row_bytes);
+        made.cells = map_array(cells_bytes(capacity));
+        if (!made.records || (made.row_bytes && !made.rows) || !made.cells) {
+            unmap_arrays(&made);
             return 0;
-        memset(block, 0, bytes);
+        }
     } else {
-        if (!(block = map_pages(bytes)))
+        if (!(made.records = allocate_aligned(sizeof(struct record), bytes_for(&made, capacity))))
             return 0;
-        prefer_huge_pages(block, bytes);
+        memset(made.records, 0, bytes_for(&made, capacity));
+        made.rows = (char *)(made.records + capacity);
+        made.cells = (uint32_t *)(made.rows + capacity * made.row_bytes);
     }
-    lay_out(table, block, capacity);
+    *table = made;
+    large_tables += is_large(table);
     return 1;
 }
 
@@ -183,78 +236,168 @@ static void release(const struct hash_table *table)
 {
     count_release(table);
     if (is_mapped(table))
-        unmap_pages(table->records, bytes_for(table, capacity_of(table)));
+        unmap_arrays(table);
     else
         free_aligned(table->records);
 }
 
-/* Give `rebuilt` the mapped block of `table`, at least as large as before and with empty cells. Copying the records to
- * fresh pages would take most of a rebuild's time in page faults. `table` still describes where records and rows are. */
-static int remap(struct hash_table *rebuilt, struct hash_table *table, size_t capacity)
+/* Make a mapped table's records and rows twice as long. 0: they are as long as before, but the rows may have moved. */
+static int double_arrays(struct hash_table *table)
 {
-    size_t before = capacity_of(table), bytes = bytes_for(table, before);
-    char *block = remap_pages(table->records, bytes, bytes_for(table, capacity));
-    if (!block)
+    size_t capacity = capacity_of(table), rows_bytes = capacity * table->row_bytes;
+    char *rows = rows_bytes ? remap_pages(table->rows, rows_bytes, 2 * rows_bytes) : NULL;
+    if (rows_bytes && !rows)
         return 0;
-    count_release(table);
-    lay_out(rebuilt, block, capacity);
-    memset(block + bytes - 2 * before * sizeof(uint32_t), 0, 2 * before * sizeof(uint32_t));
-    if (capacity > before) {
-        char *rows = (char *)(rebuilt->records + before), *moved_rows = (char *)(rebuilt->records + capacity);
-        size_t rows_bytes = before * table->row_bytes, gap = (size_t)(moved_rows - rows);
-        memmove(moved_rows, rows, rows_bytes);
-        memset(rows, 0, rows_bytes < gap ? rows_bytes : gap);
+    table->rows = rows;
+    struct record *records = remap_pages(table->records, capacity * sizeof *records, 2 * capacity * sizeof *records);
+    if (records)
+        table->records = records;
+    else if (rows)
+        (void)remap_pages(rows, 2 * rows_bytes, rows_bytes); /* a mapping shrinks where it is */
+    return records != NULL;
+}
+
+/* Growth */
+
+/* Would this many records leave no room for half as many again? */
+static int is_crowded(size_t capacity, size_t records) { return capacity <= records + records / 2; }
+
+/* Is at most one part in `parts` left of the positions, or of the cells that may be used? */
+static int is_nearly_full(const struct hash_table *table, uint32_t parts)
+{
+    uint32_t limit = capacity_of(table) - capacity_of(table) / parts;
+    return table->end >= limit || table->used_cells >= limit;
+}
+
+static int can_double(const struct hash_table *table)
+{
+    size_t capacity = capacity_of(table);
+    return CAN_REMAP_PAGES && is_mapped(table) && is_crowded(capacity, table->count) && capacity < RECORDS_MAX;
+}
+
+static int start_growth(struct hash_table *table)
+{
+    struct growth *growth = calloc(1, sizeof *growth);
+    uint32_t *cells = growth ? map_array(2 * cells_bytes(capacity_of(table))) : NULL;
+    if (!cells) {
+        free(growth);
+        return 0;
     }
-    table->records = rebuilt->records;
-    table->mask = rebuilt->mask;
+    growth->next = (struct hash_table){.records = table->records, .cells = cells, .mask = 2 * table->mask + 1};
+    table->growth = growth;
     return 1;
 }
 
-/* Make room for half as many records again, and close the holes unless positions are kept. */
+static void end_growth(struct hash_table *table)
+{
+    if (!table->growth)
+        return;
+    unmap_pages(table->growth->next.cells, cells_bytes(capacity_of(&table->growth->next)));
+    free(table->growth);
+    table->growth = NULL;
+}
+
+/* One insertion's share of the work. From 7/8 full, the steps catch up before a commit asks for room at 15/16. */
+static void advance_growth(struct hash_table *table)
+{
+    if (!table->growth && !(can_double(table) && start_growth(table)))
+        return;
+    struct growth *growth = table->growth;
+    if (growth->touched_bytes < cells_bytes(capacity_of(&growth->next))) {
+        growth->next.cells[growth->touched_bytes / sizeof(uint32_t)] = EMPTY;
+        growth->touched_bytes += SMALL_PAGE_BYTES;
+    } else if (growth->indexed + INDEX_BATCH <= table->end) {
+        growth->indexed = index_batch(&growth->next, growth->indexed, table->end);
+    }
+}
+
+/* Double the table, and exchange its index for the next one. No record changes its position. */
+static int finish_growth(struct hash_table *table)
+{
+    if (!can_double(table) || (!table->growth && !start_growth(table)) || !double_arrays(table))
+        return 0;
+    struct growth *growth = table->growth;
+    growth->next.records = table->records;
+    while (growth->indexed < table->end)
+        growth->indexed = index_batch(&growth->next, growth->indexed, table->end);
+    count_release(table);
+    struct hash_table next = growth->next;
+    growth->next = *table;
+    table->cells = next.cells;
+    table->mask = next.mask;
+    table->used_cells = next.used_cells;
+    large_tables += is_large(table);
+    end_growth(table);
+    return 1;
+}
+
+/* In one step, make room for half as many records again, and close the holes unless positions are kept. */
 static int rebuild(struct hash_table *table, uint32_t row_bytes)
 {
     size_t keeps = table->keeps_positions, needed = keeps ? table->end : table->count;
     size_t capacity = keeps ? capacity_of(table) : RECORDS_MIN;
-    while (capacity <= needed + needed / 2)
+    while (is_crowded(capacity, needed))
         capacity *= 2;
     struct hash_table rebuilt = {
         .count = table->count, .row_bytes = row_bytes, .keeps_positions = keeps,
         .has_kept_holes = keeps, .changes = table->changes};
     if (capacity > RECORDS_MAX)
         return 0;
-    int is_in_place =
-        is_mapped(table) && capacity >= capacity_of(table) && row_bytes == table->row_bytes && remap(&rebuilt, table, capacity);
-    if (!is_in_place && !allocate(&rebuilt, capacity))
+    end_growth(table);
+    /* Copying the records to fresh pages would take most of the time in page faults. */
+    int is_in_place = is_mapped(table) && capacity == capacity_of(table) && row_bytes == table->row_bytes;
+    if (is_in_place) {
+        rebuilt.records = table->records;
+        rebuilt.rows = table->rows;
+        rebuilt.cells = memset(table->cells, 0, cells_bytes(capacity));
+        rebuilt.mask = table->mask;
+        large_tables_released += is_large(table);
+    } else if (!allocate(&rebuilt, capacity)) {
         return 0;
-    for (uint32_t at = table->first; at < table->end;) {
-        uint64_t hashes[REBUILD_BATCH];
-        uint32_t positions[REBUILD_BATCH], count = 0;
-        for (; at < table->end && count < REBUILD_BATCH; at++) {
-            struct record *source = &table->records[at], *target = &rebuilt.records[keeps ? at : rebuilt.end];
-            if (!source->value)
-                continue;
-            if (target != source) {
-                *target = *source;
-                if (table->row_bytes)
-                    memcpy(row_of(&rebuilt, target), row_of(table, source), row_bytes);
-                if (is_in_place)
-                    memset(source, 0, sizeof *source);
-            }
-            positions[count] = keeps ? at : rebuilt.end++;
-            hashes[count] = hash_of(&target->key);
-            __builtin_prefetch(&rebuilt.cells[hashes[count++] & rebuilt.mask]);
-        }
-        for (uint32_t number = 0; number < count; number++)
-            add_cell(&rebuilt, hashes[number], positions[number]);
+    }
+    for (uint32_t at = table->first; at < table->end; at++) {
+        struct record *source = &table->records[at];
+        if (!source->value)
+            continue;
+        struct record *target = &rebuilt.records[keeps ? at : rebuilt.end++];
+        if (target == source)
+            continue;
+        *target = *source;
+        if (table->row_bytes)
+            memcpy(row_of(&rebuilt, target), row_of(table, source), row_bytes);
+        if (is_in_place)
+            memset(source, 0, sizeof *source);
     }
     if (keeps) {
         rebuilt.first = table->first;
         rebuilt.end = table->end;
     }
+    for (uint32_t at = rebuilt.first; at < rebuilt.end;)
+        at = index_batch(&rebuilt, at, rebuilt.end);
     if (!is_in_place)
         release(table);
     *table = rebuilt;
     return 1;
+}
+
+static int make_room(struct hash_table *table) { return finish_growth(table) || rebuild(table, table->row_bytes); }
+
+/* The next index, if it has got past this position. */
+static struct hash_table *next_index(const struct hash_table *table, size_t position)
+{
+    return table->growth && position < table->growth->indexed ? &table->growth->next : NULL;
+}
+
+static inline void index_record(struct hash_table *table, uint64_t hash, uint32_t position)
+{
+    add_cell(table, hash, position);
+    struct hash_table *next = next_index(table, position);
+    if (!next)
+        return;
+    add_cell(next, hash, position);
+    /* The cells of removed records must not use up the room of the records that are still to come. */
+    if (next->used_cells >= capacity_of(table) + table->growth->indexed)
+        end_growth(table);
 }
 
 /* Changes */
@@ -267,24 +410,26 @@ int hash_table_append(struct hash_table *table, const struct key *key, uint64_t 
     int is_full = table->end == capacity_of(table) || table->used_cells == capacity_of(table);
     if (!own_key(&record.key))
         return 0;
-    if (is_full && !rebuild(table, table->row_bytes)) {
+    if (is_full && !make_room(table)) {
         make_hole(&record);
         return 0;
     }
     table->records[table->end] = record;
-    add_cell(table, key->hash, table->end++);
+    index_record(table, key->hash, table->end++);
     table->count++;
     table->changes++;
+    if (is_nearly_full(table, 8))
+        advance_growth(table);
     return 1;
 }
 
 void hash_table_remove(struct hash_table *table, struct record *record)
 {
     uint64_t hash = hash_of(&record->key);
-    uint32_t at = (uint32_t)hash;
-    while (candidate(table, hash, &at) != record)
-        at++;
-    table->cells[at] = REMOVED;
+    struct hash_table *next = next_index(table, (size_t)(record - table->records));
+    remove_cell(table, hash, record);
+    if (next)
+        remove_cell(next, hash, record);
     make_hole(record);
     table->count--;
     table->changes++;
@@ -297,10 +442,10 @@ void hash_table_remove(struct hash_table *table, struct record *record)
 int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t value, uint32_t position)
 {
     struct record record = {value, key->stored};
-    if ((table->used_cells == capacity_of(table) && !rebuild(table, table->row_bytes)) || !own_key(&record.key))
+    if ((table->used_cells == capacity_of(table) && !make_room(table)) || !own_key(&record.key))
         return 0;
     table->records[position] = record;
-    add_cell(table, key->hash, position);
+    index_record(table, key->hash, position);
     if (!table->count || position < table->first)
         table->first = position;
     if (!table->count || position >= table->end)
@@ -314,11 +459,11 @@ void hash_table_release_positions(struct hash_table *table, int is_commit)
 {
     /* A table that both loses and gains keys in each transaction would otherwise fill up within one, and grow twice.
      * A rollback leaves that to the next commit, so that it takes constant time. */
-    uint32_t nearly_full = capacity_of(table) - capacity_of(table) / 16;
     table->keeps_positions = 0;
-    int makes_room = is_commit && (table->end >= nearly_full || table->used_cells >= nearly_full);
-    if (table->cells && (table->has_kept_holes || makes_room))
+    if (table->has_kept_holes)
         (void)rebuild(table, table->row_bytes);
+    else if (table->cells && is_commit && is_nearly_full(table, 16))
+        (void)make_room(table);
 }
 
 int hash_table_copy(struct hash_table *copy, const struct hash_table *table)
@@ -345,6 +490,7 @@ void hash_table_clear(struct hash_table *table)
     for (uint32_t at = table->first; at < table->end; at++)
         if (is_long(&table->records[at].key))
             make_hole(&table->records[at]);
+    end_growth(table);
     release(table);
     *table = (struct hash_table){0};
 }

@@ -5,6 +5,9 @@
  * keys are rarely read. A removed record leaves a hole until the table is rebuilt. Neither holes nor the hash's secret
  * can be seen from outside, so replicas need not agree on them. A zeroed table is empty and owns no memory. This file
  * does not use Python; table.c says what keys and values mean.
+ *
+ * On Linux a large table doubles without a pause: the insertions before it is full each build a little of the next
+ * index, which no lookup reads until it is complete. A table that is more than a third holes is rebuilt in one step.
  */
 #pragma once
 #include <stddef.h>
@@ -40,14 +43,16 @@ struct record {
 struct hash_table {
     struct record *records;
     uint32_t *cells;
+    char *rows;
     uint32_t mask;       /* the number of cells minus one; there is room for half as many records */
     uint32_t first, end; /* the oldest record, and the position after the newest */
     uint32_t count;
     uint32_t used_cells; /* including those of removed records */
-    uint32_t row_bytes;  /* further bytes of each record, in an array after the records */
+    uint32_t row_bytes;  /* further bytes of each record, in `rows` */
     uint16_t keeps_positions; /* a removed record may come back, so the holes stay */
     uint16_t has_kept_holes; /* it grew while holes were kept */
     uint64_t changes;    /* insertions and removals so far */
+    struct growth *growth; /* the next index, or NULL */
 };
 
 /* How many tables of this process are large. */
@@ -67,7 +72,7 @@ static inline const uint8_t *key_bytes(const union stored_key *key, size_t *leng
 
 static inline void *row_of(const struct hash_table *table, const struct record *record)
 {
-    return (char *)(table->records + capacity_of(table)) + (size_t)(record - table->records) * table->row_bytes;
+    return table->rows + (size_t)(record - table->records) * table->row_bytes;
 }
 
 /* Generate the hash secret, so that no client can choose keys that collide. 0: it failed, and errno is set. */
