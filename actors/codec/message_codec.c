@@ -82,8 +82,8 @@ static int read_fields(const struct message_codec *codec, struct reader *reader,
     for (size_t at = 0; at < present; at++) {
         const struct codec_field *field = read_name(codec, reader, at);
         if (!field || *field_address(message, field) ||
-            !(*field_address(message, field) = field->form ? read_field(codec, field, reader)
-                                                          : read_nested(reader, field->holds, field->lists)))
+            !(*field_address(message, field) = field->form || field->lists ? read_field(codec, field, reader)
+                                                                          : read_value(reader, field->holds)))
             return 0;
     }
     for (size_t at = 0; present < codec->count && at < codec->count; at++) {

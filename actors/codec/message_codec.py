@@ -32,7 +32,7 @@ CLASSES_MAX = 4_096
 """Results are cached by class: every machine needs them, and a simulation makes thousands."""
 MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
 MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
-LEAVES = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))
+LEAVES: tuple[Any, ...] = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))
 
 Form = IntEnum("Form", "DECIMAL ENUM TEXT MOMENT RECORD")
 Typed = tuple[int, type, object, object]
@@ -97,7 +97,7 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
         return form, cls, msgspec.msgpack.Decoder(hint).decode, msgspec.msgpack.Encoder().encode
     if type(hint) is EnumType:
         members = list(cast(Any, hint))
-        kinds = {type(member._value_) for member in members}
+        kinds = {type(cast(object, member._value_)) for member in members}
         has_code = issubclass(hint, Flag) or isinstance(hint.__getattribute__, FunctionType)
         if has_code or kinds not in ({str}, {int}):
             return None
@@ -111,12 +111,12 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
     return None
 
 
-def _is_passive_record(cls: type) -> bool:
+def _is_passive_record(cls: Any) -> bool:
     """Whether it is a record that msgspec reads and writes as its fields, and runs no code of."""
-    if not is_record(cls) or issubclass(cls, _native.ActorBase):
+    if not is_record(cls) or _native.ActorBase in cls.__mro__:
         return False
     # msgspec writes whatever is in the __dict__ or the slots of an attrs instance.
-    if attrs.has(cls) and (
+    if hasattr(cls, "__attrs_attrs__") and (
         cls.__dictoffset__ or any(field.validator is not None for field in attrs.fields(cls))
     ):
         return False
