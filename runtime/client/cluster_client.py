@@ -102,6 +102,7 @@ class ClusterClient:
         self._liveness = Liveness(self.patience_s)
         self._tls = Credentials(self.authority, self.token).context()
         self._codec.ids = self.session.ids
+        self.session.on_new_ids = self._codec.drop_routes_without_ids
         check_caller(self.caller)
         self.session.caller = self.caller.encode()
         if len(self.session.caller) > CALLER_BYTES_MAX:

@@ -193,18 +193,21 @@ class Codec:
         request = _native.encode_request(self.routes, key, message, is_query)
         return request or self._encode(key, message, is_query)
 
+    def drop_routes_without_ids(self) -> None:
+        """`ids` has grown. The requests of such a route would each ask for their id again."""
+        for cls, route in self.routes.copy().items():  # Another thread may add one.
+            if route.key_type.startswith(NAMED):
+                self.routes.pop(cls, None)
+
     def _encode(self, key: Key, message: Command[Any], is_query: bool) -> Request:
         """Encode any message in Python, and add a route for the next one of its class."""
         key = key_as_sent(type(message), key)
         encoded, cls = call(key, message), type(message)
         id, version, key_type = encoded.message_id, encoded.version, encoded.key_type
-        is_unknown = key_type.startswith(NAMED)
-        if is_unknown and (id := self.ids.get(key_type.removeprefix(NAMED), 0)):
-            key_type, is_unknown = "", False
+        if key_type.startswith(NAMED) and (id := self.ids.get(key_type.removeprefix(NAMED), 0)):
+            key_type = ""
         request = Request(id, encoded.key, encoded.body, None, version, key_type, is_query)
         request.call = encoded
-        if is_unknown:
-            return request
         if len(self.routes) >= ROUTES_MAX:
             self.routes.clear()
         readers, blank = _reply_readers(cls), evolve(encoded, key=b"", body=b"")

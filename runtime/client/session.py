@@ -106,6 +106,7 @@ class Session(SessionCore):
         """The probe of a resumed session was answered."""
         self.ids: dict[str, int] = {}
         """The ids assigned to names. A cluster never changes one."""
+        self.on_new_ids: Callable[[], None] = lambda: None
         self._is_memory_full = False
         """Whether memory, rather than the disk, was the last thing to be full."""
         self._replaced: dict[int, Request] = {}
@@ -365,6 +366,7 @@ class Session(SessionCore):
         self.ids.update(ids_in(answer).assigned)
         if name not in self.ids:
             return unknown_name(name)
+        self.on_new_ids()
         for pending in (request, *self.waiting()):
             if pending.key_type == marked:
                 pending.message_id, pending.key_type = self.ids[name], ""

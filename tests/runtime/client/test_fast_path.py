@@ -22,16 +22,19 @@ from processes.replica import DEADLINE_S
 
 from leftfold import BlockingClient, Client, Command, Context, Rejected, actor, handler, message
 from leftfold import command as plain_command
+from leftfold.actors._native import encode_request
 from leftfold.actors.ledger import BalanceOf, Deposit, Withdraw, app
 from leftfold.actors.limits import Limits
 from leftfold.actors.post import POST
 from leftfold.actors.protocol.slot_layout import AUDIENCE_SHIFT, EVENT, REPLY, SlotType, Status
+from leftfold.actors.protocol.system_requests import Ids
 from leftfold.actors.rejections import encode_rejection
 from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.client import codec
 from leftfold.runtime.client.batch import Batch
 from leftfold.runtime.client.codec import Codec, EventFilter, call
 from leftfold.runtime.client.errors import BadRequest, ClientClosed, Disconnected, Unknown
+from leftfold.runtime.client.key_checks import ids_query
 from leftfold.runtime.client.session import Session
 from leftfold.runtime.protocol import client_frames as frames
 
@@ -162,6 +165,25 @@ def test_boxed_replies_match_the_python_implementation(hint: Any) -> None:
         assert session.take(bytearray(reply), 0) == len(reply)
         expected = attempt(call(b"", command).result, frames.decode(reply))
         assert repr(attempt(request.outcome)) == repr(expected)
+
+
+def test_c_encodes_a_plain_command_before_its_id_is_known_and_asks_for_the_id_once() -> None:
+    def method() -> None: ...
+
+    command, session = plain_command(method)(), opened()
+    requests = BlockingClient(session=session)._codec
+    session.submit(requests.request(b"", command, False))
+    early = encode_request(requests.routes, b"", command, False)
+    session.submit(early)
+    assert session.outgoing() == ids_query(session.id, 1, ["method"])
+
+    body = encode_body(Ids({"method": 77}, {}))
+    fields = (SlotType.ANSWER, 0, session.id, 1, 9, 0, Status.OK, 0)
+    session.receive(frames.decode(REPLY.pack(REPLY.size + len(body), *fields) + body))
+    for _ in range(2):
+        session.submit(requests.request(b"", command, False))
+    sent = [frames.command(77, session.id, n, n, b"", early.body) for n in (1, 2, 3, 4)]
+    assert session.outgoing() == b"".join(sent)
 
 
 class Scarce(Rejected):
