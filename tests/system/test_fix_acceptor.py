@@ -166,7 +166,10 @@ def test_a_member_that_does_not_read_is_disconnected_and_others_are_not(desk, tm
 
         server.wait_for("logout", "DEAF left: It does not read")
         keen.send("D", "11=a|")
-        assert keen.next(35) == ("8",)
+        # If the flood made the acceptor miss events, it has sent heartbeats to check the numbers.
+        while (type := keen.next(35)) == ("0",):
+            pass
+        assert type == ("8",)
 
 
 def test_strangers_cannot_keep_a_member_out(desk, tmp_path):

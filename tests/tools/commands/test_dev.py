@@ -23,6 +23,7 @@ from leftfold.tools.cli import call
 from leftfold.tools.commands.dev import Session
 from leftfold.tools.commands.dev_files import forget_compiled, is_source
 from leftfold.tools.commands.dev_processes import Processes
+from leftfold.tools.commands.run_display import PROGRESS
 from leftfold.tools.history.upgrade_check import UpgradeCheck
 from leftfold.tools.replicas.status_file import is_leftfold
 from leftfold.tools.terminal.console import stdout_console
@@ -222,7 +223,8 @@ def test_a_save_keeps_the_page_open_regenerates_the_types_and_prints_two_lines(r
         assert not any(isinstance(status, ConnectionRefusedError) for status in statuses)
         assert dev.port == port
         printed = dev.output.read_text().removeprefix(before).splitlines()
-        assert len([line for line in printed if not re.search("MiB|entries", line)]) == 2, printed
+        progress = "|".join(kind.label for kind in PROGRESS.values())  # Shown on a slow machine.
+        assert len([line for line in printed if not re.search(progress, line)]) == 2, printed
 
 
 @pytest.mark.campaign
