@@ -9,12 +9,12 @@ from typing import Any
 from attrs import evolve
 
 from ..app import App
-from ..effect import Effect
+from ..effect import Cancelled, Effect, GaveUp
 from ..errors import Rejected
 from ..invariants import Invariant, Invariants
 from ..limits import Limits
 from ..machine.machine import Machine
-from ..machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
+from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase
 from ..machine_state.timers import Timer
 from ..message import message_version
 from ..post import Post
@@ -141,12 +141,26 @@ class Scenario(Folded):
         actor = self.app.route_for(type(message)).actor.cls
         self._set_timer(actor, key, self.time_ns, *self.app.encode(message))
 
-    def given_effect(self, cls: type, key: Key, effect: Effect[Any], effect_key: str) -> None:
-        """Give an actor a pending effect; `finish` delivers its result."""
+    def given_effect(
+        self,
+        cls: type,
+        key: Key,
+        effect: Effect[Any],
+        effect_key: str,
+        *,
+        gave_up: GaveUp | None = None,
+    ) -> None:
+        """Give an actor a pending effect; `finish` delivers its result. With `gave_up`, it has been
+        abandoned or cancelled, and `advance()` delivers that."""
         id, body = self.app.encode(effect)
         version = message_version(type(effect))
         pending = PendingEffect(effect_key, id, version, body, self.time_ns, NEVER_NS)
-        self._set_timer(cls, key, NEVER_NS, EFFECT, encode_body(pending))
+        if gave_up is not None:
+            pending.give_up_ns = CANCELLED_NS if isinstance(gave_up, Cancelled) else self.time_ns
+            pending.phase, pending.attempts = Phase.PAUSED, gave_up.attempts
+            pending.last_error = gave_up.last_error
+        due_ns = max(pending.give_up_ns, self.time_ns)
+        self._set_timer(cls, key, due_ns, EFFECT, encode_body(pending))
 
     def given_position(self, index: int, ordinal: int, *, caller: str = "") -> None:
         """Run the next command at this position, which determines `context.rng` and timer ids."""

@@ -5,14 +5,15 @@ The test is run before it is offered, and gets a comment if it does not reproduc
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
-from attrs import define, field
+from attrs import define, evolve, field
 
-from ...actors.effect import GaveUp
+from ...actors.effect import Cancelled, GaveUp
 from ...actors.machine.machine import Machine
 from ...actors.machine.requests.system import DECODERS
-from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, decode_effect
+from ...actors.machine_state.pending_effects import CANCELLED_NS, Outcome, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, Status
 from ...actors.protocol.system_requests import REQUESTS, SYSTEM, FinishEffect
@@ -42,7 +43,10 @@ class Reproduction:
     actors: Sequence[Actor]
     _source: Source = field(factory=Source, init=False)
     _given: list[str] = field(factory=list[str], init=False)
-    _action: str = field(default="", init=False)
+    _timer: Timer | None = field(default=None, init=False)
+    """The timer or the effect that the step concerns, which is gone afterwards."""
+    _reported: Outcome | None = field(default=None, init=False)
+    """The result that a worker reports in the step."""
     _caller: str = field(default="", init=False)
     _before: dict[Actor, bytes] = field(factory=dict[Actor, bytes], init=False)
     _asserts: list[str] = field(factory=list[str], init=False)
@@ -58,12 +62,12 @@ class Reproduction:
         for actor in self.actors:
             if (instance := self._instance(actor)) is not None:
                 self._given.append(f"scenario.given({self._key(actor)}, {source.of(instance)})")
-        # A timer or an effect is gone after its step.
-        fired = self.machine.fired if self.entry.kind == EntryKind.TIME else []
-        if self.ordinal < len(fired):
-            self._action = self._timer(fired[self.ordinal])
-        elif self.entry.kind == EntryKind.COMMANDS:
-            self._action = self._reported_result()
+        if self.entry.kind == EntryKind.COMMANDS:
+            self._note_report()
+        elif self.entry.kind == EntryKind.TIME and self.ordinal < len(self.machine.fired):
+            # An earlier timer of the entry may have cancelled this effect.
+            fired = self.machine.fired[self.ordinal]
+            self._timer = self.machine.state.timers.by_id.get(fired.id, fired)
 
     def after(self) -> None:
         """Record the actors that changed."""
@@ -78,11 +82,8 @@ class Reproduction:
 
     def source(self, step: Step | None) -> str:
         """The test. It sets the position and the seed only if the step depends on them."""
-        if step is not None and step.via == Via.RETURNED_POST:
-            self._refuse("A test cannot begin with a returned post.")
-        elif step is not None and not self._action:
-            self._action = self._command(step)
-        if self._refusal or step is None or not self._action:
+        action = "" if step is None or self._refusal else self._action(step)
+        if step is None or not action:
             raise OperatorError(
                 self._refusal or "This step runs no handler that a test could call."
             )
@@ -94,7 +95,7 @@ class Reproduction:
         position = f"scenario.given_position({self.entry.index}, {self.ordinal}{caller})"
         rest = [
             "# What happened in the log. Change it to what should have happened.",
-            *self._outcome(step),
+            *self._outcome(step, action),
             *self._asserts,
         ]
         name, text = f"test_step_{self.entry.index}_{self.ordinal}", ""
@@ -112,8 +113,8 @@ class Reproduction:
         command = f"leftfold replay DIR --to {self.entry.index}.{self.ordinal} --pdb"
         self._refusal = f"{reason} Debug the step in place instead: {command}"
 
-    def _outcome(self, step: Step) -> list[str]:
-        source, action = self._source, self._action
+    def _outcome(self, step: Step, action: str) -> list[str]:
+        source = self._source
         if step.status == Status.FAILED.name:
             return ["# The handler raised, so this test fails until that is fixed.", action]
         if not action.startswith("scenario.ask"):
@@ -128,53 +129,63 @@ class Reproduction:
         raised = source.name(*error or ("leftfold.testing", "CommandFailed"))
         return [f"with {source.module('pytest')}.raises({raised}):", f"    {action}"]
 
+    def _action(self, step: Step) -> str:
+        """The call that takes the step; empty if it reached no handler."""
+        if step.via == Via.RETURNED_POST:
+            self._refuse("A test cannot begin with a returned post.")
+            return ""
+        if step.via not in (Via.EFFECT, Via.TIMER, Via.SCHEDULE):
+            return self._command(step)
+        assert self._timer is not None
+        return self._result(self._timer) if step.via == Via.EFFECT else self._fire(self._timer)
+
     def _command(self, step: Step) -> str:
         source, route = self._source, step.route
         if route is None or route.method.kind != "handler" or step.status == DUPLICATE:
             return ""
         try:
             message = self.machine.app.decode(step.message_id, step.body, step.version)
-            key = self._key((route.actor.id, step.key))
+            key = self.machine.app.decode_key(route.actor.id, step.key)
         except Exception:  # noqa: BLE001 - the machine refused it too
             return ""
         self._caller = step.caller or ""
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
-        return f"scenario.ask({key}, {source.of(message)}{caller})"
+        return f"scenario.ask({source.of(key)}, {source.of(message)}{caller})"
 
-    def _reported_result(self) -> str:
-        """The action for a worker's report of an effect's result; empty for any other command."""
-        app, timers = self.machine.app, self.machine.state.timers
+    def _note_report(self) -> None:
         _, tag, slot = list(slots_of(memoryview(self.entry.body)))[self.ordinal]
         *_, key_bytes, version = COMMAND.unpack_from(slot)
         if tag != SYSTEM or REQUESTS.get(version) is not FinishEffect:
-            return ""
-        try:
+            return
+        timers = self.machine.state.timers
+        with suppress(ValueError, RecursionError):  # The machine refuses a malformed request too.
             request: FinishEffect = DECODERS[version](bytes(slot[COMMAND.size + key_bytes :]))
-            timer, result = timers.by_id[timers.effects.by_key[request.key]], request.outcome
-            return self._finish(timer, app.decode(result.message_id, result.body, result.version))
-        except Exception:  # noqa: BLE001 - the machine refused it too
-            return ""
+            if (id := timers.effects.by_key.get(request.key)) is not None:
+                self._timer, self._reported = timers.by_id[id], request.outcome
 
-    def _timer(self, timer: Timer) -> str:
-        if timer.message_id != EFFECT:
-            message = self._source.of(self.machine.app.decode(timer.message_id, timer.body))
-            key = self._key((timer.actor_type, timer.key))
-            self._given.append(f"scenario.given_timer({key}, {message})")
-            return "scenario.advance()"
+    def _fire(self, timer: Timer) -> str:
+        message = self._source.of(self.machine.app.decode(timer.message_id, timer.body))
+        key = self._key((timer.actor_type, timer.key))
+        self._given.append(f"scenario.given_timer({key}, {message})")
+        return "scenario.advance()"
+
+    def _result(self, timer: Timer) -> str:
+        """A result that was parked or dropped is kept in its effect until it runs again."""
+        source, actor = self._source, (timer.actor_type, timer.key)
         effect = decode_effect(timer.body)
-        has_expired = effect.give_up_ns <= self.entry.time_ns and effect.give_up_ns != CANCELLED_NS
-        return self._finish(timer, GaveUp()) if has_expired else ""
-
-    def _finish(self, timer: Timer, result: object) -> str:
-        source, effect, actor = (
-            self._source,
-            decode_effect(timer.body),
-            (timer.actor_type, timer.key),
-        )
-        message = self.machine.app.decode_effect(timer.actor_type, effect)[0]
-        arguments = self._class(actor), self._key(actor), source.of(message), source.of(effect.key)
+        effect = evolve(effect, outcome=self._reported or effect.outcome)
+        message, result = self.machine.app.decode_effect(timer.actor_type, effect)
+        arguments = [self._class(actor), self._key(actor), *map(source.of, (message, effect.key))]
+        if effect.outcome is not None:
+            action = f"scenario.finish(scenario.effects[0], {source.of(result)})"
+        elif effect.give_up_ns <= self.entry.time_ns:
+            cls = Cancelled if effect.give_up_ns == CANCELLED_NS else GaveUp
+            arguments.append(f"gave_up={source.of(cls('', effect.attempts, effect.last_error))}")
+            action = "scenario.advance()"
+        else:
+            return ""  # An operator has skipped the end of a pause or of a lease.
         self._given.append(f"scenario.given_effect({', '.join(arguments)})")
-        return f"scenario.finish(scenario.effects[0], {source.of(result)})"
+        return action
 
     def _instance(self, actor: Actor) -> Any:
         return self.machine.state.actors[actor[0]].get(actor[1])

@@ -6,6 +6,7 @@ from typing import Any
 from leftfold import (
     Actor,
     App,
+    Cancelled,
     Effect,
     GaveUp,
     Rejected,
@@ -18,7 +19,7 @@ from leftfold import (
     timer,
 )
 
-REJECT, FAIL = -1, -2
+REJECT, FAIL, CANCELLED = -1, -2, -3
 
 
 @event
@@ -70,9 +71,15 @@ class Counter(Actor[str]):
     def fetch(self) -> None:
         self.context.start(Fetch("rates"))
 
+    @command
+    def fetch_and_cancel(self) -> None:
+        self.context.cancel_effect(self.context.start(Fetch("rates")))
+
     @on_result
     def fetched(self, effect: Fetch, result: int | GaveUp) -> None:
-        self._count(result if isinstance(result, int) else 0)
+        if isinstance(result, GaveUp):
+            result = CANCELLED if isinstance(result, Cancelled) else result.attempts
+        self._count(result)
 
     @command
     def forward(self, cluster: str, n: int) -> None:

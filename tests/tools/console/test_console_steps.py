@@ -7,7 +7,8 @@ from processes.console_server import Refused, console, save_log
 from samples.arrivals_log import NAME, STEPS, arrivals_log
 
 from leftfold.actors.machine.change_log import OBSERVED_MAX
-from leftfold.testing import Folded
+from leftfold.actors.protocol import system_requests as requests
+from leftfold.testing import CommandFailed, Folded
 
 
 @pytest.fixture(scope="module")
@@ -84,6 +85,43 @@ def test_neither_a_returned_post_nor_a_repeat_is_offered_as_a_test(running):
         running.api("pytest", step=number_of("returned_post", "Counter.add", "REJECTED"))
     with pytest.raises(Refused, match="runs no handler"):
         running.api("pytest", step=number_of("idempotency_key", "Counter.add", "DUPLICATE"))
+
+
+@pytest.mark.campaign
+@pytest.mark.filterwarnings("ignore:W202")
+def test_a_result_is_reproduced_when_it_runs_again_or_no_worker_reported_it(tmp_path):
+    fold = Folded(arrivals.app)
+    counter = fold.at(arrivals.Counter, "a")
+    counter.fetch()
+    fold.finish(fold.effects[0], arrivals.REJECT)
+    fold.retry_dropped()
+    counter.fetch_and_cancel()
+    fold.advance()
+    counter.fetch()
+    (key,) = fold.machine.state.timers.effects.by_key
+    fold.ask_system(requests.LeaseEffect(key))
+    fold.ask_system(requests.FailEffect(key, 1, "no route", permanent=True))
+    fold.advance()
+    counter.fetch()
+    with pytest.raises(CommandFailed):
+        fold.finish(fold.effects[0], arrivals.FAIL)
+    fold.ask_system(requests.RetryParked(None))
+    with pytest.raises(CommandFailed):
+        fold.advance()
+
+    with console(save_log(fold, NAME, tmp_path / "data")) as running:
+        rows = running.api("steps", at=running.indexed()["steps"])["rows"][::-1]
+        results = [row["step"] for row in rows if row["via"] == "effect"]
+        sources = [running.api("pytest", step=step)["source"] for step in results]
+
+    expected = [
+        *["effects[0], -1)"] * 2,
+        "gave_up=Cancelled())",
+        'gave_up=GaveUp(attempts=1, last_error="no route"))',
+        *["effects[0], -2)"] * 2,
+    ]
+    for source, text in zip(sources, expected, strict=True):
+        assert text in source and "does not reproduce" not in source
 
 
 @pytest.mark.campaign
