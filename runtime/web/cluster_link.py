@@ -17,6 +17,7 @@ from ..client.codec import ATTEMPT_S, CONNECT_S
 from ..client.credentials import Credentials
 from ..client.liveness import Liveness
 from ..client.reconnect import Address, Addresses
+from ..client.session import why
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
 
@@ -114,7 +115,7 @@ class ClusterLink:
     credentials: Credentials
     listener: ClusterListener
     disconnect_reason: str = field(default="it has not been reached yet", init=False)
-    """Why there is no connection."""
+    """Why there is no connection, or why its replica refuses requests."""
     _connection: _Connection | None = field(default=None, init=False)
     _liveness: Liveness = field(factory=Liveness, init=False)
     _waiting: bool = field(default=False, init=False)
@@ -229,6 +230,7 @@ class ClusterLink:
         if not isinstance(decision, failover.Retry):
             connection.leave(decision)
             return True
+        self.disconnect_reason = why(refused)
         now_s = asyncio.get_running_loop().time()
         if now_s >= connection.retry_at_s:
             connection.retries += 1

@@ -49,6 +49,7 @@ POLL_DELAY_S = 0.002
 """From a reply or an event to the poll. The poll wakes the replica's processes, which on a small
 machine would take the CPU from the proxy or browser that is about to read that reply. uvloop
 may run a timer up to a millisecond early."""
+ANSWERS = SlotType.REPLY, SlotType.ANSWER
 UNREADABLE = b"the web server cannot decode the reply: restart it with the active build of the app"
 
 
@@ -71,6 +72,9 @@ class WebServer:
         self.presence = Presence(self.calls, config.grace_s)
         self.welcome: frames.Welcome | None = None
         """From the last connection to the cluster."""
+        self._has_leader = False
+        """Whether a request was answered on this connection. A follower accepts the connection too,
+        so pages are not welcomed before that."""
         self.caught_up = asyncio.Event()
         """Set once the events that the cluster has retained are here. Browsers wait for it: to one
         that subscribes from now on they would look new."""
@@ -118,7 +122,7 @@ class WebServer:
             earlier.refuse("This session continues in another connection.")
         self.browsers[connection.address] = connection
         self.presence.connect(connection.owner)
-        if not self.link.connected:
+        if not self._has_leader:
             connection.send_text(Lost(self.link.disconnect_reason))
         elif self.caught_up.is_set():
             self._send_welcome(connection)
@@ -220,9 +224,7 @@ class WebServer:
         self.live.restart()
         self.calls.send_all()
         self.feed.reconnected()
-        self.poll_soon()
-        if self.caught_up.is_set():
-            self._welcome_all()
+        self.poll_soon()  # Its answer shows that this replica is the leader.
 
     def _caught_up(self) -> None:
         if not self.caught_up.is_set():
@@ -230,8 +232,9 @@ class WebServer:
             self._welcome_all()
 
     def _welcome_all(self) -> None:
-        for connection in [*self.browsers.values()]:
-            self._send_welcome(connection)
+        if self._has_leader and self.caught_up.is_set():
+            for connection in [*self.browsers.values()]:
+                self._send_welcome(connection)
 
     def _send_welcome(self, connection: BrowserConnection) -> None:
         assert self.welcome is not None
@@ -240,10 +243,12 @@ class WebServer:
         connection.send_text(Welcome(self.cluster, *limits, schema, caller))
 
     def cluster_lost(self, reason: str) -> None:
-        """There is no connection to the cluster."""
+        """There is no connection to the cluster. Pages hear of it once for each outage."""
         self.writable.set()
-        for connection in [*self.browsers.values()]:
-            connection.send_text(Lost(reason))
+        if self._has_leader:
+            self._has_leader = False
+            for connection in [*self.browsers.values()]:
+                connection.send_text(Lost(reason))
 
     def cluster_writable(self, writable: bool) -> None:
         """Read browsers only while the cluster accepts more requests."""
@@ -254,6 +259,9 @@ class WebServer:
 
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
         """Pass each frame on to its recipient."""
+        if not self._has_leader and any(kind in ANSWERS for kind, _ in received):
+            self._has_leader = True
+            self._welcome_all()
         # The batch is flushed as soon as it is complete: waiting for the loop would add latency.
         self._is_flush_due = True
         try:

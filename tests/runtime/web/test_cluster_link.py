@@ -2,9 +2,12 @@
 
 import asyncio
 
+import pytest
 import uvloop
+from aiohttp import ClientSession
 from harnesses.scripted_replicas import ScriptedCluster
 
+from leftfold.actors import exchange
 from leftfold.actors.ledger import app
 from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.runtime.client.credentials import Credentials
@@ -12,6 +15,8 @@ from leftfold.runtime.client.reconnect import Addresses
 from leftfold.runtime.client.session import NOT_READY
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.cluster_link import ClusterLink
+from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.process import WebServer
 
 
 class Browser:
@@ -71,3 +76,49 @@ def test_under_uvloop_a_request_on_a_just_closed_connection_is_dropped() -> None
 
     with ScriptedCluster(app, 1) as cluster:
         uvloop.run(run())
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_pages_hear_of_a_failover_once_and_wait_for_the_new_leader(count: int) -> None:
+    async def refusals(more: int) -> None:
+        def total() -> int:
+            return sum(len(replica.asked) for replica in cluster.replicas)
+
+        wanted = total() + more
+        while total() < wanted:
+            await asyncio.sleep(0.005)
+
+    async def open_page(http: ClientSession, port: int, session: str):
+        page = await http.ws_connect(f"http://127.0.0.1:{port}/leftfold")
+        await page.send_json({"type": "hello", "version": 1, "session": session * 32, "token": ""})
+        return page
+
+    async def heard(page) -> str:
+        return (await page.receive_json())["type"]
+
+    async def run() -> None:
+        server = WebServer(WebConfig(app="", connect=cluster.text, port=0), exchange.app)
+        port = asyncio.get_running_loop().create_future()
+        running = asyncio.create_task(server.run(lambda _, at, __: port.set_result(at)))
+        async with asyncio.timeout(30), ClientSession() as http:
+            await server.caught_up.wait()
+            early = await open_page(http, await port, "1")
+            assert await heard(early) == "welcome"
+
+            cluster.leader = None
+            cluster.replicas[0].hang_up()
+            assert await heard(early) == "lost"
+            await refusals(2)
+            late = await open_page(http, await port, "2")
+            assert await heard(late) == "lost"
+            await refusals(2)
+            cluster.leader = cluster.replicas[-1]
+
+            for page in (early, late):
+                assert await heard(page) == "welcome"
+                await page.send_json({"type": "sync", "index": 0})
+                assert await heard(page) == "synced"
+        running.cancel()
+
+    with ScriptedCluster(exchange.app, count) as cluster:
+        asyncio.run(run())
