@@ -40,6 +40,16 @@ def position_of(slot: bytes) -> Position:
     return index, ordinal, number
 
 
+def _slots_before(run: bytes, position: Position) -> list[bytes]:
+    """The padded slots at the start of a run that precede a position."""
+    slots, at = list[bytes](), 0
+    while at < len(run) and position_of(run[at : at + EVENT.size]) < position:
+        end = at + ((EVENT.unpack_from(run, at)[0] + 7) & ~7)
+        slots.append(run[at:end])
+        at = end
+    return slots
+
+
 class RetainedEvents:
     """The retained EVENT slots, oldest first. They are stored in C, which produces most of them."""
 
@@ -96,20 +106,29 @@ class RetainedEvents:
         after = (after_index, ordinal, number)
         from_now = bool(flags & SUBSCRIBE_FROM_NOW)
         run, count, partial = b"", 0, False
-        floor, owned = self.floor, None
+        floor, last_withheld, owned = self.floor, self.floor, None
         if not from_now:
             if actors is not None and wanted is not None:
                 if self._unguarded is None or self._unguarded.actors is not actors:
                     self._unguarded = UnguardedEvents(actors, self.kept)
-                floor = max(floor, self._unguarded.floor(actor))
+                last_withheld = max(floor, self._unguarded.floor(actor))
                 owned = self._unguarded.owned_keys(caller) or None
             run, count, partial = self.kept.after(
                 *max(after, floor), actor, key, ANSWER_BYTES_MAX, wanted, owned
             )
+            if max(after, floor) < last_withheld:
+                # The subscriber will resume after that event, so it first gets the others.
+                if earlier := _slots_before(run, last_withheld):
+                    run, count, partial = b"".join(earlier), len(earlier), True
+                else:
+                    floor = last_withheld
         head = SUBSCRIBED.pack(
             SUBSCRIBED.size, SUBSCRIBED_TYPE, partial, session, request, index, len(run), count
         )
         if from_now or after >= floor:
             return head + run
-        lost = EVENTS_LOST.pack(EVENTS_LOST.size, EVENTS_LOST_TYPE, 0, session, request, *floor)
+        is_withheld = after >= self.floor
+        lost = EVENTS_LOST.pack(
+            EVENTS_LOST.size, EVENTS_LOST_TYPE, is_withheld, session, request, *floor
+        )
         return lost + head + run

@@ -32,13 +32,13 @@ class UnguardedEvents:
                 self._floors[id] = kept.last_public(id)
 
     def floor(self, actor_type: int) -> Position:
-        """The position up to which the events of this type (0: of any) count as lost."""
+        """The position of the last event of this type (0: of any) that counts as lost."""
         floors = (floor for id, floor in self._floors.items() if actor_type in (0, id))
         return max(floors, default=(0, 0, 0))
 
     def owned_keys(self, caller: bytes) -> dict[int, bytes | None]:
-        """For each class with "owner", the key of the caller's actor; None if there can be none."""
-        keys: dict[int, bytes | None] = dict.fromkeys(self._owned)
+        """For each guarded class, the key whose public events the caller gets; None for no key."""
+        keys: dict[int, bytes | None] = dict.fromkeys((*self._owned, *self._floors))
         for id, kind in self._owned.items() if caller else ():
             with suppress(ValueError, OverflowError):
                 if str(key := kind(name := caller.decode())) == name:

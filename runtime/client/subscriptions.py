@@ -58,6 +58,10 @@ class Subscription:
     all_private: bool = False
     named: Named | None = None
     """Set until the cluster has reported all of its ids."""
+    floor: Position = BEFORE_ALL
+    """What OLDEST_RETAINED stands for, according to the cluster."""
+    began_index: int = 0
+    """If it began at OLDEST_RETAINED, the log index at that time."""
 
     def wants(self, event: frames.EventFrame) -> bool:
         """Whether the event matches the filter and is not queued yet."""
@@ -220,7 +224,8 @@ class Subscriptions:
             subscription.position = (frame.index, END_OF_INDEX, END_OF_INDEX)
             self.starting.discard(subscription.number)
         elif subscription.position is OLDEST_RETAINED:
-            subscription.position = BEFORE_ALL  # Events that are dropped from now on are a loss.
+            # Events that are dropped from now on are a loss.
+            subscription.position, subscription.began_index = subscription.floor, frame.index
         self._retaining_part = frame.partial
         if frame.partial and not frame.count:
             self._fall_behind(subscription)
@@ -244,8 +249,8 @@ class Subscriptions:
         if subscription is None:
             return
         if subscription.position is OLDEST_RETAINED:
-            subscription.position = frame.floor  # The retained events follow.
-        else:
+            subscription.floor = frame.floor  # The retained events follow.
+        elif not (frame.is_withheld and frame.floor[0] <= subscription.began_index):
             self._fail(subscription, EventsLost(frame.floor))
 
     def _fail(self, subscription: Subscription, error: Exception) -> None:

@@ -179,6 +179,8 @@ class Lost:
     session: bytes
     request: int
     floor: Position
+    is_withheld: bool = False
+    """Whether they are all kept, but a guard that an upgrade has added withholds them."""
 
 
 @define
@@ -279,7 +281,7 @@ def decode(frame: bytes) -> Frame:
             return Subscribed(session, request, index, size, count, bool(tag & 1))
         case SlotType.EVENTS_LOST:
             _, _, _, session, request, *floor = EVENTS_LOST.unpack_from(frame)
-            return Lost(session, request, (floor[0], floor[1], floor[2]))
+            return Lost(session, request, (floor[0], floor[1], floor[2]), bool(tag & 1))
         case SlotType.REFUSED:
             _, _, _, session, request = REFUSED.unpack_from(frame)
             hint = frame[REFUSED.size :].decode(errors="replace")
