@@ -146,6 +146,20 @@ class Session(Actor[str]):
         self.log_out("The session has ended")
         self._reset()
 
+    @command(frees=True)
+    def forget_sent(self, older_than: timedelta = timedelta(0)) -> int:
+        """Drop the kept messages that are at least this old, and return how many there were.
+
+        The member stays logged on, and both sequences continue. A resend skips these messages, so
+        a member that has not received them never will.
+        """
+        fix, count = self.fix, len(self.fix.kept)
+        cutoff_ns = self.context.time_ns - older_than // timedelta(microseconds=1) * 1_000
+        for number in [number for number, kept in fix.kept.items() if kept[2] <= cutoff_ns]:
+            del fix.kept[number]
+            fix.forgotten = number
+        return count - len(fix.kept)
+
     def connected(self) -> None:
         """Override this to act after a logon. Raising `Rejected` refuses the logon."""
 

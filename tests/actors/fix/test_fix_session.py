@@ -1,5 +1,6 @@
 """A session as its app and its member see it, in `Folded`."""
 
+from datetime import timedelta
 from decimal import Decimal
 
 import fix_quiet
@@ -96,6 +97,39 @@ def test_only_so_many_messages_are_kept(fold, monkeypatch):
     bank.log_on()
 
     assert ids(bank.receive()) == [*"de"]
+
+
+def test_old_messages_are_forgotten_and_a_resend_skips_them(fold):
+    bank, desk = member(fold), fold.at(Member, "BANK")
+    bank.disconnect()
+    for id in "abc":
+        desk.order(NewOrder(client_id=id))
+        fold.advance(timedelta(days=1))
+
+    assert [desk.forget_sent(timedelta(days=days)) for days in (4, 2, 2)] == [0, 2, 0]
+    bank.log_on()
+
+    assert ids(bank.receive()) == ["c"]
+
+
+def test_forgetting_every_message_keeps_the_member_logged_on(fold):
+    bank = member(fold)
+    bank.send(NewOrder(client_id="a"))
+
+    assert fold.at(Member, "BANK").forget_sent() == 1
+    assert not fold.actor(Member, "BANK").fix.kept
+    bank.send(NewOrder(client_id="b"))
+
+    assert ids(bank.receive()) == ["a", "b"]
+
+
+def test_a_session_that_keeps_the_most_messages_forgets_them_in_one_command():
+    fold = Folded(app)
+    member(fold).disconnect()
+    state = fold.actor(Member, "BANK").fix
+    state.kept.update(dict.fromkeys(range(2, Member.kept_max + 2), ("8", "", 0)))
+
+    assert fold.at(Member, "BANK").forget_sent() == Member.kept_max
 
 
 def test_dropping_a_message_takes_one_step_however_many_numbers_came_before(monkeypatch):

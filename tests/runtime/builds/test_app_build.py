@@ -120,7 +120,7 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "590bbec48e90037e",
-    "fix": "afd0c3819fb49a7c",
+    "fix": "d12279d414ed9b64",
     "fx": "43a0537589cf2a34",
 }
 
