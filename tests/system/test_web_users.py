@@ -335,3 +335,11 @@ def test_guests_share_no_idempotency_keys(directory, running):
         assert [knock("b", "2")[0], knock("", "1")[0]] == [200, 200]
         headers = {"Idempotency-Key": "1"}
         assert call(web, "visitor", "/ask/Door/front/knock", {}, **headers)[0] == 422
+
+
+def test_a_group_of_guests_is_charged_for_the_actors_that_it_addresses(server):
+    def knock(group, door):
+        return call(server, "guest", f"/ask/Door/{door}/knock", {}, Group=group)[0]
+
+    assert [knock("builders", door) for door in "123451"] == [200] * 4 + [429, 200]
+    assert knock("others", "5") == 200
