@@ -10,6 +10,7 @@ import sys
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
+from zlib import crc32
 
 from .code_hash import INSTALLED, OWN
 
@@ -63,8 +64,20 @@ def _zone_files() -> str:
 
     for folder in TZPATH:
         with suppress(OSError), Path(folder, "tzdata.zi").open(errors="replace") as file:
-            return file.readline().removeprefix("# version").strip()
+            if release := re.fullmatch(r"# version (\d\S*)\s*", file.readline()):
+                return release[1]
+        if checksum := _checksum_of_zones(Path(folder)):
+            return f"{checksum:08x}"
     return _installed().get("tzdata", ("missing",))[0]
+
+
+def _checksum_of_zones(folder: Path) -> int:
+    """For a system that does not name its release; 0 if the folder has no zones."""
+    checksum = 0
+    for path in sorted(folder.rglob("[A-Z]*")):
+        with suppress(OSError):
+            checksum = crc32(path.read_bytes(), checksum)
+    return checksum
 
 
 def _normalized(name: str) -> str:
