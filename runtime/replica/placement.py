@@ -23,6 +23,10 @@ briefly. Its processes also stay together with large batches, if most of their t
 And while its logic keeps a core busy, the other three leave that core, or they would take a tenth
 of its time.
 
+Logic gets that core much earlier if everything else, clients included, fits on the others. Clients
+that send at their own pace keep batches small until a backlog has formed, so by batch size alone the
+four would crowd one core, fall behind, spread out, catch up and crowd it again.
+
 With `shared`, no process spins if the other replicas run on the same machine: there twelve
 processes keep two cores awake, and spinning would take time from the others. Without it a single
 command takes 0.84 times as long, and its p99 is half.
@@ -39,14 +43,15 @@ import contextlib
 import os
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from operator import sub
 from pathlib import Path
 
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ...shm import Counters, request_slice
 from ..errors import OperatorError
-from .config import ReplicaConfig
+from .config import NS_PER_S, ReplicaConfig
 from .host_address import is_loopback
 from .topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 
@@ -66,7 +71,15 @@ BATCH_BYTES_MAX = 8192
 """Batches count as small up to this many bytes in one write of the journal."""
 BUSY_SHARE = 0.8
 """A process that runs for this share of the time keeps a core busy."""
+LOADED_SHARE = 0.3
+"""If logic runs for this share of the time, the four together need more than half of a core, and
+commands begin to queue for it."""
+LONE_BATCH_BYTES_MAX = 256
+"""Batches up to this size hold a command or two, so a second core would have nothing to overlap."""
+LOADED_POLLS = 3
+"""Logic keeps its core for this many polls after it was last seen to be loaded."""
 CGROUPS = Path("/sys/fs/cgroup")
+CORE_TIMES = Path("/proc/stat")
 QUIET_POLLS = 2
 """The three processes share a core after batches were small for this many polls in a row."""
 
@@ -125,6 +138,39 @@ def cpu_time_ns(pid: int) -> int:
     return 0
 
 
+def spare_time_ns(cores: Collection[int]) -> int:
+    """Return how long these cores have been idle or run work of low priority, such as a snapshot's;
+    0 if the kernel does not report it."""
+    names, ticks = {f"cpu{core}" for core in cores}, 0
+    with contextlib.suppress(OSError, ValueError):
+        for name, *times in map(str.split, CORE_TIMES.read_text().splitlines()):
+            if name in names:
+                _, nice, _, idle, waiting_for_disk = map(int, times[:5])
+                ticks += nice + idle + waiting_for_disk
+    return ticks * NS_PER_S // os.sysconf("SC_CLK_TCK")
+
+
+@frozen
+class Traffic:
+    """What gateway and journal have handled since the last check."""
+
+    bytes_in: int
+    turns: int
+    bytes: int
+    batches: int
+
+    @property
+    def is_small(self) -> bool:
+        return (
+            self.bytes_in <= ITERATION_BYTES_MAX * self.turns
+            and self.bytes <= BATCH_BYTES_MAX * self.batches
+        )
+
+    @property
+    def is_concurrent(self) -> bool:
+        return self.bytes > LONE_BATCH_BYTES_MAX * self.batches
+
+
 @define
 class Placement:
     """Assigns the four processes of a replica to cores. The supervisor uses it."""
@@ -140,9 +186,10 @@ class Placement:
     together: bool = field(default=False, init=False)
     logic_alone: bool = field(default=False, init=False)
     _times_ns: tuple[int, ...] = field(default=(), init=False)
-    """The clock, and the CPU time of gateway and logic, at the last check."""
-    _seen: dict[str, int] = field(factory=dict[str, int], init=False)
+    """The clock, the CPU time of gateway and logic, and the spare time, at the last check."""
+    _seen: tuple[int, ...] = field(default=(0, 0, 0, 0), init=False)
     _quiet: int = field(default=0, init=False)
+    _loaded: int = field(default=0, init=False)
 
     @classmethod
     def of(cls, name: str, replica_id: int, *, local: bool = False) -> "Placement":
@@ -156,8 +203,8 @@ class Placement:
         self.pids = dict(pids)
         self.together = self.logic_alone = False
         self._times_ns = ()
-        self._quiet = 0
-        self._seen = {}
+        self._quiet = self._loaded = 0
+        self._seen = (0, 0, 0, 0)
         for pid in pids.values():
             request_slice(pid, SLICE_NS)
         if self.profile == DEDICATED:
@@ -179,14 +226,18 @@ class Placement:
         if cores != self.cores:  # A container can get different cores while it runs.
             self.cores = cores
             self._bring_together() if self.together else self._spread_out()
-        small = self._batches_are_small()
-        gateway_share, logic_share = self._shares(enabled=self.local and small is not None)
-        if small is None:
+        traffic = self._traffic()
+        if not traffic.bytes_in and not traffic.batches:
+            self._times_ns = ()
             return
-        small = small or gateway_share > 2 * logic_share
+        gateway_share, logic_share, spare_share = self._shares()
+        rest_fits = len(cores) - spare_share - logic_share <= BUSY_SHARE * (len(cores) - 1)
+        is_loaded = logic_share >= LOADED_SHARE and rest_fits and traffic.is_concurrent
+        self._loaded = LOADED_POLLS if is_loaded else max(0, self._loaded - 1)
+        small = traffic.is_small or gateway_share > 2 * logic_share
         self._quiet = self._quiet + 1 if small else 0
-        together = self._quiet >= QUIET_POLLS or (small and self.together)
-        alone = not together and logic_share >= BUSY_SHARE
+        together = not self._loaded and (self._quiet >= QUIET_POLLS or (small and self.together))
+        alone = not together and (self._loaded > 0 or logic_share >= BUSY_SHARE)
         if (together, alone) != (self.together, self.logic_alone):
             self.together, self.logic_alone = together, alone
             self._bring_together() if together else self._spread_out()
@@ -198,36 +249,23 @@ class Placement:
         self.metrics = {}
         self.pids = {}
 
-    def _batches_are_small(self) -> bool | None:
-        """Return whether batches were small since the last check, or None if there were none."""
+    def _traffic(self) -> Traffic:
         gateway, journal = self.metrics[GATEWAY].counters, self.metrics[JOURNAL].counters
-        now = {
-            "bytes_in": gateway["bytes_in"].value,
-            "turns": gateway["turns"].value,
-            "bytes": journal["bytes"].value,
-            "batches": journal["batches"].value,
-        }
-        since = {name: value - self._seen.get(name, 0) for name, value in now.items()}
-        self._seen = now
-        if not since["bytes_in"] and not since["batches"]:
-            return None
-        return (
-            since["bytes_in"] <= ITERATION_BYTES_MAX * since["turns"]
-            and since["bytes"] <= BATCH_BYTES_MAX * since["batches"]
-        )
+        counters = gateway["bytes_in"], gateway["turns"], journal["bytes"], journal["batches"]
+        before, self._seen = self._seen, tuple(counter.value for counter in counters)
+        return Traffic(*map(sub, self._seen, before))
 
-    def _shares(self, *, enabled: bool) -> tuple[float, float]:
-        """Return the shares of the time since the last check in which gateway and logic ran."""
-        before, self._times_ns = self._times_ns, ()
-        if enabled:
-            pids = self.pids[GATEWAY], self.pids[LOGIC]
-            self._times_ns = time.monotonic_ns(), *map(cpu_time_ns, pids)
-        if not enabled or not before:
-            return 0, 0
-        elapsed, gateway, logic = (
-            now - previous for now, previous in zip(self._times_ns, before, strict=True)
-        )
-        return gateway / elapsed, logic / elapsed
+    def _shares(self) -> tuple[float, float, float]:
+        """Return how many cores gateway and logic have used since the last check, and how many were
+        spare. Only a local replica measures this."""
+        if not self.local:
+            return 0, 0, 0
+        before, pids = self._times_ns, (self.pids[GATEWAY], self.pids[LOGIC])
+        self._times_ns = time.monotonic_ns(), *map(cpu_time_ns, pids), spare_time_ns(self.cores)
+        if not before:
+            return 0, 0, 0
+        elapsed, gateway, logic, spare = map(sub, self._times_ns, before)
+        return gateway / elapsed, logic / elapsed, spare / elapsed
 
     def _bring_together(self) -> None:
         core = self.cores[self.replica_id % len(self.cores)]

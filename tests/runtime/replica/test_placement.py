@@ -23,6 +23,7 @@ from leftfold.runtime.replica.placement import (
     is_local,
     profile_for,
     quota_cores,
+    spare_time_ns,
     spin_ns,
 )
 from leftfold.runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
@@ -182,22 +183,57 @@ def test_a_containers_cpu_quota_counts_as_cores(tmp_path: Path) -> None:
         assert quota_cores(tmp_path) == cores
 
 
-@several_cores
-def test_with_local_clients_cpu_time_also_affects_placement(placed, counters_path, monkeypatch):
-    times_ns = dict.fromkeys(["clock", *placed.pids.values()], 0)
+def test_spare_time_is_idle_or_of_low_priority(tmp_path, monkeypatch):
+    times = tmp_path / "stat"
+    monkeypatch.setattr("leftfold.runtime.replica.placement.CORE_TIMES", times)
+    assert spare_time_ns([0]) == 0
+    times.write_text("cpu  9 9 9 9 9 9\ncpu0 9 9 9 9 9 9\ncpu1 1000 1 1000 20 300 1000\nctxt 5\n")
+    assert spare_time_ns([1]) == 321 * 10**9 // os.sysconf("SC_CLK_TCK")
+
+
+@pytest.fixture
+def cores_after(placed, counters_path, monkeypatch):
+    """Polls a local replica under a load, given in percent of a core, and returns its cores."""
+    times_ns = dict.fromkeys(["clock", CORES, *placed.pids.values()], 0)
     monkeypatch.setattr("leftfold.runtime.replica.placement.cpu_time_ns", times_ns.get)
+    monkeypatch.setattr("leftfold.runtime.replica.placement.spare_time_ns", times_ns.get)
     monkeypatch.setattr("time.monotonic_ns", lambda: times_ns["clock"])
     placed.local = True
 
-    def cores_after(gateway_percent, logic_percent):
-        for _ in range(3):
+    def poll(gateway, logic, *, spare=0, batch_bytes=45_000, polls=3):
+        for _ in range(polls):
             times_ns["clock"] += 100
-            times_ns[placed.pids[GATEWAY]] += gateway_percent
-            times_ns[placed.pids[LOGIC]] += logic_percent
-            record_load(counters_path, turns=10, turn_bytes=9_000, batches=2, batch_bytes=45_000)
+            times_ns[placed.pids[GATEWAY]] += gateway
+            times_ns[placed.pids[LOGIC]] += logic
+            times_ns[CORES] += spare and spare + 100 * (len(CORES) - 2)
+            record_load(
+                counters_path,
+                turns=10,
+                turn_bytes=batch_bytes // 5,
+                batches=2,
+                batch_bytes=batch_bytes,
+            )
             placed.poll()
         return [os.sched_getaffinity(placed.pids[name]) for name in PROCESSES]
 
+    return poll
+
+
+@several_cores
+def test_a_loaded_logic_gets_its_own_core_before_a_backlog_forms(cores_after):
+    together = [{CORES[1]}] * 4
+    assert cores_after(15, 20, spare=130, batch_bytes=3_000) == together
+    *others, logic = alone = cores_after(15, 60, spare=85, batch_bytes=5_000, polls=1)
+    assert len(logic) == 1 and others == [set(CORES) - logic] * 3
+    assert cores_after(15, 60, spare=85, batch_bytes=5_000, polls=20) == alone
+    assert cores_after(15, 20, spare=130, batch_bytes=3_000, polls=2) == alone, "a short lull"
+    assert cores_after(15, 20, spare=130, batch_bytes=3_000, polls=1) == together
+    assert cores_after(15, 60, batch_bytes=5_000) == together, "the clients need the other core"
+    assert cores_after(15, 60, spare=85, batch_bytes=150) == together, "one slow command at a time"
+
+
+@several_cores
+def test_with_local_clients_cpu_time_also_affects_placement(cores_after):
     *others, logic = cores_after(15, 90)
     assert len(logic) == 1
     assert others == [set(CORES) - logic] * 3
