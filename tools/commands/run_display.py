@@ -15,16 +15,15 @@ from attrs import Factory, define, field, frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
-from ...runtime.supervisor.stalls import message_name
 from ...runtime.supervisor.supervisor import read_status
-from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING, LogLines, time_text
+from ..replicas.event_text import messages_of
+from ..terminal.log_lines import ERROR, INFO, LogLines, time_text
 from ..terminal.progress_bar import Bar
 
 if TYPE_CHECKING:
     from ..terminal.console import PlainConsole
 
 PLAIN_PROGRESS_S = 1.0
-LOGGING_LEVELS = {"WARNING": WARNING, "ERROR": ERROR, "CRITICAL": ERROR}
 
 
 @frozen
@@ -53,16 +52,6 @@ PROGRESS = {
     "replaying": ProgressKind("Replaying", "applied", "last", "entries"),
     "snapshotting": ProgressKind("Writing the last snapshot", "bytes", "of", "MiB", MIB),
 }
-
-
-def _origin(record: dict[str, Any]) -> str:
-    """Where a handler's log record comes from, as in `(at 12.0, Account 'ann', for bob)`."""
-    parts = [f"at {record['position']}"]
-    if record["key"] is not None:
-        parts.append(f"{record['actor']} {record['key']!r}")
-    if record["caller"]:
-        parts.append(f"for {record['caller']}")
-    return f"({', '.join(parts)})"
 
 
 def _terminal() -> "PlainConsole | None":
@@ -107,58 +96,13 @@ class Display:
             self._progress(event, fields)
             return
         self.bar.remove()
-        match event:
-            case "starting":
-                self.recovery_began_s = None
-                if fields["generation"] > 1:
-                    self._print(f"Starting, generation {fields['generation']}.")
-            case "ready":
-                self._ready(fields)
-            case "died":
-                self._died(fields["process"], fields["status"])
-            case "overrun":
-                self._overrun(fields)
-            case "draining":
-                self._print(
-                    "Stopping: finishing the commands that were accepted. Press Ctrl-C again to "
-                    "stop immediately."
-                )
-            case "snapshot":
-                size, seconds = fields["bytes"] / MIB, fields["seconds"]
-                self._print(
-                    f"Snapshot of entry {fields['index']}: {size:.1f} MiB in {seconds:.1f} s."
-                )
-            case "stopped":
-                self._print("Stopped.")
-            case "warning":
-                self._print(fields["sentence"], WARNING)
-            case "notice":
-                self._print(fields["sentence"], NOTICE)
-            case "output" if "position" in fields:
-                level = LOGGING_LEVELS.get(fields["level"], INFO)
-                self._print(f"{fields['process']}: {fields['line']} {_origin(fields)}", level)
-            case "output":
-                self._print(f"{fields['process']}: {fields['line']}")
-            case "lost":
-                self._print(
-                    f"{fields['events']} messages were dropped: nobody was reading the output.",
-                    WARNING,
-                )
-            case "role":
-                leader = f"replica {fields['leader']} leads" if fields["leader"] else "no leader"
-                self._print(f"{fields['role'].capitalize()} in term {fields['term']}; {leader}.")
-            case "handler_failed":
-                from ...runtime.logic.failure_reports import traceback_text
-
-                self._print(traceback_text(fields, self.directory), WARNING)
-            case "quarantined":
-                self._quarantined(fields)
-            case "parked":
-                self._print(fields["error"], ERROR)
-            case "failed":
-                self._print(f"leftfold: {fields['error']}", ERROR)
-            case _:
-                self._print(f"{event} {json_module.dumps(fields, default=str)}")
+        if event == "ready":
+            self._ready(fields)
+            return
+        if event == "starting":
+            self.recovery_began_s = None
+        for message, level in messages_of(event, fields, self.directory):
+            self._print(message, level)
 
     def _print(self, message: str, level: int = INFO) -> None:
         if self.errors is None or not self.errors.is_terminal:
@@ -183,45 +127,6 @@ class Display:
         self.stdout.write_plain(
             f"{level}Ready on {host}:{port}{resp}, data in {self.directory}, "
             f"at index {fields['index']}{replayed} ({time_text(self.at_s)}; {pids}).\n"
-        )
-
-    def _died(self, process: str, status: int) -> None:
-        how = f"was killed by signal {-status}" if status < 0 else f"exited with code {status}"
-        self._print(f"The {process} process {how}; all four are restarting from the log.", WARNING)
-
-    def _overrun(self, fields: dict[str, Any]) -> None:
-        what = (
-            "A query"
-            if fields.get("query")
-            else f"The handler at {fields['index']}.{fields['ordinal']}"
-        )
-        self._print(
-            f"{what} ({message_name(fields)}) "
-            f"has been running for more than {fields['budget_ms']} ms. Its "
-            f"stack:\n{fields['stack'].rstrip()}",
-            WARNING,
-        )
-        if fields["replaying"]:
-            self._print(
-                "The log is being replayed, and no client is served until that finishes. If it "
-                "never does, stop the replica and start with --skip "
-                f"{fields['index']}.{fields['ordinal']} to skip the command.",
-                WARNING,
-            )
-
-    def _quarantined(self, fields: dict[str, Any]) -> None:
-        from ...runtime.logic.quarantine_reports import quarantine_lines
-
-        for message in quarantine_lines(fields, new=True):
-            self._print(message, WARNING)
-        if not fields["new"]:
-            self._print("Quarantined actors are back in service.", NOTICE)
-            return
-        newest = fields["newest"][0]
-        self._print(
-            "They refuse commands and keep their state; all other actors continue. To "
-            f"investigate: leftfold replay {self.directory} --to "
-            f"{newest['index']}.{newest['ordinal']} --pdb"
         )
 
     def _progress(self, event: str, fields: dict[str, Any]) -> None:

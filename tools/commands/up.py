@@ -30,6 +30,7 @@ from ...runtime.replica.identity import IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.configured_app import default_app
+from ..replicas.event_text import messages_of
 from ..replicas.fix_sidecar import fix_sidecar
 from ..replicas.local_cluster import (
     CLUSTER_NAME,
@@ -46,7 +47,7 @@ from ..replicas.local_cluster import (
 from ..replicas.web_sidecar import has_web_section, web_sidecar
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.console import stdout_console
-from ..terminal.log_lines import INFO, LogLines, time_text
+from ..terminal.log_lines import INFO, NOTICE, LogLines, time_text
 from ..terminal.option_ranges import Port, Seconds, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
@@ -228,8 +229,6 @@ class ClusterRunner:
                 resp = read_status(self.members.layout.replicas[id].directory).get("resp_port")
                 redis = f", for Redis clients at 127.0.0.1:{resp}" if resp else ""
                 self._announce(id, f"is ready at {host}:{port}{redis}")
-            case {"event": "warning" | "notice", "sentence": message}:
-                self._announce(id, message)
             case {"event": "accepted", "first": first, "last": last, "commands": count}:
                 self._announce(
                     id,
@@ -242,15 +241,15 @@ class ClusterRunner:
                 self._announce(
                     id, f"has been in one handler for {budget_ms} ms (stack in {output})"
                 )
-            case {"event": "quarantined"}:
-                from ...runtime.logic.quarantine_reports import quarantine_lines
-
-                for message in quarantine_lines(event, new=True):
-                    self._announce(id, message)
             case {"event": "died", "process": process, "status": status}:
                 self._announce(id, f"lost its {process} process (status {status})")
+            case {"event": "failed" | "parked" | "output"}:
+                pass  # The first two are shown when the replica exits, and output is in the file.
             case _:
-                pass
+                directory = self.members.layout.replicas[id].directory
+                for message, level in messages_of(event["event"], event, directory):
+                    if level <= NOTICE or event["event"] == "quarantined":
+                        self._announce(id, message)
 
     def on_sidecar_event(self, event: str, fields: dict[str, Any]) -> None:
         """Show a message from a sidecar."""

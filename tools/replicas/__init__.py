@@ -13,6 +13,7 @@ find_leader.py        which replica such a request goes to
 member_releases.py    the release and the Python of each member
 snapshot_request.py   ask for a snapshot, and wait for it
 child_process.py      one replica as a child process
+event_text.py         the wording of its events
 local_cluster.py      a cluster on this machine: its directory, its addresses, its processes
 sidecar.py            another `leftfold` command as a child process, and its JSON events
 web_sidecar.py        the web server as such a sidecar

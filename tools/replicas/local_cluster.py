@@ -31,6 +31,7 @@ from ...runtime.gateway.listeners import require_address
 from ...runtime.replica.host_address import host_and_port
 from ...runtime.replica.identity import member_identity, open_identity
 from ...runtime.supervisor.supervisor import read_status
+from .event_text import messages_of
 from .replica_tokens import environment_without_token
 from .status_file import FINAL_STATES, is_leftfold, read_counters
 
@@ -306,7 +307,7 @@ class Member:
             for line in lines:
                 event: dict[str, Any] = json.loads(line)
                 self.ready = self.ready or event["event"] == "ready"
-                if event["event"] == "failed":
+                if event["event"] in ("failed", "parked"):
                     self.failure = event["error"]
                 yield event
 
@@ -351,17 +352,20 @@ class Members:
             for key, _ in selector.select(seconds):
                 member = self.members[key.data]
                 for event in member.events():
-                    if text := _output_text(event, member.replica):
-                        self._keep_output(f"{event['time']} replica {key.data}, {text}\n")
+                    self._keep_output(member.replica, event)
                     yield key.data, event
                 if not member.alive:
                     member.close()
                     yield key.data, {"event": "ended", "code": _exit_code(member)}
 
-    def _keep_output(self, text: str) -> None:
-        if self.errors is not None:
+    def _keep_output(self, replica: LocalReplica, event: dict[str, Any]) -> None:
+        """Add handlers' output, tracebacks and stacks to the replicas' error file."""
+        if self.errors is None or event["event"] not in ("output", "handler_failed", "overrun"):
+            return
+        for message, _ in messages_of(event["event"], event, replica.directory):
+            line = f"{event['time']} replica {replica.id}, {message}\n"
             with contextlib.suppress(OSError):
-                self.errors.write(text.encode(errors="backslashreplace"))
+                self.errors.write(line.encode(errors="backslashreplace"))
                 self.errors.flush()
 
     def wait_ready(self, seconds: float = 120.0) -> None:
@@ -392,21 +396,6 @@ class Members:
                 member.process.kill()
                 kill(member.replica)
             member.close()
-
-
-def _output_text(event: dict[str, Any], replica: LocalReplica) -> str:
-    """What an event adds to the replicas' error file: handlers' output, tracebacks and stacks."""
-    match event["event"]:
-        case "output":
-            return f"{event['process']}: {event['line']}"
-        case "handler_failed":
-            from ...runtime.logic.failure_reports import traceback_text
-
-            return traceback_text(event, replica.directory)
-        case "overrun":
-            return f"a handler is over its budget, at:\n{event['stack'].rstrip()}"
-        case _:
-            return ""
 
 
 def _exit_code(member: Member) -> int:

@@ -219,9 +219,11 @@ def _kind(option: Argument) -> type:
 def fill_in_local_replica(arguments: ArgumentCollection) -> None:
     """Where there is no single replica, a command that reads one takes the leader of `leftfold up`."""
     (argument,) = (each for each in arguments if each.field_info.name == "directory")
-    if argument.tokens or DEFAULT_DIRECTORY.exists() or running_directory() == DEFAULT_DIRECTORY:
+    if argument.tokens or DEFAULT_DIRECTORY.exists():
         return
-    layout = Layout.load(running_directory())
+    if (running := running_directory()) == DEFAULT_DIRECTORY:
+        return
+    layout = Layout.load(running)
     directory = layout.replica(leader_of(layout) or min(layout.replicas)).directory
     print(f"leftfold: Reading {directory}.", file=sys.stderr)
     argument.append(Token(value=str(directory), source="the local cluster"))

@@ -1,0 +1,101 @@
+"""The wording of a supervisor's events, for `leftfold run` and for the replicas of `leftfold up`.
+
+An event that has no wording here is shown as JSON, so none is lost.
+"""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from ...runtime.replica.config import MIB
+from ...runtime.supervisor.stalls import message_name
+from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING
+
+LOGGING_LEVELS = {"WARNING": WARNING, "ERROR": ERROR, "CRITICAL": ERROR}
+
+
+def messages_of(event: str, fields: dict[str, Any], directory: Path) -> Iterator[tuple[str, int]]:
+    """Yield what to say about an event of the replica in `directory`, each text with its level."""
+    match event:
+        case "starting":
+            if fields["generation"] > 1:
+                yield f"Starting, generation {fields['generation']}.", INFO
+        case "died":
+            status = fields["status"]
+            how = f"was killed by signal {-status}" if status < 0 else f"exited with code {status}"
+            process = fields["process"]
+            yield f"The {process} process {how}; all four are restarting from the log.", WARNING
+        case "overrun":
+            yield from _overrun(fields)
+        case "draining":
+            remedy = "Press Ctrl-C again to stop immediately."
+            yield f"Stopping: finishing the commands that were accepted. {remedy}", INFO
+        case "snapshot":
+            size, seconds = fields["bytes"] / MIB, fields["seconds"]
+            yield f"Snapshot of entry {fields['index']}: {size:.1f} MiB in {seconds:.1f} s.", INFO
+        case "stopped":
+            yield "Stopped.", INFO
+        case "warning":
+            yield fields["sentence"], WARNING
+        case "notice":
+            yield fields["sentence"], NOTICE
+        case "output" if "position" in fields:
+            level = LOGGING_LEVELS.get(fields["level"], INFO)
+            yield f"{fields['process']}: {fields['line']} {_origin(fields)}", level
+        case "output":
+            yield f"{fields['process']}: {fields['line']}", INFO
+        case "lost":
+            count = fields["events"]
+            yield f"{count} messages were dropped: nobody was reading the output.", WARNING
+        case "role":
+            leader = f"replica {fields['leader']} leads" if fields["leader"] else "no leader"
+            yield f"{fields['role'].capitalize()} in term {fields['term']}; {leader}.", INFO
+        case "handler_failed":
+            from ...runtime.logic.failure_reports import traceback_text
+
+            yield traceback_text(fields, directory), WARNING
+        case "quarantined":
+            yield from _quarantined(fields, directory)
+        case "parked":
+            yield fields["error"], ERROR
+        case "failed":
+            yield f"leftfold: {fields['error']}", ERROR
+        case _:
+            yield f"{event} {json.dumps(fields, default=str)}", INFO
+
+
+def _origin(record: dict[str, Any]) -> str:
+    """Where a handler's log record comes from, as in `(at 12.0, Account 'ann', for bob)`."""
+    parts = [f"at {record['position']}"]
+    if record["key"] is not None:
+        parts.append(f"{record['actor']} {record['key']!r}")
+    if record["caller"]:
+        parts.append(f"for {record['caller']}")
+    return f"({', '.join(parts)})"
+
+
+def _overrun(fields: dict[str, Any]) -> Iterator[tuple[str, int]]:
+    position = f"{fields.get('index')}.{fields.get('ordinal')}"
+    what = "A query" if fields.get("query") else f"The handler at {position}"
+    running = f"has been running for more than {fields['budget_ms']} ms"
+    stack = fields["stack"].rstrip()
+    yield f"{what} ({message_name(fields)}) {running}. Its stack:\n{stack}", WARNING
+    if fields["replaying"]:
+        remedy = f"stop the replica and start with --skip {position} to skip the command"
+        waiting = "The log is being replayed, and no client is served until that finishes."
+        yield f"{waiting} If it never does, {remedy}.", WARNING
+
+
+def _quarantined(fields: dict[str, Any], directory: Path) -> Iterator[tuple[str, int]]:
+    from ...runtime.logic.quarantine_reports import quarantine_lines
+
+    for message in quarantine_lines(fields, new=True):
+        yield message, WARNING
+    if not fields["new"]:
+        yield "Quarantined actors are back in service.", NOTICE
+        return
+    newest = fields["newest"][0]
+    command = f"leftfold replay {directory} --to {newest['index']}.{newest['ordinal']} --pdb"
+    effect = "They refuse commands and keep their state; all other actors continue."
+    yield f"{effect} To investigate: {command}", INFO
