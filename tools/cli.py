@@ -19,6 +19,7 @@ from cyclopts import (
     Group,
     MissingArgumentError,
     Parameter,
+    Token,
     UnusedCliTokensError,
 )
 
@@ -126,6 +127,19 @@ def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentColl
         from .replicas.run_settings import fill_in_local_replica
 
         fill_in_local_replica(arguments)
+    elif commands in (("deploy",), ("export",), ("import",), ("types",), ("work",)):
+        _fill_in_app(arguments)
+
+
+def _fill_in_app(arguments: ArgumentCollection) -> None:
+    """Default to the app of `[run]`. This is not in run_settings.py, which needs Linux."""
+    from ..runtime.replica.settings_file import SettingsFile
+
+    (argument,) = (each for each in arguments if each.field_info.name == "app")
+    if not argument.tokens:
+        file = SettingsFile.find()
+        if isinstance(app := file.table("run").get("app"), str):
+            argument.append(Token(value=app, source=file.place("run", "app")))
 
 
 cli = App(

@@ -58,7 +58,7 @@ def deploy(
     platform
         The platform that will run the replicas.
     app
-        The app as module:attribute.
+        The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     to
         Write the files to this new directory, with certificates and a token for each role, instead
         of printing them.

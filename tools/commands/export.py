@@ -15,7 +15,7 @@ from ...runtime.replica.config import MIB
 from ...runtime.streams.exporter import Exporter
 from ...runtime.streams.records import EventRecords, PostRecords, parse_position, position_text
 from ...runtime.streams.stream import Sink, short_name, stream_at
-from ..replicas.system_client import DEFAULT_ADDRESS
+from ..replicas.system_client import default_addresses
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
 
@@ -27,7 +27,7 @@ def export(
     /,
     *,
     to: str,
-    connect: str = DEFAULT_ADDRESS,
+    connect: str | None = None,
     stream: Annotated[str, Parameter(name=["--stream", "--table"])] = "",
     format: str = "",
     posts_to: str = "",
@@ -46,12 +46,13 @@ def export(
     Parameters
     ----------
     app
-        The app as module:attribute.
+        The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     to
         nats://HOST, redis://HOST, postgresql://HOST/DATABASE, or the path of a file. $NAME is
         expanded from the environment, which keeps passwords off the command line.
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
     stream
         The name of the stream or table. Default: the app's name and `_events`; for posts, the names
         of both clusters, as in `east_to_west`.
@@ -88,6 +89,7 @@ def export(
         default = re.sub(r"\W", "_", f"{loaded.name}_events", flags=re.ASCII)
     sink: Sink = stream_at(to, stream or default, readable=bool(posts_to))
     sys.set_int_max_str_digits(0)  # An event may hold an integer of any size.
+    connect = connect or default_addresses()
     with Service(connect, as_json=json, once=once) as service:
         exporter = Exporter(
             service.cluster,

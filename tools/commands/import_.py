@@ -10,7 +10,7 @@ from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.importer import Importer
 from ...runtime.streams.records import MessageReader
 from ...runtime.streams.stream import Source, short_name, stream_at
-from ..replicas.system_client import DEFAULT_ADDRESS
+from ..replicas.system_client import default_addresses
 from ..terminal.service import Service
 
 
@@ -19,7 +19,7 @@ def import_(
     /,
     *,
     address: Annotated[str, Parameter(name="--from")],
-    connect: str = DEFAULT_ADDRESS,
+    connect: str | None = None,
     stream: str = "",
     format: str = "",
     name: str = "",
@@ -36,12 +36,13 @@ def import_(
     Parameters
     ----------
     app
-        The app as module:attribute.
+        The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     address
         nats://HOST, redis://HOST, or the path of a file. $NAME is expanded from the environment,
         which keeps passwords off the command line.
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
     stream
         The name of the stream.
     format
@@ -61,6 +62,7 @@ def import_(
     """
     reader = MessageReader(load_app(app), load_function(format, "--format") if format else None)
     source: Source = stream_at(address, stream, readable=True)
+    connect = connect or default_addresses()
     with Service(connect, as_json=json, once=once) as service:
         name = short_name(name or source.name)
         importer = Importer(

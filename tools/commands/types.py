@@ -57,7 +57,7 @@ def types(
     Parameters
     ----------
     app
-        The app as module:attribute.
+        The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     output
         The file to write, such as app.d.ts. Default: stdout.
     bigint

@@ -34,7 +34,7 @@ def work(
     Parameters
     ----------
     app
-        The app as module:attribute.
+        The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     modules
         The modules that contain the @runs functions. Default: the app's module.
     connect

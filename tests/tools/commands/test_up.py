@@ -24,11 +24,13 @@ from leftfold import ActorFailed, BlockingClient
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.replica.topology import CONSENSUS
 from leftfold.shm import Counters
-from leftfold.tools.cli import call
-from leftfold.tools.commands.up import show, state
+from leftfold.tools.cli import call, cli
+from leftfold.tools.commands.up import ClusterRunner, show, state
 from leftfold.tools.replicas import local_cluster as cluster
 from leftfold.tools.replicas.local_cluster import (
     Layout,
+    Member,
+    Members,
     free_ports,
     leader_of,
     pids_of,
@@ -425,3 +427,65 @@ def test_the_app_defaults_to_the_one_in_the_config_file(
     (tmp_path / "leftfold.toml").write_text('[run]\napp = "unwritten:app"\n')
     assert call(["up"]) == 1
     assert "There is no module unwritten" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("work",),
+        ("export", "--to", "x"),
+        ("import", "--from", "x"),
+        ("deploy", "systemd"),
+        ("types",),
+    ],
+)
+def test_every_command_that_needs_an_app_takes_the_one_in_the_config_file(
+    command, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "leftfold.toml").write_text(f'[run]\napp = "{LEDGER}"\n')
+
+    def app_of(*given):
+        return cli.parse_args([*command, *given], exit_on_error=False)[1].arguments["app"]
+
+    assert app_of() == LEDGER
+    assert app_of("other:app") == "other:app"
+
+
+def announced(directory, *events):
+    """What `up` says about these events of replica 1."""
+    runner = ClusterRunner(Members(Layout.bootstrap(directory, LEDGER, 1, 0)), 1.0, as_json=True)
+    try:
+        for event in events:
+            runner._report(1, event)
+    finally:
+        runner.output.close()
+    return "\n".join(runner.lines)
+
+
+def test_up_shows_the_warnings_that_run_shows_but_not_its_routine_events(tmp_path):
+    text = announced(
+        tmp_path / "cluster",
+        {"event": "lost", "events": 3},
+        {"event": "warning", "sentence": "The disk is nearly full."},
+        {"event": "overrun", "budget_ms": 10},
+        {"event": "quarantined", "new": 0, "count": 0, "newest": []},
+        {"event": "snapshot", "index": 1, "bytes": 1, "seconds": 1},
+        {"event": "replaying", "applied": 1, "last": 2},
+    )
+
+    assert [line.partition("replica 1  ")[2] for line in text.splitlines()] == [
+        "3 messages were dropped: nobody was reading the output.",
+        "The disk is nearly full.",
+        f"has been in one handler for 10 ms (stack in {tmp_path}/cluster/output.txt)",
+        "Quarantined actors are back in service.",
+    ]
+
+
+def test_a_replica_that_stops_after_repeated_crashes_keeps_the_reason(tmp_path):
+    member = Member(LEDGER, Layout.bootstrap(tmp_path / "cluster", LEDGER, 1, 0).replica(1))
+    event = json.dumps({"event": "parked", "error": "logic died three times at entry 7"})
+    with subprocess.Popen(["echo", event], stdout=subprocess.PIPE) as member.process:
+        assert len([*member.events()]) == 1
+
+    assert member.failure == "logic died three times at entry 7"
