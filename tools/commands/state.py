@@ -16,7 +16,7 @@ from uuid import UUID
 import msgspec
 from cyclopts import Parameter
 
-from ...actors import Actor, App
+from ...actors import App
 from ...actors.machine.machine import Machine
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import Status
@@ -30,6 +30,7 @@ from ..history.decoding import Line
 from ..history.fold import check_index, fold, restart_in_environment_of
 from ..history.log_position import parse_position
 from ..history.log_reader import open_history
+from ..history.refused_builds import leave_out_refused
 from ..replicas.admin_client import Address, AdminClient, address_of
 from ..replicas.find_leader import candidates, find_leader, running_directory
 from ..replicas.local_cluster import CLUSTER_NAME
@@ -37,6 +38,9 @@ from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.spellings import Connect
 
 KEYS_COMPARED_MAX = 100_000
+MISSING = "was never created, or is deleted"
+NOT_REACHED = "no command has reached "
+"""How a replica's answer for a missing actor begins, even for one that was deleted."""
 
 
 def state(
@@ -125,9 +129,11 @@ def _replay(directory: Path, actor: str, key: str, at: str | None, app: str | No
     builds = builds_of(history, app)
     index, ordinal = parse_position(at) if at else (history.last, None)
     check_index(history, index)
-    expected = builds.at(index)
-    if expected is not None:  # Reject a wrong name now, not after a long replay.
-        parse_key(actor_named(expected, actor), key)
+    try:  # Reject a wrong name now, not after a long replay.
+        _check_name(builds.at(index), actor, key)
+    except OperatorError:
+        leave_out_refused(builds, history)  # It may take a replay too.
+        _check_name(builds.at(index), actor, key)
     machine = fold(history, builds.app, index, ordinal, builds.load)
     builds.warn_if_not_local(machine.build)
     machine.warn()
@@ -141,6 +147,11 @@ def _replay(directory: Path, actor: str, key: str, at: str | None, app: str | No
     return described | position
 
 
+def _check_name(app: App | None, actor: str, key: str) -> None:
+    if app is not None:
+        parse_key(actor_named(app, actor), key)
+
+
 def _missing_actor_message(machine: Machine, actor: ActorType, key: Key, at: str | None) -> str:
     where = f"at {at}" if at else "at the end of the log"
     instances = machine.state.actors[actor.id]
@@ -151,9 +162,7 @@ def _missing_actor_message(machine: Machine, actor: ActorType, key: Key, at: str
     count = len(instances)
     others = "there is 1 other." if count == 1 else f"there are {count} others."
     remedy = f"did you mean {close[0]!r}?" if close else others
-    if issubclass(actor.cls, Actor):
-        return f"{actor.name} {key!r} was never created, or is deleted, {where}: {remedy}"
-    return f"No command has reached {actor.name} {key!r} {where}: {remedy}"
+    return f"{actor.name} {key!r} {MISSING}, {where}: {remedy}"
 
 
 # A running replica
@@ -205,6 +214,8 @@ def _possible_keys(text: str) -> list[bytes]:
 
 def _error_message(answer: frames.Answer) -> str:
     text = frames.failure_text(answer.body)
+    if answer.status == Status.NO_SUCH_ACTOR and text.startswith(NOT_REACHED):
+        return f"{text.removeprefix(NOT_REACHED)} {MISSING}."
     message = text[:1].upper() + text[1:]
     if answer.status == Status.REPLY_TOO_LARGE:
         return f"{message}: `leftfold state --dir DIR --at {answer.index}` prints it."

@@ -30,6 +30,7 @@ from ..history.fold import check_index, entries_between, fold
 from ..history.log_position import POSITION, parse_position
 from ..history.log_reader import History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of
+from ..history.refused_builds import leave_out_refused
 from ..terminal.progress_bar import progress
 from . import formats, parquet
 from .actor_tables import actor_tables
@@ -151,6 +152,8 @@ class Loader:
             if read is None or name in read
         }
         machine = None if needs.tables == frozenset() else self._replay(builds, filled)
+        if machine is None:
+            leave_out_refused(builds, self.history)
         app: App = builds.app_of(builds.record_at(self.index)) if machine is None else machine.app
         names = converter.names()
         tables: dict[str, Any] = {}

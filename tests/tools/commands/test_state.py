@@ -145,10 +145,10 @@ def test_a_running_replica_is_asked_and_its_log_does_not_grow(directory: Path) -
         assert by_directory["state"] == {"value": 5, "commands": 1}
         assert by_directory == by_address
         assert by_address["index"] >= before
-        assert "no command has reached counter 'b'" in rolled_back.stderr.lower()
+        assert "Counter 'b' was never created, or is deleted." in rolled_back.stderr
         assert "did you mean Counter?" in misspelt.stderr
         assert "the App has Counter" in unknown.stderr
-        assert "no command has reached counter 'nobody'" in missing.stderr.lower()
+        assert "Counter 'nobody' was never created, or is deleted." in missing.stderr
         assert [process.returncode for process in (misspelt, unknown, missing)] == [1, 1, 1]
         assert last_index(running) == before
         running.stop()

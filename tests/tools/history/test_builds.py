@@ -198,8 +198,9 @@ def test_a_snapshot_names_the_build_when_the_log_before_it_is_gone(
 
 
 @pytest.mark.campaign
-def test_log_and_trace_do_not_decode_with_a_refused_build(tmp_path: Path) -> None:
+def test_no_tool_takes_a_refused_build_for_the_active_one(tmp_path: Path) -> None:
     unfit = FIRST.replace("Sell", "Sale").replace("cents: int = 0", 'cents: str = ""')
+    unfit = unfit.replace("Till", "Drawer")
     texts = {"first": FIRST, "unfit": unfit, "second": SECOND}
     directories = {name: write_sources(tmp_path / name, text) for name, text in texts.items()}
     records = {name: record_of(directory) for name, directory in directories.items()}
@@ -224,3 +225,6 @@ def test_log_and_trace_do_not_decode_with_a_refused_build(tmp_path: Path) -> Non
     traced = shop.run("first", "trace", LOG, SESSION.hex(), 2, "--json")
     assert json.loads(traced.stdout)["command"]["message"] == "Sell"
     assert not traced.stderr, "the code in this directory was active"
+    assert shop.till("unfit", 7) == {"cents": 300}
+    listing = json.loads(shop.run("unfit", "sql", "--dir", LOG, "--at", 7, "--json").stdout)
+    assert {"table": "Till", "column": "cents", "type": "BIGINT"} in listing
