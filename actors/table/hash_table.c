@@ -7,11 +7,14 @@
 #define REMOVED UINT32_MAX
 enum { RECORDS_MIN = 4, RECORDS_MAX = 1 << 30, SMALL_PAGE_BYTES = 4096, HUGE_PAGE_BYTES = 2 << 20, INDEX_BATCH = 32 };
 
-/* The index that a table will have once it has doubled. Doubling keeps the holes, so positions are the same in both. */
+/* The index that a table will have once it has doubled or been compacted. Positions are the same in both indexes:
+ * doubling keeps the holes, and compaction corrects the current index as it moves each record. */
 struct growth {
     struct hash_table next; /* only an index, of the same records */
     size_t touched_bytes;   /* of its cells; their page faults are spread out too */
     uint32_t indexed;       /* it has exactly the records before this position */
+    uint32_t gap_end;       /* compaction has left only holes from `indexed` to here */
+    uint32_t steps_due;     /* they wait while no record may move */
 };
 
 _Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line");
@@ -143,12 +146,12 @@ static void add_cell(struct hash_table *table, uint64_t hash, uint32_t number)
     table->cells[at] = tag_of(table, hash) | (number + 1);
 }
 
-static void remove_cell(struct hash_table *table, uint64_t hash, const struct record *record)
+static uint32_t *cell_of(const struct hash_table *table, uint64_t hash, const struct record *record)
 {
     uint32_t at = (uint32_t)hash;
     while (candidate(table, hash, &at) != record)
         at++;
-    table->cells[at] = REMOVED;
+    return &table->cells[at];
 }
 
 /* Add the cells of one batch of records, from `at` and before `end`. Returns the position after the batch. */
@@ -269,23 +272,40 @@ static int is_nearly_full(const struct hash_table *table, uint32_t parts)
     return table->end >= limit || table->used_cells >= limit;
 }
 
-static int can_double(const struct hash_table *table)
+/* The capacity of the next index; 0: the table is rebuilt in one step. */
+static size_t next_capacity(const struct hash_table *table)
 {
-    size_t capacity = capacity_of(table);
-    return CAN_REMAP_PAGES && is_mapped(table) && is_crowded(capacity, table->count) && capacity < RECORDS_MAX;
+    size_t capacity = capacity_of(table), expected = table->count + capacity / 16;
+    if (!CAN_REMAP_PAGES || !is_mapped(table))
+        return 0;
+    if (is_crowded(capacity, table->count))
+        return capacity < RECORDS_MAX ? 2 * capacity : 0;
+    if (bytes_for(table, capacity / 2) < HUGE_PAGE_BYTES)
+        return 0; /* it may have to become a small table */
+    while (bytes_for(table, capacity / 2) >= HUGE_PAGE_BYTES && !is_crowded(capacity / 2, expected))
+        capacity /= 2;
+    return capacity;
 }
 
 static int start_growth(struct hash_table *table)
 {
-    struct growth *growth = calloc(1, sizeof *growth);
-    uint32_t *cells = growth ? map_array(2 * cells_bytes(capacity_of(table))) : NULL;
+    size_t capacity = next_capacity(table);
+    struct growth *growth = capacity ? calloc(1, sizeof *growth) : NULL;
+    uint32_t *cells = growth ? map_array(cells_bytes(capacity)) : NULL;
     if (!cells) {
         free(growth);
         return 0;
     }
-    growth->next = (struct hash_table){.records = table->records, .cells = cells, .mask = 2 * table->mask + 1};
+    growth->next = (struct hash_table){.records = table->records, .cells = cells, .mask = (uint32_t)(2 * capacity - 1)};
     table->growth = growth;
     return 1;
+}
+
+static int is_compacting(const struct hash_table *table) { return table->growth && table->growth->next.mask <= table->mask; }
+
+static int is_in_gap(const struct hash_table *table, uint32_t position)
+{
+    return table->growth && table->growth->indexed <= position && position < table->growth->gap_end;
 }
 
 static void end_growth(struct hash_table *table)
@@ -297,37 +317,110 @@ static void end_growth(struct hash_table *table)
     table->growth = NULL;
 }
 
-/* One insertion's share of the work. From 7/8 full, the steps catch up before a commit asks for room at 15/16. */
-static void advance_growth(struct hash_table *table)
+/* Exchange the index for the next one, which is complete. */
+static void switch_index(struct hash_table *table)
 {
-    if (!table->growth && !(can_double(table) && start_growth(table)))
-        return;
-    struct growth *growth = table->growth;
-    if (growth->touched_bytes < cells_bytes(capacity_of(&growth->next))) {
-        growth->next.cells[growth->touched_bytes / sizeof(uint32_t)] = EMPTY;
-        growth->touched_bytes += SMALL_PAGE_BYTES;
-    } else if (growth->indexed + INDEX_BATCH <= table->end) {
-        growth->indexed = index_batch(&growth->next, growth->indexed, table->end);
-    }
-}
-
-/* Double the table, and exchange its index for the next one. No record changes its position. */
-static int finish_growth(struct hash_table *table)
-{
-    if (!can_double(table) || (!table->growth && !start_growth(table)) || !double_arrays(table))
-        return 0;
-    struct growth *growth = table->growth;
-    growth->next.records = table->records;
-    while (growth->indexed < table->end)
-        growth->indexed = index_batch(&growth->next, growth->indexed, table->end);
     count_release(table);
-    struct hash_table next = growth->next;
-    growth->next = *table;
+    struct hash_table next = table->growth->next;
+    table->growth->next = *table;
     table->cells = next.cells;
     table->mask = next.mask;
     table->used_cells = next.used_cells;
     large_tables += is_large(table);
     end_growth(table);
+}
+
+static void move_record(struct hash_table *table, uint64_t hash, uint32_t from, uint32_t to)
+{
+    struct record *source = &table->records[from], *target = &table->records[to];
+    *cell_of(table, hash, source) = tag_of(table, hash) | (to + 1);
+    *target = *source;
+    if (table->row_bytes)
+        memcpy(row_of(table, target), row_of(table, source), table->row_bytes);
+    memset(source, 0, sizeof *source);
+    if (to < table->first)
+        table->first = to;
+}
+
+/* Could the next index be too full after another batch? Removed records use up its cells too. */
+static int is_next_exhausted(const struct hash_table *table)
+{
+    const struct growth *growth = table->growth;
+    uint32_t capacity = capacity_of(&growth->next), used = growth->next.used_cells;
+    if (is_compacting(table))
+        return used + INDEX_BATCH >= capacity || growth->indexed + INDEX_BATCH >= capacity;
+    return used >= capacity_of(table) + growth->indexed;
+}
+
+/* Move one batch of records across the gap, and into the next index. 1: that was the last, and the table has room. */
+static int compact_batch(struct hash_table *table)
+{
+    struct growth *growth = table->growth;
+    if (is_next_exhausted(table)) {
+        end_growth(table);
+        return 0;
+    }
+    uint64_t hashes[INDEX_BATCH];
+    uint32_t positions[INDEX_BATCH], count = 0, at = growth->gap_end > table->first ? growth->gap_end : table->first;
+    for (uint32_t left = INDEX_BATCH; left && at < table->end; left--, at++) {
+        if (!table->records[at].value)
+            continue;
+        uint64_t hash = hashes[count] = hash_of(&table->records[at].key);
+        positions[count++] = at;
+        __builtin_prefetch(&table->cells[hash & table->mask]);
+        __builtin_prefetch(&growth->next.cells[hash & growth->next.mask]);
+    }
+    for (uint32_t number = 0; number < count; number++) {
+        if (positions[number] != growth->indexed)
+            move_record(table, hashes[number], positions[number], growth->indexed);
+        add_cell(&growth->next, hashes[number], growth->indexed++);
+    }
+    if ((growth->gap_end = at) < table->end)
+        return 0;
+    if (table->end > growth->indexed)
+        table->end = growth->indexed;
+    if (!table->count)
+        table->first = table->end;
+    size_t capacity = capacity_of(table), kept = capacity_of(&growth->next);
+    (void)remap_pages(table->records, capacity * sizeof(struct record), kept * sizeof(struct record));
+    if (table->row_bytes)
+        (void)remap_pages(table->rows, capacity * table->row_bytes, kept * table->row_bytes);
+    switch_index(table);
+    return 1;
+}
+
+/* One step for each insertion. From 7/8 full, the steps catch up before a commit asks for room at 15/16. */
+static void advance_growth(struct hash_table *table)
+{
+    while (table->growth && table->growth->steps_due && !(table->keeps_positions && is_compacting(table))) {
+        struct growth *growth = table->growth;
+        growth->steps_due--;
+        if (growth->touched_bytes < cells_bytes(capacity_of(&growth->next))) {
+            growth->next.cells[growth->touched_bytes / sizeof(uint32_t)] = EMPTY;
+            growth->touched_bytes += SMALL_PAGE_BYTES;
+        } else if (is_compacting(table)) {
+            (void)compact_batch(table);
+        } else if (growth->indexed + INDEX_BATCH <= table->end) {
+            growth->indexed = index_batch(&growth->next, growth->indexed, table->end);
+        }
+    }
+}
+
+/* Do all the steps that are left. 0: the table has no more room than before. */
+static int finish_growth(struct hash_table *table)
+{
+    if (!table->growth && !(is_crowded(capacity_of(table), table->count) && start_growth(table)))
+        return 0;
+    while (is_compacting(table) && !table->keeps_positions)
+        if (compact_batch(table))
+            return 1;
+    if (!table->growth || is_compacting(table) || !double_arrays(table))
+        return 0;
+    struct growth *growth = table->growth;
+    growth->next.records = table->records;
+    while (growth->indexed < table->end)
+        growth->indexed = index_batch(&growth->next, growth->indexed, table->end);
+    switch_index(table);
     return 1;
 }
 
@@ -391,12 +484,13 @@ static struct hash_table *next_index(const struct hash_table *table, size_t posi
 static inline void index_record(struct hash_table *table, uint64_t hash, uint32_t position)
 {
     add_cell(table, hash, position);
+    if (is_in_gap(table, position))
+        table->growth->gap_end = position;
     struct hash_table *next = next_index(table, position);
     if (!next)
         return;
     add_cell(next, hash, position);
-    /* The cells of removed records must not use up the room of the records that are still to come. */
-    if (next->used_cells >= capacity_of(table) + table->growth->indexed)
+    if (is_next_exhausted(table))
         end_growth(table);
 }
 
@@ -418,8 +512,10 @@ int hash_table_append(struct hash_table *table, const struct key *key, uint64_t 
     index_record(table, key->hash, table->end++);
     table->count++;
     table->changes++;
-    if (is_nearly_full(table, 8))
+    if (table->growth || (is_nearly_full(table, 8) && start_growth(table))) {
+        table->growth->steps_due++;
         advance_growth(table);
+    }
     return 1;
 }
 
@@ -427,16 +523,17 @@ void hash_table_remove(struct hash_table *table, struct record *record)
 {
     uint64_t hash = hash_of(&record->key);
     struct hash_table *next = next_index(table, (size_t)(record - table->records));
-    remove_cell(table, hash, record);
+    *cell_of(table, hash, record) = REMOVED;
     if (next)
-        remove_cell(next, hash, record);
+        *cell_of(next, hash, record) = REMOVED;
     make_hole(record);
     table->count--;
     table->changes++;
     while (table->end > table->first && !table->records[table->end - 1].value)
-        table->end--;
+        table->end = is_in_gap(table, table->end - 1) && table->first < table->growth->indexed ? table->growth->indexed
+                                                                                               : table->end - 1;
     while (table->first < table->end && !table->records[table->first].value)
-        table->first++;
+        table->first = is_in_gap(table, table->first) ? table->growth->gap_end : table->first + 1;
 }
 
 int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t value, uint32_t position)
@@ -460,6 +557,8 @@ void hash_table_release_positions(struct hash_table *table, int is_commit)
     /* A table that both loses and gains keys in each transaction would otherwise fill up within one, and grow twice.
      * A rollback leaves that to the next commit, so that it takes constant time. */
     table->keeps_positions = 0;
+    if (is_commit)
+        advance_growth(table);
     if (table->has_kept_holes)
         (void)rebuild(table, table->row_bytes);
     else if (table->cells && is_commit && is_nearly_full(table, 16))

@@ -2,12 +2,13 @@
  *
  * A record has 32 bytes and holds its key, so a lookup reads two cache lines, and both can be prefetched from the hash
  * alone. A cell holds the number of a record in its low bits and a part of the hash in the others, so records of other
- * keys are rarely read. A removed record leaves a hole until the table is rebuilt. Neither holes nor the hash's secret
+ * keys are rarely read. A removed record leaves a hole until the table is compacted. Neither holes nor the hash's secret
  * can be seen from outside, so replicas need not agree on them. A zeroed table is empty and owns no memory. This file
  * does not use Python; table.c says what keys and values mean.
  *
- * On Linux a large table doubles without a pause: the insertions before it is full each build a little of the next
- * index, which no lookup reads until it is complete. A table that is more than a third holes is rebuilt in one step.
+ * On Linux a large table makes room without a pause: the insertions before it is full each build a little of the next
+ * index, which no lookup reads until it is complete. The table then doubles, unless it is more than a third holes: in
+ * that case the same steps also move its records together, and it may shrink. So any insertion may move records.
  */
 #pragma once
 #include <stddef.h>
