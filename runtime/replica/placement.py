@@ -76,6 +76,8 @@ LOADED_SHARE = 0.3
 commands begin to queue for it."""
 LONE_BATCH_BYTES_MAX = 256
 """Batches up to this size hold a command or two, so a second core would have nothing to overlap."""
+BURST_BYTES = 64 * 1024
+"""If this much is written right after an idle time, logic counts as loaded until it is measured."""
 LOADED_POLLS = 3
 """Logic keeps its core for this many polls after it was last seen to be loaded."""
 CGROUPS = Path("/sys/fs/cgroup")
@@ -170,6 +172,10 @@ class Traffic:
     def is_concurrent(self) -> bool:
         return self.bytes > LONE_BATCH_BYTES_MAX * self.batches
 
+    @property
+    def is_heavy(self) -> bool:
+        return self.is_concurrent and self.bytes >= BURST_BYTES
+
 
 @define
 class Placement:
@@ -230,10 +236,11 @@ class Placement:
         if not traffic.bytes_in and not traffic.batches:
             self._times_ns = ()
             return
+        is_burst = self.local and not self._times_ns and traffic.is_heavy
         gateway_share, logic_share, spare_share = self._shares()
         rest_fits = len(cores) - spare_share - logic_share <= BUSY_SHARE * (len(cores) - 1)
         is_loaded = logic_share >= LOADED_SHARE and rest_fits and traffic.is_concurrent
-        self._loaded = LOADED_POLLS if is_loaded else max(0, self._loaded - 1)
+        self._loaded = LOADED_POLLS if is_loaded else max(int(is_burst), self._loaded - 1)
         small = traffic.is_small or gateway_share > 2 * logic_share
         self._quiet = self._quiet + 1 if small else 0
         together = not self._loaded and (self._quiet >= QUIET_POLLS or (small and self.together))

@@ -233,6 +233,17 @@ def test_a_loaded_logic_gets_its_own_core_before_a_backlog_forms(cores_after):
 
 
 @several_cores
+def test_a_burst_after_an_idle_time_gets_the_core_before_it_is_measured(placed, cores_after):
+    together = cores_after(1, 1, spare=190, batch_bytes=3_000)
+    placed.poll()
+    assert cores_after(1, 1, spare=190, batch_bytes=3_000, polls=1) == together
+    placed.poll()
+    *others, logic = cores_after(50, 20, polls=1)
+    assert not logic & set().union(*others)
+    assert cores_after(50, 20, polls=2) == together, "it turned out to be light work"
+
+
+@several_cores
 def test_with_local_clients_cpu_time_also_affects_placement(cores_after):
     *others, logic = cores_after(15, 90)
     assert len(logic) == 1
