@@ -1,18 +1,22 @@
 """A replica with a large state: how long it takes to start, and how a snapshot affects clients.
 
     python -m leftfold.tools.benchmarks.large_state [--commands N] [--accounts N] [--tail N]
-    [--seconds N] [--runs N] [--part PART]... [--shape SHAPE]... [--json]
+    [--seconds N] [--runs N] [--rate N]... [--part PART]... [--shape SHAPE]... [--json]
 
 log       startup with N commands in the log and no snapshot, compared with the time that the same
           commands took live; and the log's overhead in bytes per command
 snapshot  startup from a snapshot of all accounts plus a tail of commands, and when reading the
           snapshot and the log began (the processes start before that)
-service   an open loop at half of the peak load and at all of it, without a snapshot and with one:
-          client latency, the memory (PSS) of all processes, the duration of the fork, and the steal
-          time; of several runs without a snapshot, the table shows the one with the median p99.9.
-          The floor is an echo server that syncs each batch, under the same load
+service   an open loop without a snapshot and with one: client latency, how busy logic was, the
+          memory (PSS) of all processes, the duration of the fork, and the steal time; of several
+          runs without a snapshot, the table shows the one with the median p99.9. The floor is an
+          echo server that syncs each batch, under the same load
 
-The last two are measured for one ledger with all accounts (`--shape ledger`) and for an actor per
+The service runs at each `--rate`, or else at half of the peak load and at all of it. The peak is
+measured in a closed loop and varies from run to run, so only fixed rates can be compared between
+runs. At the peak, logic has no time to catch up, and latency measures the backlog.
+
+The last two parts are measured for one ledger with all accounts (`--shape ledger`) and for an actor per
 account (`--shape actors`). Every replica is new, in a temporary directory (`--dir` picks the disk),
 and shares the cores with its clients. Nothing passes or fails; the load average is printed too.
 """
@@ -35,6 +39,8 @@ from rich.console import Console
 from rich.table import Table
 
 from ...runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
+from ...runtime.replica.cpu_time import cpu_time_ns
+from ...runtime.supervisor.supervisor import read_status
 from ...shm import Counters
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.child_process import Child
@@ -139,9 +145,16 @@ def from_a_snapshot(parent: Path, shape: load.Shape, accounts: int, tail: int) -
     }
 
 
-def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int, runs: int) -> Results:
-    """At half of the peak load, and at all of it: `runs` times without a snapshot, then the echo
-    server, then once with a snapshot.
+def in_service(
+    parent: Path,
+    shape: load.Shape,
+    accounts: int,
+    seconds: int,
+    runs: int,
+    rates: Sequence[float] = (),
+) -> Results:
+    """At each rate: `runs` times without a snapshot, then the echo server, then once with a
+    snapshot. The first rate's results are at the top level.
     """
     directory = parent / "replica"
     with replica(directory) as child:
@@ -154,6 +167,7 @@ def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int, run
             shape=shape,
             prepared=True,
         )["per_second"]
+        logic_pid: int = read_status(directory)["pids"]["logic"]
 
         def paced(per_second: float) -> "closing[OpenLoop]":
             return closing(
@@ -164,7 +178,7 @@ def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int, run
             windows: list[Results] = []
             for _ in range(runs):
                 with paced(per_second) as loop:
-                    windows.append(_measure(loop, _no_snapshot(directory)))
+                    windows.append(_measure(loop, _no_snapshot(directory), logic_pid))
             with paced(per_second) as loop:
                 with echoed(loop, parent) as echo:
                     floor = _measure(echo, nullcontext({}))
@@ -173,11 +187,11 @@ def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int, run
                     "floor": floor,
                     "runs": windows,
                     "without": sorted(windows, key=itemgetter("p999_ms"))[runs // 2],
-                    "with": _measure(loop, _snapshot(directory, after_s)),
+                    "with": _measure(loop, _snapshot(directory, after_s), logic_pid),
                 }
 
-        results: Results = {"full_load_per_s": peak_per_s} | at(peak_per_s / 2)
-        results["at_full_load"] = at(peak_per_s)
+        first, *others = map(at, rates or (peak_per_s / 2, peak_per_s))
+        results: Results = {"full_load_per_s": peak_per_s, **first, "other_rates": others}
         logic = Counters.read(directory / "counters")["logic"]
         results["fork_ms"] = logic.histograms["fork_ns"].max / 1e6
     results["p999_ratio"] = results["with"]["p999_ms"] / results["without"]["p999_ms"]
@@ -185,10 +199,18 @@ def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int, run
     return results
 
 
-def _measure(loop: OpenLoop, meanwhile: AbstractContextManager[Results]) -> Results:
+def _measure(
+    loop: OpenLoop, meanwhile: AbstractContextManager[Results], logic_pid: int = 0
+) -> Results:
+    busy: Results = {}
     with meanwhile as observed:
+        before_ns = cpu_time_ns(logic_pid)
         latencies = loop.run()
-    return asdict(latencies) | {"steal_percent": loop.steal_percent} | observed
+        if logic_pid:
+            busy["logic_busy_percent"] = (
+                100 * (cpu_time_ns(logic_pid) - before_ns) / loop.elapsed_ns
+            )
+    return asdict(latencies) | busy | {"steal_percent": loop.steal_percent} | observed
 
 
 @contextmanager
@@ -256,6 +278,7 @@ def run(
     directory: Directory = None,
     shapes: Annotated[Sequence[str], Flag("only these", "--shape", SHAPE_NAMES)] = SHAPE_NAMES,
     runs: Annotated[int, Flag("how often to measure the service without a snapshot")] = 1,
+    rates: Annotated[Sequence[int], Flag("commands per second in service", "--rate")] = (),
 ) -> Results:
     """Measure the selected parts."""
     results: Results = {
@@ -280,7 +303,9 @@ def run(
                 (
                     "service",
                     shape.name,
-                    lambda parent, shape=shape: in_service(parent, shape, accounts, seconds, runs),
+                    lambda parent, shape=shape: in_service(
+                        parent, shape, accounts, seconds, runs, rates
+                    ),
                 )
             )
     for part, shape, measure in parts:
@@ -308,14 +333,16 @@ def show(results: Results) -> None:
         _show_shapes(console, "from a snapshot and a tail", results["snapshot"])
     if "service" in results:
         for shape, result in results["service"].items():
-            for title, windows in (("half", result), ("full", result["at_full_load"])):
-                table = Table(f"{shape}, {title} load", "echo server", "without", "with a snapshot")
+            for windows in (result, *result["other_rates"]):
+                share = windows["without"]["per_second"] / result["full_load_per_s"]
+                title = f"{shape}, {share:.0%} of the peak"
+                table = Table(title, "echo server", "without", "with a snapshot")
                 columns = [windows[window] for window in ("floor", "without", "with")]
                 for name in windows["without"]:
                     table.add_row(name, *(f"{c[name]:,.2f}" if name in c else "" for c in columns))
                 console.print(table)
             table = Table(f"in service: {shape}", "")
-            table.add_row("p99.9 and PSS ratios at half load", _ratios(result))
+            table.add_row("p99.9 and PSS ratios at the first rate", _ratios(result))
             table.add_row("fork_ms", f"{result['fork_ms']:,.2f}")
             table.add_row("full load per s", f"{result['full_load_per_s']:,.0f}")
             console.print(table)

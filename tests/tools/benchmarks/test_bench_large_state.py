@@ -35,13 +35,15 @@ def test_all_parts_at_a_hundredth_of_their_size(
         assert 0 < recovery["until_restoring_s"] <= recovery["recovery_s"]
         measured = results["service"][shape.name]
         for load, window in product(
-            (measured, measured["at_full_load"]), ("floor", "without", "with")
+            (measured, *measured["other_rates"]), ("floor", "without", "with")
         ):
             latency = load[window]
             assert latency["commands"] == load["floor"]["commands"] > 0
             assert 0 < latency["p50_ms"] <= latency["p99_ms"] <= latency["p999_ms"]
             assert latency["p999_ms"] <= latency["max_ms"]
             assert 0 <= latency["steal_percent"] <= 100
+            assert window == "floor" or latency["logic_busy_percent"] > 0
+        assert [load["floor"]["per_second"] for load in measured["other_rates"]] == [20_000]
         assert len(measured["runs"]) == 2
         assert measured["without"] in measured["runs"]
         assert measured["fork_ms"] > 0

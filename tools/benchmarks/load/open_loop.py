@@ -75,6 +75,8 @@ class OpenLoop:
     replies: Replies
     schedule: "Schedule"
     took_ns: "array[int]" = field(factory=lambda: array("q"), init=False)
+    elapsed_ns: int = field(default=0, init=False)
+    """The time from the first burst to the last reply."""
     stall_ns: int = field(default=0, init=False)
     steal_percent: float = field(default=0.0, init=False)
 
@@ -111,6 +113,7 @@ class OpenLoop:
             arrivals = self._run()
         finally:
             gc.enable()
+        self.elapsed_ns = arrivals[-1][0]
         self.steal_percent = ticks.steal_percent()
         self._compute_latencies(arrivals)
         tally = self.replies.tally
