@@ -77,9 +77,12 @@ commands begin to queue for it."""
 LONE_BATCH_BYTES_MAX = 256
 """Batches up to this size hold a command or two, so a second core would have nothing to overlap."""
 BURST_BYTES = 64 * 1024
-"""If this much is written right after an idle time, logic counts as loaded until it is measured."""
+"""If this much is written between two polls, and twice as much as before, logic counts as loaded.
+Its share of that time says little, since the burst may only just have begun."""
 LOADED_POLLS = 3
 """Logic keeps its core for this many polls after it was last seen to be loaded."""
+TRICKLE_BYTES_MAX = 2048
+"""Polls with up to this many client bytes are not counted: the next burst may come at any time."""
 CGROUPS = Path("/sys/fs/cgroup")
 CORE_TIMES = Path("/proc/stat")
 QUIET_POLLS = 2
@@ -156,10 +159,10 @@ def spare_time_ns(cores: Collection[int]) -> int:
 class Traffic:
     """What gateway and journal have handled since the last check."""
 
-    bytes_in: int
-    turns: int
-    bytes: int
-    batches: int
+    bytes_in: int = 0
+    turns: int = 0
+    bytes: int = 0
+    batches: int = 0
 
     @property
     def is_small(self) -> bool:
@@ -172,9 +175,8 @@ class Traffic:
     def is_concurrent(self) -> bool:
         return self.bytes > LONE_BATCH_BYTES_MAX * self.batches
 
-    @property
-    def is_heavy(self) -> bool:
-        return self.is_concurrent and self.bytes >= BURST_BYTES
+    def is_burst_after(self, before: "Traffic") -> bool:
+        return self.is_concurrent and self.bytes >= max(BURST_BYTES, 2 * before.bytes)
 
 
 @define
@@ -194,6 +196,7 @@ class Placement:
     _times_ns: tuple[int, ...] = field(default=(), init=False)
     """The clock, the CPU time of gateway and logic, and the spare time, at the last check."""
     _seen: tuple[int, ...] = field(default=(0, 0, 0, 0), init=False)
+    _last: Traffic = field(factory=Traffic, init=False)
     _quiet: int = field(default=0, init=False)
     _loaded: int = field(default=0, init=False)
 
@@ -232,15 +235,19 @@ class Placement:
         if cores != self.cores:  # A container can get different cores while it runs.
             self.cores = cores
             self._bring_together() if self.together else self._spread_out()
-        traffic = self._traffic()
+        before = self._last
+        traffic = self._last = self._traffic()
         if not traffic.bytes_in and not traffic.batches:
             self._times_ns = ()
             return
-        is_burst = self.local and not self._times_ns and traffic.is_heavy
         gateway_share, logic_share, spare_share = self._shares()
         rest_fits = len(cores) - spare_share - logic_share <= BUSY_SHARE * (len(cores) - 1)
-        is_loaded = logic_share >= LOADED_SHARE and rest_fits and traffic.is_concurrent
-        self._loaded = LOADED_POLLS if is_loaded else max(int(is_burst), self._loaded - 1)
+        if logic_share >= LOADED_SHARE and rest_fits and traffic.is_concurrent:
+            self._loaded = LOADED_POLLS
+        elif self.local and traffic.is_burst_after(before):
+            self._loaded = max(self._loaded, 1)
+        elif self._loaded and traffic.bytes_in > TRICKLE_BYTES_MAX:
+            self._loaded -= 1
         small = traffic.is_small or gateway_share > 2 * logic_share
         self._quiet = self._quiet + 1 if small else 0
         together = not self._loaded and (self._quiet >= QUIET_POLLS or (small and self.together))

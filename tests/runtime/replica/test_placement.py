@@ -226,6 +226,7 @@ def test_a_loaded_logic_gets_its_own_core_before_a_backlog_forms(cores_after):
     *others, logic = alone = cores_after(15, 60, spare=85, batch_bytes=5_000, polls=1)
     assert len(logic) == 1 and others == [set(CORES) - logic] * 3
     assert cores_after(15, 60, spare=85, batch_bytes=5_000, polls=20) == alone
+    assert cores_after(1, 1, spare=190, batch_bytes=150, polls=20) == alone, "a trickle"
     assert cores_after(15, 20, spare=130, batch_bytes=3_000, polls=2) == alone, "a short lull"
     assert cores_after(15, 20, spare=130, batch_bytes=3_000, polls=1) == together
     assert cores_after(15, 60, batch_bytes=5_000) == together, "the clients need the other core"
@@ -233,11 +234,9 @@ def test_a_loaded_logic_gets_its_own_core_before_a_backlog_forms(cores_after):
 
 
 @several_cores
-def test_a_burst_after_an_idle_time_gets_the_core_before_it_is_measured(placed, cores_after):
+def test_a_burst_gets_the_core_before_it_is_measured(cores_after):
     together = cores_after(1, 1, spare=190, batch_bytes=3_000)
-    placed.poll()
-    assert cores_after(1, 1, spare=190, batch_bytes=3_000, polls=1) == together
-    placed.poll()
+    assert cores_after(2, 2, spare=190, batch_bytes=6_000, polls=1) == together
     *others, logic = cores_after(50, 20, polls=1)
     assert not logic & set().union(*others)
     assert cores_after(50, 20, polls=2) == together, "it turned out to be light work"
