@@ -471,6 +471,8 @@ class Executor(ABC):
     def commit(self) -> None:
         """Emit the events and posts of a command that has succeeded, and set its timers."""
         outputs, state = self.outputs, self._state
+        if type(self.witness) is not Witness:
+            self.witness.committing(self.context.position, outputs)
         number = 0
         for output in outputs:
             if type(output) is Timer:

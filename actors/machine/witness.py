@@ -2,11 +2,12 @@
 
 A timer has no slot and no reply, and a command inside a system request is answered in that request's
 terms. A witness only listens: nothing that it does may change the state or the outputs. Replicas use
-this class, which ignores everything; tools/history/steps.py has the one that takes notes.
+this class, which ignores everything; those that take notes are in tools/history.
 """
 
 from collections.abc import Sequence
 
+from ..context import Output
 from ..machine_state.timers import Timer
 from ..post import EncodedCommand
 from ..protocol.slot_layout import Status
@@ -34,6 +35,10 @@ class Witness:
         self, position: Position, actor_type: int, key: bytes, message: object, result: object
     ) -> None:
         """An actor is about to get the result of an effect, or a returned post."""
+
+    def committing(self, position: Position, outputs: Sequence[Output]) -> None:
+        """A step has succeeded, and these outputs are about to take effect. A step that sets and
+        cancels no timers may not be reported."""
 
     def migrated(self, position: Position, routes: Sequence[Route]) -> None:
         """These migrations have run, as one transaction."""

@@ -67,7 +67,7 @@ def upgrade(
         Undo --back: activate the build that all voters were started with.
     check
         Replay the last commands of the log with this app, as module:attribute in the current
-        directory, and show which replies and states would differ. Run it under a new Python, or
+        directory, and show which replies, events, effects, timers and states would differ. Run it under a new Python, or
         with new libraries, to check those too. Nothing is changed.
     last
         With --check: how many recent commands to replay.
@@ -103,10 +103,12 @@ def upgrade(
 
 
 def _replica_in(directory: Path) -> Path:
-    """The directory itself if it is a replica's, or that of the cluster's first replica."""
+    """The directory itself if it is a replica's, or that of the cluster's leader or first replica."""
     if not (directory / local_cluster.CLUSTER_NAME).exists():
         return directory
-    replicas = local_cluster.Layout.load(directory).replicas.values()
+    layout = local_cluster.Layout.load(directory)
+    leader = local_cluster.leader_of(layout)
+    replicas = sorted(layout.replicas.values(), key=lambda replica: replica.id != leader)
     return next(
         (replica.directory for replica in replicas if replica.directory.exists()), directory
     )
@@ -254,6 +256,11 @@ def _print_check(result: UpgradeCheck) -> None:
         console.print("It leaves every actor in the same state as the migrations do.")
     else:
         console.print("It leaves every actor in the same state.")
+    is_safe = result.replay.passes and not any(finding.breaks for finding in result.findings)
+    if is_safe and not result.passes:
+        console.print(
+            "If you intend these differences, go ahead: the upgrade changes only later commands."
+        )
 
 
 def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:

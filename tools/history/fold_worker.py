@@ -34,7 +34,7 @@ import os
 import struct
 import sys
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -58,6 +58,7 @@ from .builds import Builds, builds_of
 from .checked_replay import Replay
 from .decoding import Line, lines_of
 from .fold import advance_to, apply, begin, check_index, entries_between, fold
+from .later_work import LaterWork
 from .log_reader import BUILD_KINDS, History, open_history
 from .outputs import by_ordinal, describe
 from .worker import take_stdout
@@ -101,6 +102,8 @@ def main() -> int:
         result.flush()
     except OperatorError as error:
         print(error, file=sys.stderr)
+        with suppress(BrokenPipeError):
+            result.flush()  # What came before the error counts, and Python may drop it at exit.
         return 1
     except BrokenPipeError:
         os._exit(0)  # The reader has seen enough, and nothing can be flushed.
@@ -145,9 +148,10 @@ def unchanged(history: History, builds: Builds, first: int, last: int) -> Iterat
 def commands(history: History, builds: Builds, index: int) -> Iterator[bytes]:
     """The commands of one entry with their outputs, then the verdict on the replay."""
     machine = _before(history, builds, index)
-    for line, slots in _outputs_of(machine, history, index, index):
-        described = [describe(slot, machine.app) | {"raw": bytes(slot).hex()} for slot in slots]
-        yield _exact(line | {"outputs": described}) + b"\n"
+    for applied in _applied(machine, history, index, index):
+        for line, slots in outputs_by_command(machine.app, *applied):
+            described = [describe(slot, machine.app) | {"raw": bytes(slot).hex()} for slot in slots]
+            yield _exact(line | {"outputs": described}) + b"\n"
     yield _line({"difference": machine.difference()})
 
 
@@ -159,36 +163,43 @@ def answers(history: History, builds: Builds, first: int, last: int) -> Iterator
 def answers_of(
     machine: Machine, history: History, first: int, last: int, renamed: App | None = None
 ) -> Iterator[bytes]:
-    """The same, for a machine at the entry before `first`. Events and their actors get the names
-    that they have in `renamed`."""
-    for line, slots in _outputs_of(machine, history, first, last):
-        if slots:
+    """The same, for a machine at the entry before `first`. The effects and timers that a command
+    starts or cancels follow its reply. Messages and actors get the names that they have in `renamed`."""
+    later_work = LaterWork(machine, renamed)
+    for entry, body, egress in _applied(machine, history, first, last):
+        later = later_work.take()
+        for line, slots in outputs_by_command(machine.app, entry, body, egress, later):
             outputs = [describe(slot, machine.app, renamed) for slot in slots]
-            command, described = _exact(line), _exact(outputs)
-            yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, described)
+            if outputs := outputs + later.get(line["ordinal"], []):
+                command, described = _exact(line), _exact(outputs)
+                yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, described)
 
 
-def _outputs_of(
+def _applied(
     machine: Machine, history: History, first: int, last: int
-) -> Iterator[tuple[Line, list[memoryview]]]:
-    """Replay these entries, and yield each command with its output slots."""
+) -> Iterator[tuple[EntryHeader, memoryview, bytes]]:
+    """Replay these entries, and yield each with its outputs."""
     outputs = Outputs()
     for entry, body in entries_between(history, first, last):
         apply(machine, entry, body, outputs)
         egress = bytes(machine.failures.explain(outputs.egress))
         outputs.egress.clear()
-        yield from outputs_by_command(machine.app, entry, body, egress)
+        yield entry, body, egress
 
 
 def outputs_by_command(
-    app: App, entry: EntryHeader, body: memoryview, egress: bytes
+    app: App, entry: EntryHeader, body: memoryview, egress: bytes, timers: Iterable[int] = ()
 ) -> Iterator[tuple[Line, list[memoryview]]]:
-    """Each command of an applied entry, with its output slots."""
+    """Each command of an applied entry, with its output slots. A timer is included if it has any,
+    or if its ordinal is in `timers`."""
     lines = {line.get("ordinal", 0): line for line in lines_of(entry, body, app)}
     slots = by_ordinal(entry, body, egress)
     if entry.kind != EntryKind.COMMANDS:
         entry_line = lines.pop(0)
-        lines = {ordinal: entry_line | {"ordinal": ordinal} for ordinal in slots or (0,)}
+        lines = {
+            ordinal: entry_line | {"ordinal": ordinal}
+            for ordinal in sorted({*slots, *timers}) or (0,)
+        }
     for ordinal, line in lines.items():
         yield line, slots.get(ordinal, [])
 

@@ -99,7 +99,22 @@ def output_text(output: Line | None) -> str:
         return f"{output['reply']}({arguments(output['fields'])})"
     if "event" in output:
         return f"event {output['event']}({arguments(output['fields'])})"
+    if "effect" in output or "timer" in output:
+        return _later_work_text(output)
     return "OK"
+
+
+def _later_work_text(line: Line) -> str:
+    kind = "effect" if "effect" in line else "timer"
+    if "cancelled" in line:
+        return f"{kind} {line[kind]} cancelled"
+    text = f"{kind} {line[kind]}({arguments(line['fields'])})"
+    for word in ("after", "within"):
+        if f"{word}_s" in line:
+            text += f" {word} {line[f'{word}_s']:.12g} s"
+    if "repeats" in line:
+        text += f", repeating ({line['repeats']}{', catching up' if line['catch_up'] else ''})"
+    return text
 
 
 def rejection_text(rejection: Line) -> str:

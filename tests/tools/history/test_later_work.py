@@ -1,0 +1,95 @@
+"""`upgrade --check` compares the effects and timers that commands start and cancel."""
+
+import pytest
+from processes.command import NO_BYTECODE, leftfold
+from samples.upgraded_shop import NAME, record_of, write_sources
+from samples.written_log import WrittenLog
+
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.builds.load_app import load_app
+
+SOURCE = """
+from datetime import timedelta
+from leftfold import Actor, App, Effect, command, effect, timer
+
+@effect
+class Charge(Effect[str]):
+    cents: int
+
+class Order(Actor[str]):
+    cents: int = 0
+
+    @command
+    def pay(self, cents: int) -> None:
+        self.cents = cents
+        self.context.start(Charge(cents))
+        self.context.set_timer(Order.remind(), after=timedelta(seconds=1))
+
+    @timer
+    def remind(self) -> None:
+        self.context.schedule(Order.renew(), every=timedelta(days=1))
+
+    @timer
+    def renew(self) -> None: ...
+
+app = App(actors=[Order])
+"""
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory):
+    path = tmp_path_factory.mktemp("later-work")
+    sources = write_sources(path / "sources", SOURCE)
+    (path / "later_work_app.py").write_text(SOURCE)  # Other tests import their own NAME.
+    app = load_app("later_work_app:app", path)
+    (pay,) = (cls for cls in app.messages.values() if cls.__name__ == "Order.pay")
+    log = WrittenLog(path / "data", app, NAME)
+    log.append(EntryKind.TERM_START, [record_of(sources)])
+    log.commands(log.open_session())
+    log.commands(log.command("a", pay(5)))
+    log.append(EntryKind.TIME)
+    log.close()
+    return log.directory
+
+
+def check(directory, tmp_path, old, new):
+    assert old in SOURCE
+    sources = write_sources(tmp_path / "new", SOURCE.replace(old, new))
+    return leftfold(
+        "upgrade", "--check", NAME, "--dir", directory, cwd=sources, variables=NO_BYTECODE
+    )
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("old", "new", "position", "was", "would_be"),
+    [
+        ("Charge(cents)", "Charge(cents * 100)", "3.0", "Charge(cents=5)", "Charge(cents=500)"),
+        ("seconds=1", "seconds=0.5", "3.0", "Order.remind() after 1 s", "remind() after 0.5 s"),
+        ("days=1", "days=2", "4.0", "repeating (86400 s", "repeating (172800 s"),
+    ],
+)
+def test_a_change_that_only_shows_later_is_a_difference(
+    directory, tmp_path, old, new, position, was, would_be
+):
+    result = check(directory, tmp_path, old, new)
+
+    assert result.returncode == 1, result.stdout + result.stderr
+    _, _, _, difference, state, verdict = result.stdout.splitlines()
+    before, after = difference.split("would be")
+    assert before.split()[0] == position and was in before and would_be in after
+    assert state == "It leaves every actor in the same state."
+    assert verdict.startswith("If you intend these differences, go ahead")
+
+
+@pytest.mark.campaign
+def test_the_same_effects_and_timers_pass(directory, tmp_path):
+    assert check(directory, tmp_path, "Charge(cents)", "Charge(self.cents)").returncode == 0
+
+
+@pytest.mark.campaign
+def test_the_active_build_is_named_although_the_new_one_cannot_load_the_state(directory, tmp_path):
+    result = check(directory, tmp_path, "    cents: int = 0", "    cents: str = ''")
+
+    assert "cannot load the state" in result.stdout
+    assert "unknown" not in result.stdout and "go ahead" not in result.stdout

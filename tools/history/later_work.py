@@ -1,0 +1,86 @@
+"""The work that commands leave for later: the effects and timers that they start or cancel.
+
+It is in neither their outputs nor their actors, so a comparison of two builds would miss that one
+charges a card a different amount. Ids are left out, since they depend on the cluster version.
+"""
+
+from collections.abc import Sequence
+
+from attrs import define, field
+
+from ...actors import App
+from ...actors.codec.json_values import STATE, to_plain
+from ...actors.context import CancelTimer, Output, SetTimer
+from ...actors.machine.machine import Machine
+from ...actors.machine.witness import Position, Witness
+from ...actors.machine_state.pending_effects import EFFECT, NEVER_NS, decode_effect
+from ...actors.machine_state.timers import Timer
+from .decoding import Line, actor_name
+
+NS_PER_S = 1e9
+
+
+@define(eq=False)
+class LaterWork(Witness):
+    """Follows a machine: call `take` after each entry that it applies."""
+
+    machine: Machine
+    renamed: App | None = None
+    """A later build, whose `was=` gives messages and actors their names."""
+    _seen: list[tuple[int, Timer | SetTimer, bool]] = field(
+        factory=list[tuple[int, Timer | SetTimer, bool]], init=False
+    )
+    """Each timer with the ordinal of its command, and whether that cancelled it."""
+
+    def __attrs_post_init__(self) -> None:
+        self.machine.report_to(self)
+
+    def committing(self, position: Position, outputs: Sequence[Output]) -> None:
+        """Nothing is decoded yet, since that would run the app's code inside the machine."""
+        state = self.machine.state
+        timers = state.timers
+        for output in outputs:
+            if isinstance(output, Timer | SetTimer):
+                if output.key in state.actors[output.actor_type]:
+                    self._seen.append((position[1], output, False))
+            elif isinstance(output, CancelTimer):
+                id = output.id
+                timer = timers.by_id.get(
+                    timers.effects.by_key.get(id, 0) if isinstance(id, str) else id
+                )
+                if timer and (timer.actor_type, timer.key) == (output.actor_type, output.key):
+                    self._seen.append((position[1], timer, True))
+
+    def take(self) -> dict[int, list[Line]]:
+        """What the last entry started and cancelled, as plain values, by ordinal."""
+        lines: dict[int, list[Line]] = {}
+        for ordinal, timer, is_cancelled in self._seen:
+            lines.setdefault(ordinal, []).append(self._describe(timer, is_cancelled))
+        self._seen.clear()
+        return lines
+
+    def _describe(self, timer: Timer | SetTimer, is_cancelled: bool) -> Line:
+        app, now_ns = self.machine.app, self.machine.state.time_ns
+        kind, id, body, version = "timer", timer.message_id, timer.body, None
+        when: Line = {"after_s": (timer.deadline_ns - now_ns) / NS_PER_S}
+        if id == EFFECT:
+            effect = decode_effect(body)
+            kind, id, body, version = "effect", effect.message_id, effect.body, effect.version
+            within_s = (effect.give_up_ns - now_ns) / NS_PER_S
+            when = {} if effect.give_up_ns == NEVER_NS else {"within_s": within_s}
+        elif isinstance(timer, SetTimer) and (schedule := timer.schedule) is not None:
+            cron = f"{schedule.cron} in {schedule.zone}"
+            when["repeats"] = cron if schedule.cron else f"{schedule.every_ns / NS_PER_S:.9g} s"
+            when["catch_up"] = schedule.catch_up
+        cls, actor = app.messages[id], app.actor_types[timer.actor_type]
+        if self.renamed is not None and self.renamed.ids:
+            cls = self.renamed.messages.get(id, cls)
+            actor = self.renamed.actor_types.get(timer.actor_type, actor)
+        line: Line = {
+            kind: cls.__name__,
+            "actor": actor_name(actor),
+            "key": to_plain(app.decode_key(timer.actor_type, timer.key), STATE),
+        }
+        if is_cancelled:
+            return line | {"cancelled": True}
+        return line | {"fields": to_plain(app.decode(id, body, version))} | when
