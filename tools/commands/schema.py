@@ -79,7 +79,8 @@ def freeze(
         messages = sum("boxed" not in item for item in new["messages"].values())
         actors = sum("keyless" not in item for item in new["actors"].values())
         what = f"{counted(messages, 'message')} and {counted(actors, 'actor type')}"
-        print(f"{file} {'was' if new == old else 'is'} up to date: {what} of App {loaded.name!r}.")
+        outcome = "was up to date" if new == old else "was written"
+        print(f"{file} {outcome}: {what} of App {loaded.name!r}.")
     return 0
 
 

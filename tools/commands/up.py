@@ -49,6 +49,7 @@ from ..terminal.background_output import BackgroundOutput
 from ..terminal.console import stdout_console
 from ..terminal.log_lines import INFO, NOTICE, LogLines, time_text
 from ..terminal.option_ranges import Port, Seconds, between
+from ..terminal.periods import parse_forget_after
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
 
@@ -67,6 +68,7 @@ def up(
     resp: Annotated[int, between(0, 65_527)] | None = None,
     web: Port | None = None,
     restart_s: Seconds = 3.0,
+    forget_after: str | None = None,
     accept_build: bool = False,
     raft_trace: bool = False,
     json: bool = False,
@@ -95,6 +97,9 @@ def up(
         Also serve the app to browsers on this port; 0 picks a free one.
     restart_s
         Restart a killed replica after this many seconds.
+    forget_after
+        Remove deleted and overwritten data from the replicas' files within this period, such as
+        14d, as with `leftfold run`.
     accept_build
         Use this build to replay entries that another build wrote, if the log lacks that build's
         sources and no snapshot covers them.
@@ -106,6 +111,7 @@ def up(
     """
     app = app or default_app("up")
     load_app(app)
+    parse_forget_after(forget_after)
     if (directory / CLUSTER_NAME).exists():
         layout = Layout.load(directory)
         running = [str(id) for id, replica in layout.replicas.items() if pids_of(replica)]
@@ -123,6 +129,8 @@ def up(
     else:
         layout = Layout.bootstrap(directory, app, replicas, port)
     arguments = ("--accept-build",) if accept_build else ()
+    if forget_after is not None:
+        arguments += ("--forget-after", forget_after)
     if raft_trace:
         arguments += ("--raft-trace", "raft-trace.jsonl")
     with (directory / "output.txt").open("ab") as errors, sigterm_as_interrupt():

@@ -217,13 +217,14 @@ def _kind(option: Argument) -> type:
 
 
 def fill_in_local_replica(arguments: ArgumentCollection) -> None:
-    """Where there is no single replica, a command that reads one takes the leader of `leftfold up`."""
+    """Where there is no single replica, a command that needs one takes the leader of `leftfold up`."""
     (argument,) = (each for each in arguments if each.field_info.name == "directory")
-    if argument.tokens or DEFAULT_DIRECTORY.exists():
+    is_named = any(each.tokens for each in arguments if each.name in ("--dir", "--connect"))
+    if argument.tokens or is_named or DEFAULT_DIRECTORY.exists():
         return
     if (running := running_directory()) == DEFAULT_DIRECTORY:
         return
     layout = Layout.load(running)
     directory = layout.replica(leader_of(layout) or min(layout.replicas)).directory
-    print(f"leftfold: Reading {directory}.", file=sys.stderr)
+    print(f"leftfold: Using {directory}.", file=sys.stderr)
     argument.append(Token(value=str(directory), source="the local cluster"))

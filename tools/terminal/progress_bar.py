@@ -97,7 +97,9 @@ class ProgressBar:
         if rate >= 1:
             text += f", {format_count(rate)} {self.unit}/s"
         remaining = ""
-        if self.total and done * 100 >= self.total:  # Until then, the rate is mostly startup.
+        if (
+            self.total and done > 1 and done * 100 >= self.total
+        ):  # Until then, it is mostly startup.
             remaining = f", {max(0, self.total - done) / rate:.0f} s left"
         if not sys.stderr.isatty():
             print(f"{self.what}: {text}{remaining}", file=sys.stderr, flush=True)

@@ -58,7 +58,7 @@ def test_a_frozen_schema_passes_the_check(leftfold: Leftfold) -> None:
     code, out, _ = leftfold("freeze", "bank:app")
     assert (code, out) == (
         0,
-        "schema.json is up to date: 2 messages and 1 actor type of App 'bank'.\n",
+        "schema.json was written: 2 messages and 1 actor type of App 'bank'.\n",
     )
     text = Path("schema.json").read_text()
     assert Path("schema.json").stat().st_mode & 0o777 == Path("bank.py").stat().st_mode & 0o777

@@ -54,7 +54,7 @@ class Up:
             [
                 *(sys.executable, "-P", "-m", "leftfold.tools", "up"),
                 *(app, "--dir", str(directory), "--port", "0"),
-                *("--json", "--restart-s", "0.2", "--raft-trace"),
+                *("--json", "--restart-s", "0.2", "--raft-trace", "--forget-after", "14d"),
             ],
             stdout=subprocess.PIPE,
             start_new_session=True,
@@ -130,6 +130,8 @@ def test_an_operators_commands_find_the_cluster_in_the_current_directory(tmp_pat
         for command in ("parked", "effects", "streams", "quarantined"):
             assert json.loads(leftfold(command, "--json"))
         assert json.loads(leftfold("status", "--json"))["state"] == "ready"
+        wait_until(lambda: "forgets after 14" in leftfold("status"), "the period is set")
+        assert "entry" in leftfold("snapshot")
     assert default_addresses() == DEFAULT_ADDRESS
 
 
