@@ -380,6 +380,24 @@ class SessionCore:
     def _frame(self, is_query: bool, accepted: set[tuple[int, str]], /) -> bytes: ...
     def _take(self, data: bytearray, at: int, events: list[Any], frame: type, /) -> int: ...
 
+def take_commands(
+    columns: tuple[list[Any], ...],
+    callers: dict[bytes, str | None],
+    index: int,
+    time_ns: int,
+    body: bytes,
+    outputs: bytes,
+    ordinal: int,
+    at: int,
+    reply_at: int,
+    /,
+) -> tuple[int, int, int]: ...
+def take_events(
+    columns: tuple[list[Any], ...], index: int, time_ns: int, outputs: bytes, /
+) -> None: ...
+def compare_actors(
+    recording: tuple[Any, ...], actors: Iterable[tuple[int, bytes]], step: int, is_touched: bool, /
+) -> None: ...
 def encode_request(
     routes: dict[type, Any], key: object, message: object, is_query: bool, /
 ) -> Request | None: ...

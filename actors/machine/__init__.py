@@ -11,6 +11,7 @@ failures.py       the messages and stacks of recent failures, which are not stat
 second_references.py  warns of one object in two places
 hidden_state.py   warns of state outside the fields
 witness.py        tells tools about timers, results and commands inside system requests
+slot_columns.c, field_changes.c  what SQL and the console do for each message (recording.h)
 declaration_warnings.py   declared types that do not mean what they appear to
 adoption.py       converts actors from older cluster versions for transactions
 command_loop.c    the loop over an entry's commands    outputs.c       the outputs of an entry

@@ -182,6 +182,10 @@ class Executor(ABC):
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:  # noqa: B027
         """See `Machine.observe`."""
 
+    def follow_changes(self, on_change: Callable[[], None]) -> None:
+        """See `Machine.follow_changes`. Without commits, an execution ends where the next begins."""
+        self._watch = lambda _: on_change()
+
     def collect_garbage(self, generation: int) -> None:
         """See `Machine.collect_garbage`."""
         gc.collect(generation)

@@ -116,6 +116,7 @@ class Machine:
         """Whether the outputs of the last entry need `failures.explain` on their way to clients."""
         self._reads: set[Any] | None = None
         self._changed: set[Any] | None = None
+        self._on_change: Callable[[], None] | None = None
         self._skips: set[tuple[int, int]] = set()
         self._slots = _native.Slots()
         self._position = memoryview(bytearray(24)).cast("Q") if position is None else position
@@ -160,6 +161,10 @@ class Machine:
         )
         self._executor.observe(self._reads, self._changed)
         self._executor.witness = self._witness
+        is_watched = self._watch is not None
+        if self._on_change is not None:
+            self._executor.follow_changes(self._on_change)
+            is_watched |= not rules.transactions
         self._executor.begin_entry(state.index, state.time_ns)
         self._commands = _native.CommandLoop(
             executor=self._executor,
@@ -178,7 +183,7 @@ class Machine:
             window=limits.session_window,
             replies_bytes_max=limits.session_replies_bytes_max,
             reply_bytes_max=limits.reply_bytes_max,
-            slow=self._strict or self._watch is not None,
+            slow=self._strict or is_watched,
         )
 
     @property
@@ -455,6 +460,13 @@ class Machine:
         `reads` stays empty, and `changed` is complete only in a machine that has a `watch`."""
         self._reads, self._changed = reads, changed
         self._executor.observe(reads, changed)
+
+    def follow_changes(self, changed: set[Any], on_change: Callable[[], None]) -> None:
+        """Like `observe`, and call `on_change` between an execution that has added to `changed` and
+        the next one, while `position` still has its ordinal. Under older rules, it is not called
+        after an entry's last execution. It replaces a `watch`, but leaves commands on the fast path."""
+        self._changed, self._on_change = changed, on_change
+        self._prepare()
 
     def report_to(self, witness: Witness) -> None:
         """Tell this witness what runs from now on (witness.py)."""

@@ -291,6 +291,12 @@ int commit_transaction(struct transaction *self)
                                                        report_touched(self, self->changes_at) && commit_changes(&self->log)));
     done = done && (!noted_copies || report_copies(self));
     end_transaction(self);
+    PyObject *on_change = *context_slot(self, self->on_change_at);
+    if (done && on_change != Py_None) {
+        PyObject *new_none = PyObject_CallNoArgs(on_change);
+        done = new_none != NULL;
+        Py_XDECREF(new_none);
+    }
     return done;
 }
 
@@ -598,6 +604,7 @@ static int find_slots(struct transaction *self, PyTypeObject *base)
     return (self->actor_at = slot_offset(base, "_actor")) && (self->key_at = slot_offset(base, "_key")) &&
            (self->mode_at = slot_offset(base, "_mode")) && (self->asking_at = slot_offset(base, "_asking")) &&
            (self->reads_at = slot_offset(own, "_reads")) && (self->changes_at = slot_offset(own, "_changes")) &&
+           (self->on_change_at = slot_offset(own, "_on_change")) &&
            (self->has_deleted_at = slot_offset(own, "_has_deleted"));
 }
 

@@ -75,6 +75,8 @@ class TransactionContext(Context):
     (actor type id, None) for a lookup."""
     _changes: set[object] | None = field(default=None, init=False)
     """The same for the transactions that change something."""
+    _on_change: Callable[[], None] | None = field(default=None, init=False)
+    """See `Machine.follow_changes`."""
     _creations: CreationLog = field(factory=CreationLog, init=False)
     _deletions: int = field(default=0, init=False)
     _has_deleted: bool = field(default=False, init=False)

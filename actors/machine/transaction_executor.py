@@ -164,6 +164,9 @@ class TransactionExecutor(Executor):
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:
         self.context._reads, self.context._changes = reads, changed
 
+    def follow_changes(self, on_change: Callable[[], None]) -> None:
+        self.context._on_change = on_change
+
     def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
         """It runs in a transaction of its own, which is always rolled back. A missing actor is
         created in it, so the function sees the defaults."""

@@ -20,6 +20,8 @@
  *   MessageCodec    codec/message_codec.c             reads and writes messages of simple fields
  *   Message         codec/message_base.c              the base of all message classes: fast construction
  *   convert_instances  machine/build_change.c         actors for another build of the application
+ *   take_commands   machine/slot_columns.c            an entry's commands and events in columns, for the tools
+ *   compare_actors  machine/field_changes.c           the fields that a command has changed, for the console
  *   keys_before     cache/dict_keys.c                 the keys of a dict from any position
  *   plain_sets      cache/plain_sets.c                the cache's SETs without options
  *   SessionCore     runtime/client/session.c          the clients' requests, replies and events; they share the codec
@@ -33,6 +35,7 @@
  */
 #include "client_request.h"
 #include "plain.h"
+#include "recording.h"
 #include "tracked.h"
 #include "type_object.h"
 
@@ -90,7 +93,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_index_functions(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
-        add_finalizers(module) &&
+        add_finalizers(module) && add_slot_columns(module) && add_field_changes(module) &&
         add_instance_dicts(module) && add_trial_rollback(module) && add_python_versions(module) && add_nested_values(module))
         return module;
     Py_XDECREF(module);

@@ -12,6 +12,7 @@ moment.py            an index or a time, as `--from` and `--to` take it
 decoding.py          commands as plain values        outputs.py   replies and events as plain values
 steps.py             what each position of an entry ran, however it arrived, and how that ended
 later_work.py        the effects and timers that each position started or cancelled
+batches.py           the steps and events of many entries in columns
 condition.py         the expression of `replay --until`
 search.py            the first command after which it holds
 narrowing.py         checks a costly condition at intervals, and narrows down where it became true

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
-from ...actors import App
+from ...actors import App, _native
 from ...actors.codec.json_values import to_plain
 from ...actors.codec.unions import TAG
 from ...actors.effect import GaveUp
@@ -40,6 +40,7 @@ from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, R
 from ...actors.rejections import describe_rejection, encode_rejection
 from ...actors.schema.routes import Route, decode_key
 from ...runtime.protocol.slots import EntryHeader
+from .batches import Commands, Other, StepBatch
 from .decoding import Line, actor_name, fields_of
 from .outputs import ANSWERED
 
@@ -127,7 +128,7 @@ class Step:
 
 @define(eq=False)
 class Steps(Witness):
-    """Follows a machine: call `of` after each entry that it applies."""
+    """Follows a machine: call `of` or `collect` after each entry that it applies."""
 
     machine: Machine
     _seen: dict[int, Step] = field(factory=dict[int, Step], init=False)
@@ -142,15 +143,31 @@ class Steps(Witness):
 
     def of(self, entry: EntryHeader, body: memoryview, egress: bytes | bytearray) -> list[Step]:
         """The steps of the entry that the machine has just applied, given its outputs."""
+        return list(self._steps(entry, body, egress, None))
+
+    def collect(
+        self, batch: StepBatch, entry: EntryHeader, body: memoryview, egress: bytes
+    ) -> None:
+        """Like `of`, but add them to a batch, which takes most commands without a `Step`."""
+        commands = batch.commands
+        for step in self._steps(entry, body, egress, commands):
+            batch.others.append(Other(len(commands.kind), entry, step))
+
+    def _steps(
+        self,
+        entry: EntryHeader,
+        body: memoryview,
+        egress: bytes | bytearray,
+        columns: Commands | None,
+    ) -> Iterator[Step]:
         if entry.kind == EntryKind.COMMANDS:
-            steps = list(self._commands(entry.index, bytes(body), bytes(egress)))
+            yield from self._commands(entry, bytes(body), bytes(egress), columns)
         else:
-            steps = list(self._seen.values())
+            yield from self._seen.values()
             if len(self._callers) > len(self.machine.state.sessions) + CALLERS_SLACK:
                 self._read_callers()
         self._seen.clear()
         self._refusals.clear()
-        return steps
 
     # What the machine reports
 
@@ -220,18 +237,26 @@ class Steps(Witness):
 
     # What the slots and their replies say
 
-    def _commands(self, index: int, body: bytes, egress: bytes) -> Iterator[Step]:
-        """This runs for each command of a log, so it walks the slots itself, and compares plain
-        integers: looking up a member of an enum costs as much as unpacking a slot."""
+    def _commands(
+        self, entry: EntryHeader, body: bytes, egress: bytes, columns: Commands | None
+    ) -> Iterator[Step]:
+        """The steps that C does not put into the columns. They may still be many, so this compares
+        plain integers: looking up a member of an enum costs as much as unpacking a slot."""
         routes, callers = self.machine.app.commands, self._callers
         read_command, command_bytes = COMMAND.unpack_from, COMMAND.size
         read_reply, reply_bytes = REPLY.unpack_from, REPLY.size
         command_type, reply_type, ok = int(SlotType.COMMAND), int(SlotType.REPLY), int(Status.OK)
-        client, ordinal, at, reply_at = Via.CLIENT, -1, 0, 0
+        index, client, following, at, reply_at = entry.index, Via.CLIENT, 0, 0, 0
         while at < len(body):
+            if columns is not None:
+                following, at, reply_at = _native.take_commands(
+                    columns, callers, index, entry.time_ns, body, egress, following, at, reply_at
+                )
+                if at >= len(body):
+                    return
             length, kind, id, session, request, _, key_bytes, version = read_command(body, at)
             content = body[at + command_bytes : at + length]
-            ordinal, at = ordinal + 1, at + (length + 7 & ~7)
+            ordinal, following, at = following, following + 1, at + (length + 7 & ~7)
             if kind != command_type and kind not in ANSWERED:
                 continue
             while egress[reply_at + 4] != reply_type:  # Its events come first.

@@ -5,6 +5,7 @@ worker.py        the process that replays the log and runs one statement in Duck
 statement.py     which tables and columns a statement needs
 actor_tables.py  a table for each actor type, and one for each of its dicts
 log_tables.py    the tables `commands` and `events`
+message_json.py  their messages as JSON
 names.py         names that DuckDB can tell apart
 columns.py       Python values as Arrow arrays
 numbers.py       the same for integers and Decimals, whose type depends on their size

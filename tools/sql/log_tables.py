@@ -6,36 +6,39 @@ and `all_events` the events that carry posts.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from datetime import date, datetime
-from decimal import Decimal
-from enum import Enum
-from itertools import takewhile
-from operator import attrgetter, itemgetter
-from types import NoneType
+from functools import partial
+from itertools import compress, repeat
+from operator import attrgetter
 from typing import Any
-from uuid import UUID
 
-import msgspec
-from attrs import define, field
+from attrs import define, evolve, field
 
-from ...actors import App
-from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX, STATE, encode_json, to_plain
-from ...actors.codec.records import field_names
+from ...actors import App, _native
+from ...actors.codec.json_values import to_plain
 from ...actors.codec.unions import TAG
 from ...actors.machine.machine import Machine
 from ...actors.post import POST
-from ...actors.protocol.slot_layout import HEADER, SlotType
+from ...actors.private_events import decode_audience
 from ...runtime.protocol.slots import EntryHeader
-from ..history import outputs
-from ..history.decoding import Line, fields_of
+from ..history.batches import (
+    BATCH_BYTES,
+    RUN_KINDS,
+    Events,
+    StepBatch,
+    by_group,
+    by_value,
+    empty,
+    id_of,
+    key_texts,
+)
+from ..history.decoding import actor_name
 from ..history.steps import DUPLICATE, OK, Step, Steps, Via
 from .columns import json_strings, strings
+from .message_json import json_column, json_of
 from .numbers import Array, pa
 from .statement import Needs
 
 BATCH_ROWS = 32_768
-FLAT = frozenset((int, str, bool, float, NoneType, Decimal, UUID, date, datetime))
-_encode = msgspec.json.Encoder().encode
 NUMBER, STRING, STRINGS, JSON, TIME = "number", "string", "strings", "json", "time"
 TIME_COLUMNS = {"time": TIME, "time_ns": NUMBER}
 MESSAGE_COLUMNS = {"actor": STRING, "key": STRING, "message": STRING, "fields": JSON}
@@ -70,67 +73,41 @@ LOG_TABLES = {
 }
 
 
-Values = Callable[[Any], object]
-"""Gives one column's value for a row. That of a JSON column is encoded."""
-
-
 @define
 class LogTable:
-    """Takes the rows of each entry, and keeps the needed columns as Arrow batches."""
+    """Takes batches of rows, and keeps the needed columns in Arrow."""
 
     columns: dict[str, str]
     needs: Needs
-    _values: dict[str, list[Any]] = field(init=False)
-    _count: int = field(default=0, init=False)
     _batches: list[Any] = field(factory=list[Any], init=False)
 
-    def __attrs_post_init__(self) -> None:
-        self._values = {name: [] for name in self.columns if self.needs.column(name)}
-
-    def add(self, entry: EntryHeader, rows: Sequence[Any], readers: dict[str, Values]) -> None:
-        """Append rows. Only the readers of the needed columns are called."""
-        shared = {
-            "log_index": entry.index,
-            "time_ns": entry.time_ns,
-            "time": entry.time_ns // 1_000,
+    def add(self, count: int, column: Callable[[str], Sequence[Any]]) -> None:
+        """Append rows. `column` gives the values of a needed column; those of JSON are encoded."""
+        arrays = {
+            name: _array(name, kind, column("time_ns" if kind == TIME else name))
+            if self.needs.column(name)
+            else pa.nulls(count)
+            for name, kind in self.columns.items()
         }
-        for name, values in self._values.items():
-            values += [shared[name]] * len(rows) if name in shared else map(readers[name], rows)
-        self._count += len(rows)
-        if self._count >= BATCH_ROWS:
-            self._flush()
+        self._batches.append(pa.record_batch(arrays))
 
     def finish(self) -> Any:
         """The Arrow table."""
-        self._flush()
+        if not self._batches:
+            self.add(0, lambda _: [])
         return pa.Table.from_batches(self._batches)
 
-    def _flush(self) -> None:
-        arrays = {name: self._array(name, kind) for name, kind in self.columns.items()}
-        self._batches.append(pa.record_batch(arrays))
-        self._values, self._count = {name: [] for name in self._values}, 0
 
-    def _array(self, name: str, kind: str) -> Array:
-        values = self._values.get(name)
-        if values is None:
-            return pa.nulls(self._count)
-        if kind == TIME:
-            return pa.array(values, pa.timestamp("us", "UTC"))
-        if kind == JSON:
-            return json_strings(values)
-        if kind == STRINGS:
-            return pa.array(values, pa.list_(pa.large_string()))
-        if kind == STRING:
-            return strings([None if value is None else str(value) for value in values])
-        return pa.array(values, pa.uint64() if name == "request" else pa.int64())
-
-
-def _json(value: object) -> bytes | None:
-    """A float that is not finite becomes a string, which a cast reads, where messages have null."""
-    if value is None:
-        return None
-    encoded = encode_json(value)
-    return encode_json(value, STATE) if b"null" in encoded else encoded
+def _array(name: str, kind: str, values: Sequence[Any]) -> Array:
+    if kind == TIME:
+        return pa.array(by_value(values, lambda ns: ns // 1_000), pa.timestamp("us", "UTC"))
+    if kind == JSON:
+        return json_strings(values)
+    if kind == STRINGS:
+        return pa.array(values, pa.list_(pa.large_string()))
+    if kind == STRING:
+        return strings(values)
+    return pa.array(values, pa.uint64() if name == "request" else pa.int64())
 
 
 @define
@@ -140,89 +117,141 @@ class Recorder:
     machine: Machine
     tables: dict[str, LogTable]
     _steps: Steps | None = field(init=False)
-    _readers: dict[str, Values] = field(init=False)
-    _flat: dict[type, tuple[str, ...] | None] = field(factory=dict, init=False)
-    """By message class, its fields in the order of their JSON; None if it has held more than
-    scalars."""
+    _has_events: bool = field(init=False)
+    _batch: StepBatch = field(factory=StepBatch, init=False)
+    _events: Events = field(factory=lambda: empty(Events), init=False)
+    _bytes: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         has_commands = self.tables.keys() & {"commands", "all_commands"}
         self._steps = Steps(self.machine) if has_commands else None
-        self._readers = STEP_READERS | {"fields": self._fields, "reply": self._reply}
+        self._has_events = bool(self.tables.keys() & {"events", "all_events"})
+
+    def before(self, entry: EntryHeader) -> None:
+        """The machine is about to apply this entry."""
+        is_full = self._bytes >= BATCH_BYTES or len(self._batch.others) >= BATCH_ROWS
+        if is_full or entry.kind not in RUN_KINDS:
+            self.flush()
 
     def record(self, entry: EntryHeader, body: memoryview, egress: bytes, last: int | None) -> None:
         """Add the rows of the entry that the machine has just applied, up to the ordinal `last`."""
-        if self.tables.keys() & {"events", "all_events"}:
-            events = list(_events(self.machine.app, outputs.by_ordinal(entry, body, egress)))
-            if table := self.tables.get("all_events"):
-                table.add(entry, [event for event, _ in events], EVENT_READERS)
-            if table := self.tables.get("events"):
-                table.add(entry, [event for event, is_post in events if not is_post], EVENT_READERS)
-        steps = [] if self._steps is None else self._steps.of(entry, body, egress)
-        if last is not None:
-            steps = list(takewhile(lambda step: step.ordinal <= last, steps))
-        if table := self.tables.get("all_commands"):
-            table.add(entry, steps, self._readers)
-        if table := self.tables.get("commands"):
-            internal = Via.INTERNAL
-            shown = [step for step in steps if step.via != internal and step.status != DUPLICATE]
-            table.add(entry, shown, self._readers)
+        self._bytes += len(body) + len(egress)
+        if self._has_events:
+            _native.take_events(self._events, entry.index, entry.time_ns, egress)
+        if self._steps is not None:
+            self._steps.collect(self._batch, entry, body, egress)
+        others = self._batch.others
+        if last is not None:  # An entry of commands has been cut there already.
+            while others and others[-1].entry is entry and others[-1].step.ordinal > last:
+                others.pop()
 
-    def _fields(self, step: Step) -> bytes | None:
-        """msgspec writes a message of scalars without the detour through plain values."""
-        app = self.machine.app
-        if step.route is None or (names := self._flat.get(step.route.message, ())) is None:
-            return _json(step.fields(app))
-        with_names: Line = {}
-        try:
-            message = app.decode(step.message_id, step.body, step.version)
-            if not names:
-                names = self._flat[step.route.message] = _flat_fields(message)
-            for name in names or ():
-                value = with_names[name] = getattr(message, name)
-                if type(value) not in FLAT and not isinstance(value, Enum):
-                    names = self._flat[step.route.message] = None
-            encoded = _encode(with_names) if names else b"null"
-        except Exception:  # noqa: BLE001 - `Step.fields` decides what becomes of it.
-            return _json(step.fields(app))
-        is_special = encoded.find(b"null") >= 0 or len(encoded) > INTEGER_CHARACTERS_MAX
-        return _json(step.fields(app)) if is_special else encoded
-
-    def _reply(self, step: Step) -> bytes | None:
-        if step.rejection is not None:
-            return _json({TAG: step.rejection["name"], **step.rejection["fields"]})
-        return None if step.reply is None else _json(to_plain(self.machine.app.decode(*step.reply)))
+    def flush(self) -> None:
+        """Move what has been recorded into the tables. Call it after the last entry."""
+        app, batch, events = self.machine.app, self._batch, self._events
+        self._batch, self._events, self._bytes = StepBatch(), empty(Events), 0
+        for name, table in self.tables.items():
+            if table.columns is COMMANDS and len(batch):
+                steps = batch if name == "all_commands" else _of_the_app(batch)
+                table.add(len(steps), partial(_step_column, app, steps))
+            elif table.columns is EVENTS and events.kind:
+                rows = events if name == "all_events" else _without_posts(events)
+                table.add(len(rows.kind), partial(_event_column, app, rows))
 
 
-def _flat_fields(message: object) -> tuple[str, ...] | None:
-    """None if this message leaves a field unset, which the next one may have."""
-    names = tuple(fields_of(message))
-    return names if names and set(names) == set(field_names(type(message))) else None
+def _of_the_app(batch: StepBatch) -> StepBatch:
+    internal = Via.INTERNAL
+    others = [
+        other
+        for other in batch.others
+        if other.step.via != internal and other.step.status != DUPLICATE
+    ]
+    return evolve(batch, others=others)
 
 
-def _field_reader(name: str) -> Values:
-    return (lambda event: _json(event[name])) if EVENTS[name] == JSON else itemgetter(name)
+def _without_posts(events: Events) -> Events:
+    if POST not in events.kind:
+        return events
+    is_kept = [kind != POST for kind in events.kind]
+    return Events._make(list[Any](compress(column, is_kept)) for column in events)
 
 
-EVENT_READERS = {name: _field_reader(name) for name in EVENTS}
-STEP_READERS: dict[str, Values] = {
-    **{
-        name: attrgetter(name)
-        for name in ("ordinal", "actor", "status", "caller", "request", "via")
-    },
-    "key": attrgetter("key_text"),
-    "message": lambda step: step.name or None,
-    "error": lambda step: None if step.status == OK else step.reason,
-    "session": lambda step: step.session and step.session.hex(),
-    "result": lambda step: _json(step.result),
-}
+def _step_column(app: App, batch: StepBatch, name: str) -> list[Any]:
+    if name in ("log_index", "time_ns"):
+        read = attrgetter("entry.index" if name == "log_index" else "entry.time_ns")
+        of_others = map(read, batch.others)
+    else:
+        of_others = (_step_value(app, other.step, name) for other in batch.others)
+    return batch.merged(_command_values(app, batch, name), of_others)
 
 
-def _events(app: App, emitted: dict[int, list[memoryview]]) -> Iterable[tuple[Line, bool]]:
-    """Each event, and whether it carries a post."""
-    for ordinal, slots in emitted.items():
-        for slot in slots:
-            if slot[4] == SlotType.EVENT:
-                event = outputs.describe(slot, app)
-                names = {"message": event["event"], "audience": event.get("to")}
-                yield event | names | {"ordinal": ordinal}, HEADER.unpack_from(slot)[2] == POST
+def _command_values(app: App, batch: StepBatch, name: str) -> Iterable[Any]:
+    """What `_step_value` would give for each of the batch's `commands`."""
+    commands = batch.commands
+    match name:
+        case "actor":
+            return batch.by_route(app, lambda route: actor_name(route.actor))
+        case "key":
+            return batch.key_texts(app)
+        case "message":
+            return batch.by_route(app, lambda route: route.message.__name__)
+        case "fields":
+            return json_column(app, commands.kind, commands.body, are_commands=True)
+        case "reply":
+            return json_column(app, commands.reply_kind, commands.reply)
+        case "session":
+            return by_value(commands.session, bytes.hex)
+        case "status" | "via" | "error" | "result":
+            return repeat({"status": OK, "via": str(Via.CLIENT)}.get(name))
+        case _:
+            return getattr(commands, name)
+
+
+def _step_value(app: App, step: Step, name: str) -> object:
+    match name:
+        case "key":
+            return step.key_text
+        case "message":
+            return step.name or None
+        case "fields":
+            return json_of(step.fields(app))
+        case "reply" if step.rejection is not None:
+            return json_of({TAG: step.rejection["name"], **step.rejection["fields"]})
+        case "reply":
+            return None if step.reply is None else json_of(to_plain(app.decode(*step.reply)))
+        case "session":
+            return step.session and step.session.hex()
+        case "error":
+            return None if step.status == OK else step.reason
+        case "via":
+            return str(step.via)
+        case "result":
+            return json_of(step.result)
+        case _:
+            return getattr(step, name)
+
+
+def _event_column(app: App, events: Events, name: str) -> Sequence[Any]:
+    """A post has POST as its actor type and as its message id."""
+    types = app.actor_types
+    match name:
+        case "actor":
+            return by_value(
+                events.actor_type, lambda id: "leftfold" if id == POST else actor_name(types[id])
+            )
+        case "key":
+            return by_group(
+                events.actor_type,
+                events.key,
+                lambda id, keys: [""] * len(keys) if id == POST else key_texts(types[id], keys),
+            )
+        case "message":
+            return by_value(
+                events.kind,
+                lambda kind: "Post" if kind == POST else app.messages[id_of(kind)].__name__,
+            )
+        case "fields":
+            return json_column(app, events.kind, events.body)
+        case "audience":
+            return by_value(events.audience, decode_audience)
+        case _:
+            return getattr(events, name)

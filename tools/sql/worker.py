@@ -182,6 +182,7 @@ class Loader:
         recorder, warning = Recorder(machine, tables), None
         with progress("replaying", index - first + 1, "entries") as advance:
             for entry, body in entries_between(history, first, index, ordinal):
+                recorder.before(entry)
                 last = ordinal if entry.index == index else None
                 if last is not None and entry.kind == EntryKind.TIME:
                     warning = machine.warning()
@@ -190,6 +191,7 @@ class Loader:
                     egress = machine.replay(entry, body)
                 recorder.record(entry, body, egress, last)
                 advance(entry.index - first)
+        recorder.flush()
         if warning := machine.warning() if warning is None else warning:
             self.notes.insert(0, warning)
         return machine

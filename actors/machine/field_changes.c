@@ -1,0 +1,132 @@
+/* Compares the fields of actors with what was last recorded, for the console's index.
+ *
+ * tools/console/field_changes.py owns the data and describes it. Replicas never run this code.
+ */
+#include "recording.h"
+
+#include "msgpack_writer.h"
+
+/* The items of its `Recording`. */
+enum { TYPES, ADD_TYPE, KNOWN, ADD_ACTOR, FINGERPRINT, TOUCHES, CHANGES, BYTES_MAX, EXISTS, TOUCHED, ITEMS };
+
+struct comparison {
+    PyObject *items[ITEMS], *step;
+    Py_ssize_t bytes_max;
+    PyObject *id, *last; /* of the actor */
+    int has_changed, has_large_field;
+};
+
+/* Steals the value, which may be NULL. */
+static int add_change(struct comparison *self, PyObject *name, PyObject *new_value)
+{
+    PyObject *changes = self->items[CHANGES];
+    int done = new_value && PyList_Append(changes, self->id) == 0 && PyList_Append(changes, name) == 0 &&
+               PyList_Append(changes, self->step) == 0 && PyList_Append(changes, new_value) == 0;
+    Py_XDECREF(new_value);
+    return done;
+}
+
+/* `was`: bytes, None for a large field, or NULL, which stands for no bytes. */
+static int compare(struct comparison *self, PyObject *name, PyObject *was, const void *now, Py_ssize_t length)
+{
+    if (!was ? !length : PyBytes_Check(was) && Py_SIZE(was) == length && !memcmp(PyBytes_AsString(was), now, (size_t)length))
+        return 1;
+    self->has_changed = 1;
+    if (length > self->bytes_max)
+        return PyDict_SetItem(self->last, name, Py_None) == 0 && add_change(self, name, Py_NewRef(Py_None));
+    PyObject *new_bytes = bytes_from(now, (size_t)length);
+    int done = new_bytes && PyDict_SetItem(self->last, name, new_bytes) == 0 &&
+               add_change(self, name, PyByteArray_FromStringAndSize(now, length));
+    Py_XDECREF(new_bytes);
+    return done;
+}
+
+static int compare_value(struct comparison *self, PyObject *name, PyObject *was, PyObject *value, PyObject *encode)
+{
+    uint8_t text[CODEC_TEXT_BYTES], *end = text;
+    if (write_value(&end, text + sizeof text, value))
+        return compare(self, name, was, text, end - text);
+    PyObject *new_bytes = PyObject_Vectorcall(encode, &value, 1, NULL);
+    if (!new_bytes && PyErr_ExceptionMatches(PyExc_Exception)) {
+        PyErr_Clear();
+        new_bytes = PyObject_Vectorcall(self->items[FINGERPRINT], &value, 1, NULL);
+    }
+    Py_ssize_t length;
+    const uint8_t *now = new_bytes ? bytes_of(new_bytes, &length) : NULL;
+    int done = now && compare(self, name, was, now, length);
+    Py_XDECREF(new_bytes);
+    return done;
+}
+
+static int compare_field(struct comparison *self, PyObject *instance, PyObject *name, PyObject *encode)
+{
+    PyObject *new_value = instance == Py_None ? NULL : PyObject_GetAttr(instance, name);
+    if (!new_value && instance != Py_None && !PyErr_ExceptionMatches(PyExc_AttributeError))
+        return 0;
+    if (!new_value)
+        PyErr_Clear();
+    PyObject *was = PyDict_GetItem(self->last, name);
+    self->has_large_field |= was == Py_None;
+    int done = new_value ? was == Py_None || compare_value(self, name, was, new_value, encode) : compare(self, name, was, "", 0);
+    Py_XDECREF(new_value);
+    return done;
+}
+
+/* `dict[key]`, or else `add(key)`. */
+static PyObject *get_or_add(PyObject *dict, PyObject *add, PyObject *key)
+{
+    PyObject *value = PyDict_GetItem(dict, key);
+    return value ? Py_NewRef(value) : PyObject_Vectorcall(add, &key, 1, NULL);
+}
+
+/* `type`: the function that gets an instance by its key, the names of the fields, and their encoder. */
+static int compare_actor(struct comparison *self, PyObject *actor, PyObject *type, int is_touched)
+{
+    PyObject *key = PyTuple_GetItem(actor, 1), *get = PyTuple_GetItem(type, 0), *names = PyTuple_GetItem(type, 1);
+    PyObject *encode = PyTuple_GetItem(type, 2), *exists = self->items[EXISTS], *touches = self->items[TOUCHES];
+    PyObject *new_known = key && encode ? get_or_add(self->items[KNOWN], self->items[ADD_ACTOR], actor) : NULL;
+    int done = new_known && (self->id = PyTuple_GetItem(new_known, 0)) && (self->last = PyTuple_GetItem(new_known, 1));
+    PyObject *new_instance = done ? PyObject_Vectorcall(get, &key, 1, NULL) : NULL;
+    self->has_changed = self->has_large_field = 0;
+    done = new_instance && compare(self, exists, PyDict_GetItem(self->last, exists), "\xc3", new_instance != Py_None);
+    for (Py_ssize_t at = 0; done && at < PyTuple_Size(names); at++)
+        done = compare_field(self, new_instance, PyTuple_GetItem(names, at), encode);
+    if (done && (self->has_changed || self->has_large_field || is_touched))
+        done = (self->has_changed || add_change(self, self->items[TOUCHED], PyByteArray_FromStringAndSize("", 0))) &&
+               PyList_Append(touches, self->step) == 0 && PyList_Append(touches, self->id) == 0;
+    Py_XDECREF(new_instance);
+    Py_XDECREF(new_known);
+    return done && !PyErr_Occurred();
+}
+
+static PyObject *compare_actors(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+{
+    (void)module;
+    if (count != 4 || !PyTuple_Check(arguments[0]) || PyTuple_Size(arguments[0]) != ITEMS)
+        return PyErr_Format(PyExc_TypeError, "the arguments are a Recording, actors, a step and a flag");
+    struct comparison self = {.step = arguments[2]};
+    for (Py_ssize_t at = 0; at < ITEMS; at++)
+        self.items[at] = PyTuple_GetItem(arguments[0], at);
+    self.bytes_max = PyLong_AsSsize_t(self.items[BYTES_MAX]);
+    PyObject *new_actors = PyErr_Occurred() ? NULL : PyObject_GetIter(arguments[1]), *new_actor;
+    int done = new_actors != NULL;
+    while (done && (new_actor = PyIter_Next(new_actors))) {
+        PyObject *type_id = PyTuple_GetItem(new_actor, 0);
+        PyObject *new_type = type_id ? get_or_add(self.items[TYPES], self.items[ADD_TYPE], type_id) : NULL;
+        done = new_type && (new_type == Py_None || compare_actor(&self, new_actor, new_type, arguments[3] == Py_True));
+        Py_XDECREF(new_type);
+        Py_DECREF(new_actor);
+    }
+    Py_XDECREF(new_actors);
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+}
+
+int add_field_changes(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"compare_actors", (PyCFunction)(void (*)(void))compare_actors, METH_FASTCALL,
+         "(recording, actors, step, whether the step has reached them): record the fields that have changed."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

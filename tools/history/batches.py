@@ -1,0 +1,136 @@
+"""The steps and the events of many entries in columns, so that a tool's work for each is done in C.
+
+A batch holds messages undecoded, and they must be decoded by the build that was active at their
+entries. So its owner empties it before each entry that is not of RUN_KINDS.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from attrs import define, field
+
+from ...actors import App
+from ...actors.protocol.slot_layout import EntryKind
+from ...actors.schema.routes import ActorType, Route, decode_key
+from ...runtime.protocol.slots import EntryHeader
+
+if TYPE_CHECKING:
+    from .steps import Step
+
+T = TypeVar("T")
+RUN_KINDS = frozenset((int(EntryKind.COMMANDS), int(EntryKind.TIME)))
+"""The entries that run handlers, and never change the build."""
+BATCH_BYTES = 2 << 20
+"""A batch is full once its entries and their outputs have this size."""
+VERSION_SHIFT = 16
+"""The `kind` of a message is its id, with its version above these bits."""
+
+
+class Commands(NamedTuple):
+    """Commands that came straight from clients, and succeeded. slot_columns.c fills the lists."""
+
+    log_index: list[int]
+    time_ns: list[int]
+    ordinal: list[int]
+    kind: list[int]
+    key: list[bytes]
+    body: list[bytes]
+    reply_kind: list[int]
+    reply: list[bytes]
+    session: list[bytes]
+    request: list[int]
+    caller: list[str | None]
+
+
+class Events(NamedTuple):
+    """Events, including those that carry posts. slot_columns.c fills the lists."""
+
+    log_index: list[int]
+    time_ns: list[int]
+    ordinal: list[int]
+    number: list[int]
+    actor_type: list[int]
+    key: list[bytes]
+    kind: list[int]
+    body: list[bytes]
+    audience: list[bytes]
+
+
+def empty(columns: type[T]) -> T:
+    """`Commands` or `Events` without rows."""
+    return columns(*(list[Any]() for _ in columns.__annotations__))
+
+
+class Other(NamedTuple):
+    """A step that does not fit into `Commands`."""
+
+    after: int
+    """How many of those precede it."""
+    entry: EntryHeader
+    step: "Step"
+
+
+@define
+class StepBatch:
+    """Steps in log order; `Steps.collect` adds them."""
+
+    commands: Commands = field(factory=lambda: empty(Commands))
+    others: list[Other] = field(factory=list[Other])
+
+    def __len__(self) -> int:
+        return len(self.commands.kind) + len(self.others)
+
+    def merged(self, of_commands: Iterable[Any], of_others: Iterable[Any]) -> list[Any]:
+        """One column for all steps, from the values for each of the two sorts."""
+        column, rest, taken = list[Any](), iter(of_commands), 0
+        for other, value in zip(self.others, of_others, strict=True):
+            if other.after > taken:
+                column += islice(rest, other.after - taken)
+                taken = other.after
+            column.append(value)
+        column += islice(rest, len(self.commands.kind) - taken)
+        return column
+
+    def by_route(self, app: App, read: Callable[[Route], T]) -> list[T]:
+        """For each of `commands`, a value that depends only on its handler."""
+        return by_value(self.commands.kind, lambda kind: read(app.commands[id_of(kind)]))
+
+    def key_texts(self, app: App) -> list[str]:
+        """The `Step.key_text` of each of `commands`."""
+        return by_group(
+            self.commands.kind,
+            self.commands.key,
+            lambda kind, keys: key_texts(app.commands[id_of(kind)].actor, keys),
+        )
+
+
+def id_of(kind: int) -> int:
+    """The message id within a kind."""
+    return kind & (1 << VERSION_SHIFT) - 1
+
+
+def key_texts(actor: ActorType, keys: Sequence[bytes]) -> Iterable[str]:
+    """Valid keys of this actor type as text; bytes are in hexadecimal."""
+    if actor.key in (str, bytes):
+        return map(bytes.decode if actor.key is str else bytes.hex, keys)
+    return by_value(keys, lambda key: str(decode_key(actor.key, key)))
+
+
+def by_value(values: Sequence[Any], convert: Callable[[Any], T]) -> list[T]:
+    """Like `map`, with one call for each distinct value."""
+    converted = {value: convert(value) for value in set(values)}
+    return list(map(converted.__getitem__, values))
+
+
+def by_group(
+    groups: Sequence[int], values: list[Any], convert: Callable[[int, list[Any]], Iterable[T]]
+) -> list[T]:
+    """Convert the values with one call for each group, and keep their order."""
+    if groups and groups.count(groups[0]) == len(groups):
+        return list(convert(groups[0], values))
+    members = defaultdict[int, list[Any]](list)
+    deque(map(list[Any].append, map(members.__getitem__, groups), values), maxlen=0)
+    converted = {group: iter(convert(group, some)) for group, some in members.items()}
+    return list(map(next, map(converted.__getitem__, groups)))

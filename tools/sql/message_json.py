@@ -1,0 +1,103 @@
+"""A column of encoded messages as JSON, with a few calls of msgspec for each class.
+
+`json_of` on the plain values of each message defines the result. A message that msgspec might write
+differently takes that path, and a test compares the two.
+"""
+
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from operator import attrgetter
+from typing import Any
+
+import attrs
+import msgspec
+
+from ...actors import App, _native
+from ...actors.codec.integers import decoder, encode_64_bits
+from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX, STATE, encode_json, to_plain
+from ...actors.codec.unions import UNTOUCHED, TaggedUnion
+from ...actors.message import is_boxed, message_names
+from ...actors.post import POST, decode_post
+from ..history.batches import VERSION_SHIFT, by_group, id_of
+from ..history.decoding import fields_of
+
+NUMBER_AS_KEY = re.compile(rb'"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
+NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+"""The start of such a float in msgpack."""
+_encode = msgspec.json.Encoder().encode
+
+
+def json_of(value: object) -> bytes | None:
+    """A float that is not finite becomes a string, which a cast reads, where messages have null."""
+    if value is None:
+        return None
+    encoded = encode_json(value)
+    return encode_json(value, STATE) if b"null" in encoded else encoded
+
+
+def json_column(
+    app: App, kinds: Sequence[int], bodies: list[bytes], *, are_commands: bool = False
+) -> list[bytes | None]:
+    """The JSON of messages that the machine has read or written, so each is valid msgpack."""
+    return by_group(kinds, bodies, partial(_of_one_kind, app, are_commands))
+
+
+def _of_one_kind(
+    app: App, are_commands: bool, kind: int, bodies: list[bytes]
+) -> Sequence[bytes | None]:
+    id, version = id_of(kind), kind >> VERSION_SHIFT
+
+    def one_by_one(body: bytes) -> bytes | None:
+        if not are_commands:
+            return json_of(to_plain(app.decode(id, body, version)))
+        with suppress(Exception):  # As in `Step.fields`.
+            return json_of(fields_of(app.decode(id, body, version)))
+        return None
+
+    if not id:
+        return [None] * len(bodies)
+    if id == POST:
+        return [json_of(to_plain(decode_post(body))) for body in bodies]
+    if version == app.versions.get(id, 0):
+        with suppress(Exception):  # Such as a deque, which msgspec does not write.
+            return _all_at_once(app.messages[id], are_commands, bodies, one_by_one)
+    return list(map(one_by_one, bodies))
+
+
+def _all_at_once(
+    cls: Any, are_commands: bool, bodies: list[bytes], one_by_one: Callable[[bytes], bytes | None]
+) -> Sequence[bytes | None]:
+    values: list[Any] = decoder(list[cls])(b"\xdd" + len(bodies).to_bytes(4) + b"".join(bodies))
+    has_tags = bool(vars(cls).get("__union_fields__"))
+    if is_boxed(cls):
+        values = list(map(attrgetter("value"), values))
+        has_tags = TaggedUnion.exists and not UNTOUCHED.issuperset(map(type, values))
+    elif are_commands and message_names(cls) and len(attrs.fields(cls)) > 1:
+        values = _in_parameter_order(cls, values)
+    if has_tags:
+        return list(map(one_by_one, bodies))
+    texts: list[bytes] = _native.with_sorted_sets(list, map(_encode, values))
+    whole = b"\n".join(texts)
+    has_number_keys = NUMBER_AS_KEY.search(whole)
+    may_hide_floats = b"null" in whole and NOT_FINITE.search(encode_64_bits(values))
+    is_long = max(map(len, texts)) > INTEGER_CHARACTERS_MAX
+    if not (has_number_keys or may_hide_floats or is_long or b"null" in texts):
+        return texts
+    return [
+        one_by_one(body)
+        if text == b"null"
+        or len(text) > INTEGER_CHARACTERS_MAX
+        or (may_hide_floats and b"null" in text)
+        or (has_number_keys and NUMBER_AS_KEY.search(text))
+        else text
+        for text, body in zip(texts, bodies, strict=True)
+    ]
+
+
+def _in_parameter_order(cls: type, calls: list[Any]) -> list[Any]:
+    """msgspec writes the fields of an attrs class by name, and those of a Struct as declared."""
+    names = {f"field_{at}": declared.name for at, declared in enumerate(attrs.fields(cls))}
+    ordered = msgspec.defstruct("Call", list(names), rename=names)
+    return list(map(ordered, *(map(attrgetter(name), calls) for name in names.values())))
