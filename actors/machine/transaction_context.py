@@ -7,6 +7,7 @@ garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
+from collections.abc import Callable
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial

@@ -1,4 +1,4 @@
-"""How long the console's three clicks take on a long log.
+"""How long the console's index and three clicks take on a long log, for each style of app.
 
     python -m leftfold.tools.benchmarks.console [--commands N] [--actors N] [--runs N]
     [--baseline DIR] [--json]
@@ -19,33 +19,13 @@ from typing import Annotated, Any
 
 from rich.table import Table
 
-from ...actors.ledger import PayIn
-from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ..replicas.child_process import Child
 from ..replicas.sidecar import Sidecar
 from ..terminal.console import stdout_console
+from .load.logs import AMOUNT, LOGS, Log, key_of, write_log
 from .measure.report import Flag, check_baseline, machine, program
-from .replica import LEDGER_APP
 
-BATCH = 50_000
-POLL_S = 0.25
-
-
-def write_log(directory: Path, commands: int, actors: int, environment: dict[str, str]) -> None:
-    """Have a ledger's replica take these commands, and stop it."""
-    # A snapshot on the way would let the replica drop the start of its log.
-    child = Child(
-        LEDGER_APP, directory, options=("--snapshot-log-mib", "65536"), environment=environment
-    )
-    child.start()
-    try:
-        with BlockingClient("127.0.0.1", child.port) as client:
-            for first in range(0, commands, BATCH):
-                numbers = range(first, min(commands, first + BATCH))
-                list(client.ask_many([(f"account {n % actors}", PayIn(2)) for n in numbers]))
-    finally:
-        child.stop()
+POLL_S = 0.1
 
 
 def _api(url: str, route: str, **arguments: object) -> dict[str, Any]:
@@ -64,9 +44,9 @@ def _wait_for_index(url: str) -> int:
         time.sleep(POLL_S)
 
 
-def _click_through(url: str, key: str, at: int) -> dict[str, float]:
+def _click_through(url: str, log: Log, key: str, at: int) -> dict[str, float]:
     """Seconds for each click."""
-    actor = {"actor": "Account", "key": key}
+    actor = {"actor": log.actor, "key": key}
     began_s = time.perf_counter()
     _api(url, "actors", at=at)
     _api(url, "actor", at=at, path=[], **actor)
@@ -76,8 +56,8 @@ def _click_through(url: str, key: str, at: int) -> dict[str, float]:
         began_s = time.perf_counter()
         change: dict[str, Any] = {"resume": at}
         while "resume" in change:
-            change = _api(url, "change", at=change["resume"], path=["cents"], **actor)
-        assert int(change["text"]) == int(change["was"]) + 2, change
+            change = _api(url, "change", at=change["resume"], path=[log.field], **actor)
+        assert int(change["text"]) == int(change["was"]) + AMOUNT, change
         _api(url, "explain", step=change["step"])
         seconds[click], at = time.perf_counter() - began_s, change["step"] - 1
     return seconds
@@ -89,47 +69,54 @@ def run(
     runs: int = 10,
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
 ) -> dict[str, Any]:
-    """Seconds for indexing, and for each click of each run."""
+    """Seconds for indexing, and for each click of each run. Those of the plain app are in `plain`."""
     if min(actors, runs) < 1 or commands < 8 * actors:
         raise OperatorError("Give at least one run, one actor, and eight commands per actor.")
     check_baseline(baseline)
-    results = {"machine": machine(), "commands": commands} | _measure(commands, actors, runs, {})
+    messages, plain = (_compare(log, commands, actors, runs, baseline) for log in LOGS.values())
+    return {"machine": machine(), "commands": commands, **messages, "plain": plain}
+
+
+def _compare(
+    log: Log, commands: int, actors: int, runs: int, baseline: Path | None
+) -> dict[str, Any]:
+    results = _measure(log, commands, actors, runs, None)
     if baseline is not None:
-        other = {"PYTHONPATH": str(baseline.absolute())}
-        results["baseline"] = _measure(commands, actors, runs, other)
+        results["baseline"] = _measure(log, commands, actors, runs, baseline)
     return results
 
 
-def _measure(commands: int, actors: int, runs: int, environment: dict[str, str]) -> dict[str, Any]:
+def _measure(
+    log: Log, commands: int, actors: int, runs: int, release: Path | None
+) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
-        write_log(Path(scratch) / "ledger", commands, actors, environment)
+        directory, environment = write_log(log, Path(scratch) / "log", commands, actors, release)
         began_s = time.perf_counter()
-        with Sidecar(
-            ["console", f"{scratch}/ledger", "--port=0"], environment=environment
-        ) as console:
+        with Sidecar(["console", str(directory), "--port=0"], environment=environment) as console:
             url = console.wait_until_ready()["url"]
             steps = _wait_for_index(url)
             indexing_s = time.perf_counter() - began_s
             clicks = [
-                _click_through(url, f"account {n * actors // runs}", steps - n * steps // runs // 2)
+                _click_through(url, log, key_of(n * actors // runs), steps - n * steps // runs // 2)
                 for n in range(runs)
             ]
     return {"indexing_s": indexing_s, "runs": clicks}
 
 
 def show(results: dict[str, Any]) -> None:
-    """Print the table."""
-    table = Table(f"{results['commands']:,} commands", "median", "slowest")
-    table.add_row("indexing", f"{results['indexing_s']:.1f} s")
-    if other := results.get("baseline"):
-        ratio = other["indexing_s"] / results["indexing_s"]
-        table.add_row(
-            "  the baseline", f"{other['indexing_s']:.1f} s", f"{ratio:.1f} times as long"
-        )
-    for click in results["runs"][0]:
-        ms = [1e3 * seconds[click] for seconds in results["runs"]]
-        table.add_row(click, f"{statistics.median(ms):.0f} ms", f"{max(ms):.0f} ms")
-    stdout_console().print(table)
+    """Print a table for each style."""
+    for style, of_style in zip(LOGS, (results, results["plain"]), strict=True):
+        table = Table(f"{results['commands']:,} commands, {style}", "median", "slowest")
+        table.add_row("indexing", f"{of_style['indexing_s']:.1f} s")
+        if other := of_style.get("baseline"):
+            ratio = other["indexing_s"] / of_style["indexing_s"]
+            table.add_row(
+                "  the baseline", f"{other['indexing_s']:.1f} s", f"{ratio:.1f} times as long"
+            )
+        for click in of_style["runs"][0]:
+            ms = [1e3 * seconds[click] for seconds in of_style["runs"]]
+            table.add_row(click, f"{statistics.median(ms):.0f} ms", f"{max(ms):.0f} ms")
+        stdout_console().print(table)
 
 
 main = program(run, show)

@@ -12,6 +12,8 @@ queries.py       the page's queries, answered from the index and the checkpoints
 live.py          the metrics of the live tab
 index_files.py   the layout of the index, and the copy of the log's entries next to it
 indexer.py       the process that replays the log and follows it
+field_changes.py which fields each step has changed
+index_writer.py  inserts the indexer's rows
 checkpoints.py   forks of the indexer that keep the machine of an earlier position
 time_travel.py   the requests that a checkpoint serves
 tracing.py       the calls, lines and local values of one step

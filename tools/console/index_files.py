@@ -1,7 +1,8 @@
 """The index of a log: an SQLite database, and a flat copy of the entries, in a private directory.
 
 Only the indexer writes them. A step is one of history/steps.py, an upgrade or a quarantine. Steps are
-numbered from 1 in log order, and step 0 is the state in which the retained log begins.
+numbered from 1 in log order, and step 0 is the state in which the retained log begins. Only those
+up to `steps` in the metadata are indexed completely.
 """
 
 import sqlite3
@@ -16,6 +17,8 @@ ENTRY_HEADER = Struct("<QqHI")
 """Index, log time, kind and length of an entry in ENTRIES. Its body follows."""
 EXISTS = ""
 """The name of a pseudo-field whose value is empty while there is no such actor."""
+TOUCHED = " "
+"""Another, which is recorded when a step has touched an actor and changed no field in the index."""
 
 SCHEMA = """
 pragma journal_mode = wal;
@@ -24,20 +27,21 @@ pragma cache_size = -131072;
 create table metadata (name text primary key, value);
 create table steps (
     step integer primary key, entry, ordinal, time_ns, kind, message, actor, key, caller,
-    status, body, outcome, via, result
+    status, body, outcome, via, result, touches_own_actor
 );
 create table actors (id integer primary key, actor, key, unique (actor, key));
 -- SQLite compares a column with a row id by its index only if the column is declared an integer.
-create table touches (actor integer, step integer, primary key (actor, step)) without rowid;
+create table touches (step integer, actor integer, primary key (step, actor)) without rowid;
 -- `value` is msgpack; empty if the field is gone, null from when it is too large to be indexed.
 create table changes (
     actor integer, field, step integer, value, primary key (actor, field, step)
 ) without rowid;
+create table unsorted_changes (actor, field, step, value);
 create table fields (actor, field, unique (actor, field));
 create table checkpoints (step integer primary key);
-create index steps_by_key on steps (key);
+-- The other steps are found by way of their actor's changes.
+create index steps_by_key on steps (key) where not touches_own_actor;
 create index failures on steps (step) where status != 'OK';
-create index touches_by_step on touches (step);
 """
 
 

@@ -3,31 +3,27 @@
     python -P -m leftfold.tools.console.indexer DIRECTORY WORK APP PARENT [--json]
 
 It runs with the replica's hash seed (history/worker.py) and only reads the replica's directory.
-Encoding a field after every command must not cost more than the command, so a field that grows
-beyond FIELD_BYTES_MAX is no longer recorded; checkpoints answer for it.
 """
 
 import gc
-import sqlite3
 import sys
 import time
-from collections.abc import Container, Iterable
-from contextlib import closing
-from itertools import chain
+from collections.abc import Sequence
+from itertools import repeat
 from pathlib import Path
 from typing import Any, BinaryIO
 
-import attrs
 from attrs import define, field
 
-from ...actors.machine.change_log import OBSERVED_MAX
 from ...actors.protocol.slot_layout import EntryKind, Status
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.identity import FRESH_NAME
 from ...shm import die_with_parent
+from ..history.batches import BATCH_BYTES, RUN_KINDS, StepBatch
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
+from ..history.decoding import actor_name
 from ..history.fold import begin, check_index
 from ..history.fold_worker import FROM_LOG
 from ..history.log_reader import History, open_history
@@ -35,13 +31,15 @@ from ..history.outputs import rejection_text
 from ..history.steps import OK, Step, Steps, Via
 from ..terminal.progress_bar import progress
 from .checkpoints import Checkpoints
-from .index_files import DATABASE, ENTRIES, ENTRY_HEADER, EXISTS
+from .field_changes import FieldChanges
+from .index_files import ENTRIES, ENTRY_HEADER, TOUCHED
+from .index_writer import NULL, Constant, Rows, sort_changes, transaction, write_metadata
 from .time_travel import TimeTravel
-from .values import ABSENT, fingerprint, label_of, text_of
+from .values import text_of
 
-FIELD_BYTES_MAX = 1_024
-ROWS_PER_COMMIT = 20_000
-ROWS_PER_INSERT = 200
+STEPS_PER_COMMIT = 20_000
+UNPUBLISHED_STEPS_MAX = 500_000
+"""While it catches up, the indexer publishes its steps whenever they have doubled, or with these."""
 POLL_S = 0.25
 IDLE_FACTOR = 10
 """Opening a log reads all of it, so the indexer sleeps this many times as long in between."""
@@ -56,10 +54,6 @@ KINDS = {
 }
 """Of the steps that are not commands."""
 
-Actor = tuple[int, bytes]
-Change = tuple[int, int, list[tuple[str, bytes | None]]]
-"""An ordinal, the id of an actor in the index, and the new values of its fields."""
-
 
 @define(eq=False)
 class Indexer:
@@ -73,34 +67,29 @@ class Indexer:
     app_name: str | None = None
     machine: Replay = field(init=False)
     step: int = field(default=0, init=False)
-    _known: dict[Actor, tuple[int, dict[str, bytes | None]]] = field(factory=dict, init=False)
-    """Each actor's id in the index, and its fields as they were last recorded."""
-    _field_names: dict[int, tuple[str, ...]] = field(factory=dict, init=False)
-    _changed: set[Actor] = field(factory=set[Actor], init=False)
-    _running: int = field(default=-1, init=False)
-    _changes: list[Change] = field(factory=list[Change], init=False)
     _steps: Steps = field(init=False)
-    _type_names: dict[int, str] = field(factory=dict[int, str], init=False)
-    """The names under which the actors in `_known` are in the index."""
-    _ids: dict[tuple[str, str], int] = field(factory=dict[tuple[str, str], int], init=False)
+    _batch: StepBatch = field(factory=StepBatch, init=False)
+    """The steps up to `step` that are not in `_rows` yet."""
+    _changes: FieldChanges = field(init=False)
+    _rows: Rows = field(factory=Rows, init=False)
     _warning: str = field(default="", init=False)
-    _rows: dict[str, list[tuple[Any, ...]]] = field(init=False)
+    _committed: int = field(default=0, init=False)
+    _published: int = field(default=0, init=False)
+    """The last step that queries see."""
+    _uncommitted_bytes: int = field(default=0, init=False)
     _since_checkpoint: int = field(default=0, init=False)
     _start: int | None = field(init=False)
     _start_ns: int = field(init=False)
     _last_term: int | None = field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._rows = {name: [] for name in ("steps", "actors", "touches", "changes", "fields")}
         check_index(self.history, self.history.last)
-        start = self.history.earliest or 0
-        builds = self.builds
-        self.machine = begin(self.history, builds.app, start, watch=self._before, load=builds.load)
+        start, position = self.history.earliest or 0, memoryview(bytearray(24)).cast("Q")
+        self.machine = begin(self.history, self.builds.app, start, position, load=self.builds.load)
         self._start, self._start_ns = self.history.earliest, max(1, self.machine.state.time_ns)
-        self.machine.observe(changed=self._changed)
+        self._changes = FieldChanges(self.machine, position, self._rows)
         self._steps = Steps(self.machine)
-        self._record_all()
-        self._add_changes(self._running)
+        self._changes.record_all(0)
         self._checkpoint()
 
     def catch_up(self, *, as_json: bool = False) -> None:
@@ -111,11 +100,12 @@ class Indexer:
                 self._index(entry, body)
                 if self._since_checkpoint >= self.checkpoints.interval:
                     self._checkpoint()
-                if len(self._rows["steps"]) >= ROWS_PER_COMMIT:
+                is_full = self._uncommitted_bytes >= 2 * BATCH_BYTES
+                if is_full or self.step - self._committed >= STEPS_PER_COMMIT:
                     self._commit()
-                    advance(entry.index - first)
+                advance(entry.index - first)
         self._warning = self._warning or self.machine.warning()
-        self._commit()
+        self._commit(is_last=True)
 
     def follow(self, history: History) -> bool:
         """Continue with a newer reading of the log; return False if it diverges.
@@ -136,138 +126,93 @@ class Indexer:
         return True
 
     def _index(self, entry: EntryHeader, body: memoryview) -> None:
-        machine, before = self.machine, self.machine.state
         self.copy.write(ENTRY_HEADER.pack(entry.index, entry.time_ns, entry.kind, len(body)))
         self.copy.write(body)
-        self._last_term, self._running = entry.term, -1
-        build, first_step = machine.build, self.step
-        egress = machine.replay(entry, body)
-        steps, note = self._steps.of(entry, body, egress), ""
-        if steps and steps[0].via == Via.MIGRATION:  # Its changes are those of the upgrade.
-            note = f"ran {steps.pop().name}"
-            self._changed.clear()
-        self._record_changed()
-        self._changes.reverse()
-        for step in steps:
-            self._add_run(entry, step)
-        assert not self._changes, f"entry {entry.index} has changed an actor outside of its steps"
-        is_quarantine, is_converted = (
-            entry.kind == EntryKind.QUARANTINE,
-            machine.state is not before,
-        )
-        if is_quarantine or is_converted or machine.build != build:
-            self._running = 0
-            self._record_all()
-            # New rules alone may also change actors: they drop what no snapshot can hold.
-            if is_quarantine or is_converted or any(fields for _, _, fields in self._changes):
-                name = machine.build.name if machine.build and machine.build != build else ""
-                kind = "quarantine" if is_quarantine else "upgrade"
-                self._add_step(
-                    entry, 0, (kind, f"{kind} {name}".strip(), "", "", None, OK, b"", note)
-                )
-            self._changes.clear()
-        self._since_checkpoint += 2 + self.step - first_step
+        self._last_term, before = entry.term, self.step
+        if entry.kind in RUN_KINDS:
+            self._index_runs(entry, body)
+        else:
+            self._index_other(entry, body)
+        self._since_checkpoint += 2 + self.step - before
 
-    def _before(self, ordinal: int) -> None:
-        """The machine is about to run this step, so the one before it is finished."""
-        self._record_changed()
-        self._running = ordinal
+    def _index_runs(self, entry: EntryHeader, body: memoryview) -> None:
+        batch, rows = self._batch, self._rows
+        commands, others = len(batch.commands.ordinal), len(batch.others)
+        touches, changes = len(rows.touches), len(rows.changes)
+        self._changes.first_step = first = self.step + 1
+        egress = self.machine.replay(entry, body)
+        self._changes.record_changed()
+        self._steps.collect(batch, entry, body, egress)
+        self._uncommitted_bytes += len(body) + len(egress)
+        ordinals = batch.commands.ordinal[commands:]
+        if len(batch.others) > others:
+            ordinals += [other.step.ordinal for other in batch.others[others:]]
+            ordinals.sort()
+        self.step += len(ordinals)
+        if ordinals and ordinals[-1] >= len(ordinals):  # Some slots, as for sessions, are no steps.
+            steps = {first + ordinal: step for step, ordinal in enumerate(ordinals, first)}
+            rows.touches[touches::2] = map(steps.__getitem__, rows.touches[touches::2])
+            rows.changes[changes + 2 :: 4] = map(steps.__getitem__, rows.changes[changes + 2 :: 4])
+        is_in_steps = len(rows.touches) == touches or rows.touches[-2] <= self.step
+        assert is_in_steps, f"entry {entry.index} has changed an actor outside of its steps"
 
-    def _record_changed(self) -> None:
-        types = self.machine.app.actor_types
-        for actor in self._changed:
-            if not types[actor[0]].is_keyless:
-                self._record(actor)
-        if len(self._changed) >= OBSERVED_MAX:  # The machine has left out the rest.
-            self._record_all(besides=self._changed)
-        self._changed.clear()
+    def _index_other(self, entry: EntryHeader, body: memoryview) -> None:
+        """An entry that may change any actor. The changes of a migration are those of its upgrade."""
+        machine, rows = self.machine, self._rows
+        self._add_batch()
+        before, build, self._changes.first_step = machine.state, machine.build, None
+        migrations = self._steps.of(entry, body, machine.replay(entry, body))
+        is_quarantine = entry.kind == EntryKind.QUARANTINE
+        is_step = is_quarantine or machine.state is not before
+        if not is_step and machine.build == build:
+            return
+        touches, changes = len(rows.touches), len(rows.changes)
+        self._changes.record_all(self.step + 1)
+        # New rules alone may also change actors: they drop what no snapshot can hold.
+        if is_step or any(name != TOUCHED for name in rows.changes[changes + 1 :: 4]):
+            self.step += 1
+            name = machine.build.name if machine.build and machine.build != build else ""
+            kind = "quarantine" if is_quarantine else "upgrade"
+            note = f"ran {migrations[0].name}" if migrations else ""
+            position = self.step, entry.index, 0, entry.time_ns
+            row = kind, f"{kind} {name}".strip(), "", "", None, OK, b"", note, None, None, False
+            rows.steps.append([[value] for value in (*position, *row)])
+        else:
+            del rows.touches[touches:], rows.changes[changes:]
 
-    def _record_all(self, besides: Container[Actor] = ()) -> None:
-        """Compare every actor. A renamed type's actors end under one name and begin under the other."""
-        self._field_names.clear()
-        types, actors = self.machine.app.actor_types, self.machine.state.actors
-        names = {id: actor.name for id, actor in types.items()}
-        for actor in [*self._known]:
-            if names.get(actor[0]) != self._type_names[actor[0]]:
-                id, last = self._known.pop(actor)
-                self._changes.append((self._running, id, [(name, b"") for name in last]))
-        self._type_names = names
-        existing = (
-            (id, key) for id in types if not types[id].is_keyless for key in actors.get(id, ())
-        )
-        for actor in dict.fromkeys((*self._known, *existing)):
-            if actor not in besides:
-                self._record(actor, only_if_changed=True)
-
-    def _record(self, actor: Actor, only_if_changed: bool = False) -> None:
-        """Note the fields of an actor that differ from what was last recorded."""
-        type_id, key = actor
-        instance = self.machine.state.actors[type_id].get(key)
-        id, last = self._known.get(actor) or self._add_actor(actor)
-        names = self._field_names.get(type_id) or self._add_fields(type_id)
-        changed: list[tuple[str, bytes | None]] = []
-        exists = b"" if instance is None else b"\xc3"
-        if last.get(EXISTS, b"") != exists:
-            changed.append((EXISTS, exists))
-        for name in (*names, *last.keys() - {EXISTS, *names}) if only_if_changed else names:
-            was, value = last.get(name, b""), getattr(instance, name, ABSENT)
-            if was is not None or value is ABSENT:
-                now = fingerprint(value)
-                if now != was:
-                    changed.append((name, now if len(now) <= FIELD_BYTES_MAX else None))
-        last.update(changed)
-        if changed or not only_if_changed or None in last.values():
-            self._changes.append((self._running, id, changed))
-
-    def _add_actor(self, actor: Actor) -> tuple[int, dict[str, bytes | None]]:
-        app = self.machine.app
-        name = app.actor_types[actor[0]].name, label_of(app.decode_key(*actor))
-        id = self._ids.setdefault(name, len(self._ids) + 1)  # A rollback brings a name back.
-        self._known[actor] = known = id, dict[str, bytes | None]()
-        self._rows["actors"].append((id, *name))
-        return known
-
-    def _add_fields(self, type_id: int) -> tuple[str, ...]:
-        actor = self.machine.app.actor_types[type_id]
-        self._field_names[type_id] = names = tuple(
-            attribute.name for attribute in attrs.fields(actor.cls)
-        )
-        self._rows["fields"] += [(actor.name, name) for name in names]
-        return names
-
-    def _add_run(self, entry: EntryHeader, step: Step) -> None:
-        name = step.name or (f"message {step.message_id}" if step.message_id else "unknown command")
-        outcome = step.reason if step.reply is None else step.reply[1]
-        if step.rejection is not None:
-            outcome = f"{step.reason} [{rejection_text(step.rejection)}]"
-        if step.status == REJECTED and KINDS.get(step.via) in ("timer", "effect"):
-            outcome = f"dropped: {outcome!s}"
-        kind, actor = KINDS.get(step.via, "command"), step.actor or ""
-        row = kind, name, actor, step.key_text, step.caller, step.status, step.body, outcome
-        result = None if step.result is None else text_of(step.result)
-        self._add_step(entry, step.ordinal, row, str(step.via), result)
-
-    def _add_step(
-        self,
-        entry: EntryHeader,
-        ordinal: int,
-        row: tuple[object, ...],
-        via: str | None = None,
-        result: str | None = None,
-    ) -> None:
-        """`row` has the columns of `steps` from `kind` to `outcome`."""
-        self.step += 1
-        position = self.step, entry.index, ordinal, entry.time_ns
-        self._rows["steps"].append((*position, *row, via, result))
-        self._add_changes(ordinal)
-
-    def _add_changes(self, ordinal: int) -> None:
-        """Assign the changes of this ordinal, at the end of the list, to the last step."""
-        changes, step = self._changes, self.step
-        while changes and changes[-1][0] == ordinal:
-            _, id, fields = changes.pop()
-            self._rows["touches"].append((id, step))
-            self._rows["changes"] += [(id, name, step, value) for name, value in fields]
+    def _add_batch(self) -> None:
+        """Turn the batch into the columns of `steps`."""
+        batch, self._batch = self._batch, StepBatch()
+        if not len(batch):
+            return
+        app, commands = self.machine.app, batch.commands
+        steps = range(self.step + 1 - len(batch), self.step + 1)
+        touches = list(map(set(self._rows.touches[::2]).__contains__, steps))
+        columns: list[Sequence[Any] | Constant] = [
+            commands.log_index,
+            commands.ordinal,
+            commands.time_ns,
+            Constant("command"),
+            batch.by_route(app, lambda route: route.message.__name__),
+            batch.by_route(app, lambda route: actor_name(route.actor)),
+            batch.key_texts(app),
+            [caller or NULL for caller in commands.caller],
+            Constant(OK),
+            list(map(bytearray, commands.body)),
+            list(map(bytearray, commands.reply)),
+            Constant(str(Via.CLIENT)),
+            Constant(NULL),
+        ]
+        if batch.others:
+            rows = (_row(other.entry, other.step) for other in batch.others)
+            columns = [
+                batch.merged(repeat(own.value) if isinstance(own, Constant) else own, others)
+                for own, others in zip(columns, zip(*rows, strict=True), strict=True)
+            ]
+            for at, other in enumerate(batch.others):
+                touches[other.after + at] = False
+        # A command that has succeeded and touched any actor has also touched its own.
+        self._rows.steps.append([steps, *columns, list(map(int, touches))])
 
     def _checkpoint(self) -> None:
         self._since_checkpoint = 0
@@ -279,40 +224,47 @@ class Indexer:
             self.checkpoints.add(self.step, travel.answer)
             self._commit()
 
-    def _commit(self) -> None:
-        """No connection stays open: SQLite's locks do not survive a fork."""
+    def _commit(self, *, is_last: bool = False) -> None:
         self.copy.flush()
-        with closing(sqlite3.connect(self.work / DATABASE, timeout=60)) as database, database:
-            database.execute("pragma synchronous = off")
-            database.execute("pragma cache_size = -65536")
-            for table, rows in self._rows.items():
-                _insert(database, table, rows)
-                rows.clear()
+        self._add_batch()
+        self._committed, self._uncommitted_bytes = self.step, 0
+        with transaction(self.work) as database:
+            self._rows.write(database)
             database.execute("delete from checkpoints")
             steps = [(step,) for step in self.checkpoints.pids]
             database.executemany("insert into checkpoints values (?)", steps)
-            index, build = self.machine.state.index, self.machine.build
-            metadata = {
-                "first_entry": self.history.earliest or 0,
-                "indexed_entry": index,
-                "last_entry": self.history.last,
-                "build": build.name if build else "",
-                "warning": self._warning or self.machine.known_difference,
-            }
-            _write_metadata(database, metadata.items())
+            unpublished = self.step - self._published
+            if is_last or unpublished >= min(self._published, UNPUBLISHED_STEPS_MAX):
+                self._published = self.step
+                sort_changes(database)
+                write_metadata(database, self._metadata().items())
+
+    def _metadata(self) -> dict[str, object]:
+        build = self.machine.build
+        return {
+            "first_entry": self.history.earliest or 0,
+            "indexed_entry": self.machine.state.index,
+            "last_entry": self.history.last,
+            "steps": self.step,
+            "build": build.name if build else "",
+            "warning": self._warning or self.machine.known_difference,
+        }
 
 
-def _insert(database: sqlite3.Connection, table: str, rows: list[tuple[Any, ...]]) -> None:
-    """Many rows for each statement, since running one costs more than storing a row."""
-    for first in range(0, len(rows), ROWS_PER_INSERT):
-        some = rows[first : first + ROWS_PER_INSERT]
-        placeholders = ", ".join([f"({', '.join('?' * len(some[0]))})"] * len(some))
-        values = [*chain.from_iterable(some)]
-        database.execute(f"insert or ignore into {table} values {placeholders}", values)
-
-
-def _write_metadata(database: sqlite3.Connection, metadata: Iterable[tuple[str, object]]) -> None:
-    database.executemany("insert or replace into metadata values (?, ?)", metadata)
+def _row(entry: EntryHeader, step: Step) -> tuple[object, ...]:
+    """The columns of `steps` from `entry` to `result`."""
+    name = step.name or (f"message {step.message_id}" if step.message_id else "unknown command")
+    outcome = step.reason if step.reply is None else bytearray(step.reply[1])
+    if step.rejection is not None:
+        outcome = f"{step.reason} [{rejection_text(step.rejection)}]"
+    kind = KINDS.get(step.via, "command")
+    if step.status == REJECTED and kind in ("timer", "effect"):
+        outcome = f"dropped: {outcome!s}"
+    return (
+        *(entry.index, step.ordinal, entry.time_ns, kind, name, step.actor or "", step.key_text),
+        *(step.caller or NULL, step.status, bytearray(step.body), outcome, str(step.via)),
+        NULL if step.result is None else text_of(step.result),
+    )
 
 
 def _journal_signature(directory: Path) -> object:
@@ -356,8 +308,8 @@ def main() -> int:
             Path(directory), Path(work), None if app == FROM_LOG else app, as_json="--json" in flags
         )
     except OperatorError as error:
-        with closing(sqlite3.connect(Path(work) / DATABASE, timeout=60)) as database, database:
-            _write_metadata(database, [("error", str(error))])
+        with transaction(Path(work)) as database:
+            write_metadata(database, [("error", str(error))])
         return 1
     except KeyboardInterrupt:
         return 0

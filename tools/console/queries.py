@@ -16,7 +16,7 @@ from attrs import define
 from ...runtime.errors import OperatorError
 from ..history.log_position import parse_position
 from . import checkpoints, values
-from .index_files import EXISTS
+from .index_files import EXISTS, TOUCHED
 from .ordering import TOO_LARGE, sort_key
 from .values import ABSENT, Row
 
@@ -58,9 +58,10 @@ class Queries:
         """The next step or the previous one, or else that end of the log."""
         comparison, order = (">", "asc") if forward else ("<", "desc")
         steps = self._column(
-            f"select step from steps where step {comparison} ? and (? or {OF_THE_APP}) "
-            f"order by step {order} limit 1",
+            f"select step from steps where step {comparison} ? and step <= ? "
+            f"and (? or {OF_THE_APP}) order by step {order} limit 1",
             step,
+            self._last_step(),
             internal,
         )
         return {"step": steps[0] if steps else self._last_step() if forward else 0}
@@ -96,7 +97,7 @@ class Queries:
             return value, name, sort_key(key), key
 
         first = (nlargest if descending else nsmallest)(skip + PAGE_ROWS + 1, matches, rank)[skip:]
-        names = self._column("select field from fields where actor = ? order by rowid", actor)
+        names = self._field_names(actor)
         rows: list[Row] = []
         for id, name, key, _ in first[:PAGE_ROWS]:
             texts = self._texts(id, name, at)
@@ -108,10 +109,8 @@ class Queries:
     def actor(self, at: int, actor: str, key: str, path: list[str], search: str = "") -> Row:
         """A value of an actor after a step. What the actor's latest step changed is marked."""
         id = self._id(actor, key)
-        (touch,) = self._column(
-            "select max(step) from touches where actor = ? and step <= ?", id, at
-        )
-        if touch is None or not self._field(id, EXISTS, at)[1]:
+        touch = max(self._field(id, name, at)[0] for name in self._recorded_names(actor))
+        if not self._field(id, EXISTS, at)[1]:
             return {"exists": False, "rows": [], "size": 0, "step": None}
         old, new = (self._fields(id, actor, step) for step in (max(0, touch - 1), touch))
         view: Row = {"exists": True, "step": self._step(touch) if touch else None}
@@ -174,7 +173,7 @@ class Queries:
         last = at if to_ms is None else min(at, self.locate(time_ms=to_ms)["step"])
         terms = {"actor": actor, "key": key, "caller": caller, "message": message, "error": error}
         filters = {
-            "step between :first and :last": True,
+            "step between :first and min(:last, :indexed)": True,
             OF_THE_APP: not internal,
             "actor = :actor": actor and not key,
             "caller = :caller": caller,
@@ -184,18 +183,21 @@ class Queries:
             "instr(lower(status || ' ' || outcome), lower(:error))": error,
         }
         where = " and ".join(text for text, is_used in filters.items() if is_used)
-        named: Row = terms | {"first": first, "last": last}
+        named: Row = terms | {"first": first, "last": last, "indexed": self._last_step()}
         sources: list[tuple[str, Row]] = [(f"steps where {where}", named)]
         if key:
-            ids = self._column(
-                "select id from actors where actor in (select actor from fields) and key = ? "
-                "and ? in ('', actor)",
-                key,
-                actor,
+            actors = self.database.execute(
+                "select id, actor from actors where actor in (select actor from fields) "
+                "and key = ? and ? in ('', actor)",
+                (key, actor),
             )
-            reached = "(select step from touches where actor = :id) cross join steps using (step)"
-            direct = "key = :key and :actor in ('', actor)"
-            sources = [(f"{reached} where {where}", named | {"id": id}) for id in ids]
+            changes = "select step from changes where actor = :id and field = :field"
+            direct = "key = :key and not touches_own_actor and :actor in ('', actor)"
+            sources = [
+                (f"({changes}) cross join steps using (step) where {where}", named | recorded)
+                for id, name in actors.fetchall()
+                for recorded in ({"id": id, "field": field} for field in self._recorded_names(name))
+            ]
             sources.append((f"steps where {where} and {direct}", named))
         by_step = {
             row[0]: row
@@ -279,7 +281,7 @@ class Queries:
         return [row[0] for row in self.database.execute(statement, parameters)]
 
     def _last_step(self) -> int:
-        return self._column("select coalesce(max(step), 0) from steps")[0]
+        return max(self._column("select value from metadata where name = 'steps'"), default=0)
 
     def _step_at(self, columns: str, wanted: tuple[int, ...]) -> int:
         """Positions and times rise with the step, so they need no index."""
@@ -292,7 +294,7 @@ class Queries:
     def _step(self, step: int) -> Row:
         statement = f"select {STEP_COLUMNS} from steps where step = ?"
         row = self.database.execute(statement, (step,)).fetchone()
-        if row is None:
+        if row is None or step > self._last_step():
             raise OperatorError(f"There is no step {step}: the index has {self._last_step()}.")
         return _step_row(row)
 
@@ -310,8 +312,15 @@ class Queries:
             (id, name, at),
         ).fetchone() or (0, b"")
 
+    def _field_names(self, actor: str) -> list[str]:
+        return self._column("select field from fields where actor = ? order by rowid", actor)
+
+    def _recorded_names(self, actor: str) -> list[str]:
+        """A step that has touched an actor of this type has a change under one of these."""
+        return [EXISTS, TOUCHED, *self._field_names(actor)]
+
     def _fields(self, id: int, actor: str, at: int) -> dict[str, bytes | None]:
-        names = self._column("select field from fields where actor = ? order by rowid", actor)
+        names = self._field_names(actor)
         return {name: body for name in names if (body := self._field(id, name, at)[1]) != b""}
 
     def _texts(self, id: int, actor: str, at: int) -> dict[str, str | None]:

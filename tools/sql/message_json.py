@@ -56,10 +56,8 @@ def _of_one_kind(
             return json_of(fields_of(app.decode(id, body, version)))
         return None
 
-    if not id:
-        return [None] * len(bodies)
-    if id == POST:
-        return [json_of(to_plain(decode_post(body))) for body in bodies]
+    if id == POST:  # A reply of None has the same id, and no body.
+        return [json_of(to_plain(decode_post(body))) if body else None for body in bodies]
     if version == app.versions.get(id, 0):
         with suppress(Exception):  # Such as a deque, which msgspec does not write.
             return _all_at_once(app.messages[id], are_commands, bodies, one_by_one)

@@ -6,9 +6,9 @@ from leftfold.tools.benchmarks import sql
 
 
 @pytest.mark.campaign
-def test_both_statements_are_timed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_statement_is_timed(capsys: pytest.CaptureFixture[str]) -> None:
     results = sql.run(actors=300, runs=1)
     sql.show(results)
 
-    assert [len(runs) for runs in results["seconds"].values()] == [1, 1]
+    assert [len(runs) for runs in results["seconds"].values()] == [1] * 4
     assert "from Account" in capsys.readouterr().out

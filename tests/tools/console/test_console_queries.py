@@ -16,10 +16,11 @@ def test_no_click_scans_the_log(tmp_path: Path):
         database.executescript(f"""
             with recursive n (i) as (select 1 union all select i + 1 from n where i < {STEPS})
             insert into steps select i, i, 0, i, 'command', 'Deposit', 'Account',
-                'a' || (i % {ACTORS}), null, 'OK', x'', x'', 'client', null from n;
+                'a' || (i % {ACTORS}), null, 'OK', x'', x'', 'client', null, true from n;
+            insert into metadata values ('steps', {STEPS});
             insert into actors select step % {ACTORS}, actor, key from steps where step <= {ACTORS};
             insert into fields values ('Account', 'cents');
-            insert into touches select step % {ACTORS}, step from steps;
+            insert into touches select step, step % {ACTORS} from steps;
             insert into changes select id, '{EXISTS}', 0, x'c3' from actors;
             insert into changes select actor, 'cents', step, iif(step / {ACTORS} % 2, x'01', x'02')
                 from touches;

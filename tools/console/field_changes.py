@@ -1,0 +1,121 @@
+"""Finds the fields that each step has changed, by comparing their fingerprints with the last ones.
+
+The comparison itself is in C (actors/machine/field_changes.c). Encoding a field after every command
+must not cost more than the command, so a field that grows beyond FIELD_BYTES_MAX is no longer
+recorded; checkpoints answer for it.
+"""
+
+from collections.abc import Callable, Container
+from typing import Any, NamedTuple
+
+import attrs
+from attrs import define, field
+
+from ...actors import _native
+from ...actors.codec.integers import encode_64_bits
+from ...actors.codec.set_order import SetOrder
+from ...actors.codec.unions import TaggedUnion
+from ...actors.machine.change_log import OBSERVED_MAX
+from ...actors.machine.machine import Machine
+from .index_files import EXISTS, TOUCHED
+from .index_writer import Rows
+from .values import fingerprint, label_of
+
+FIELD_BYTES_MAX = 1_024
+
+Actor = tuple[int, bytes]
+Known = tuple[int, dict[str, bytes | None]]
+"""An actor's id in the index, and its fields as they were last recorded."""
+Described = tuple[Callable[[bytes], object], tuple[str, ...], Callable[[Any], bytes]] | None
+"""For an actor type: what finds an instance, the names of its fields, and a function that gives the
+`fingerprint` of a value or else raises. None for the stand-in of functions."""
+
+
+class Recording(NamedTuple):
+    """What C works with. It calls the two `add` functions for keys that the dicts lack."""
+
+    types: dict[int, Described]
+    add_type: Callable[[int], Described]
+    known: dict[Actor, Known]
+    add_actor: Callable[[Actor], Known]
+    fingerprint: Callable[[object], bytes]
+    touches: list[int]
+    changes: list[Any]
+    bytes_max: int = FIELD_BYTES_MAX
+    exists: str = EXISTS
+    touched: str = TOUCHED
+
+
+@define(eq=False)
+class FieldChanges:
+    """Follows a machine, and adds to all `rows` but those of steps."""
+
+    machine: Machine
+    position: memoryview
+    """The machine's."""
+    rows: Rows
+    first_step: int | None = field(default=None, init=False)
+    """A change belongs to this step plus its ordinal. While it is None, nothing is recorded."""
+    _changed: set[Actor] = field(factory=set[Actor], init=False)
+    _type_names: dict[int, str] = field(factory=dict[int, str], init=False)
+    """The names under which the known actors are in the index."""
+    _ids: dict[tuple[str, str], int] = field(factory=dict[tuple[str, str], int], init=False)
+    _recording: Recording = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        touches, changes = self.rows.touches, self.rows.changes
+        self._recording = Recording(
+            {}, self._add_type, {}, self._add_actor, fingerprint, touches, changes
+        )
+        self.machine.follow_changes(self._changed, self.record_changed)
+
+    def record_changed(self) -> None:
+        """Compare the actors that the execution which has just ended may have changed."""
+        changed = self._changed
+        if changed and self.first_step is not None:
+            step = self.first_step + self.position[1]
+            _native.compare_actors(self._recording, changed, step, True)
+            if len(changed) >= OBSERVED_MAX:  # The machine has left out the rest.
+                self.record_all(step, besides=changed)
+        changed.clear()
+
+    def record_all(self, step: int, besides: Container[Actor] = ()) -> None:
+        """Compare every actor. A renamed type's actors end under one name and begin under the other."""
+        self._recording.types.clear()
+        types, actors = self.machine.app.actor_types, self.machine.state.actors
+        known, names = self._recording.known, {id: actor.name for id, actor in types.items()}
+        fields = {id: {EXISTS, *attrs.fields_dict(actor.cls)} for id, actor in types.items()}
+        for actor, (id, last) in [*known.items()]:
+            if names.get(actor[0]) != self._type_names[actor[0]]:
+                del known[actor]
+                self._remove(id, last, [*last], step)
+            elif removed := last.keys() - fields[actor[0]]:
+                self._remove(id, last, [*removed], step)
+        self._type_names = names
+        existing = ((id, key) for id in types for key in actors.get(id, ()))
+        compared = [actor for actor in dict.fromkeys((*known, *existing)) if actor not in besides]
+        _native.compare_actors(self._recording, compared, step, False)
+
+    def _remove(self, id: int, last: dict[str, bytes | None], names: list[str], step: int) -> None:
+        for name in names:
+            if last.pop(name) != b"":
+                self.rows.changes += id, name, step, b""
+                self.rows.touches += step, id
+
+    def _add_type(self, type_id: int) -> Described:
+        actor, described = self.machine.app.actor_types[type_id], None
+        if not actor.is_keyless:
+            names = tuple(attrs.fields_dict(actor.cls))
+            self.rows.fields += [part for name in names for part in (actor.name, name)]
+            is_direct = not (TaggedUnion.exists or SetOrder.is_encoded_sorted)
+            encode = encode_64_bits if is_direct else fingerprint
+            described = self.machine.state.actors[type_id].get, names, encode
+        self._recording.types[type_id] = described
+        return described
+
+    def _add_actor(self, actor: Actor) -> Known:
+        name = self._type_names[actor[0]], label_of(self.machine.app.decode_key(*actor))
+        id = self._ids.setdefault(name, len(self._ids) + 1)  # A rollback brings a name back.
+        self._recording.known[actor] = known = id, dict[str, bytes | None]()
+        self.rows.actors += id, *name
+        return known

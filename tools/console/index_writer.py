@@ -1,0 +1,112 @@
+"""Writes rows into the index (index_files.py), in the ways that cost SQLite the least.
+
+Each statement inserts many rows, since running one costs more than storing a row. A change goes into
+its table only with many others, in sorted order, which is several times faster than one at a time.
+"""
+
+import math
+import sqlite3
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+from attrs import define, field
+
+from .index_files import DATABASE
+
+ROWS_PER_INSERT = 200
+NULL = math.nan
+"""SQLite stores this as NULL. `sqlite3` looks for an adapter for each None and each `bytes`, which
+takes longer than the insert, so rows have this and bytearrays wherever there are many."""
+
+
+@define
+class Constant:
+    """A column with the same value in each row."""
+
+    value: object
+
+
+@define
+class Rows:
+    """What has yet to be written. All but `steps` have the values of one row after another."""
+
+    steps: list[list[Sequence[Any] | Constant]] = field(factory=list[Any])
+    """Batches of columns. The first column of each is a sequence."""
+    actors: list[Any] = field(factory=list[Any])
+    fields: list[str] = field(factory=list[str])
+    touches: list[int] = field(factory=list[int])
+    changes: list[Any] = field(factory=list[Any])
+
+    def write(self, database: sqlite3.Connection) -> None:
+        """Insert the rows, and empty the lists."""
+        for columns in self.steps:
+            _insert_columns(database, "steps", columns)
+        self.steps.clear()
+        for table, width, values in (
+            ("actors", 3, self.actors),
+            ("fields", 2, self.fields),
+            ("touches", 2, self.touches),
+            ("unsorted_changes", 4, self.changes),
+        ):
+            _insert(database, f"insert or ignore into {table} values {{}}", width, values)
+            values.clear()
+
+
+@contextmanager
+def transaction(work: Path) -> Iterator[sqlite3.Connection]:
+    """No connection stays open: SQLite's locks do not survive a fork."""
+    with closing(sqlite3.connect(work / DATABASE, timeout=60)) as database, database:
+        database.execute("pragma synchronous = off")
+        database.execute("pragma cache_size = -65536")
+        database.execute("pragma secure_delete = fast")
+        yield database
+
+
+def sort_changes(database: sqlite3.Connection) -> None:
+    """Move the changes to where queries find them. Of two for one step, the later one holds."""
+    database.execute(
+        "insert or replace into changes select * from unsorted_changes order by actor, field, rowid"
+    )
+    database.execute("delete from unsorted_changes")
+
+
+def write_metadata(database: sqlite3.Connection, metadata: Iterable[tuple[str, object]]) -> None:
+    """Set these names to these values."""
+    database.executemany("insert or replace into metadata values (?, ?)", metadata)
+
+
+def _insert_columns(
+    database: sqlite3.Connection, table: str, columns: list[Sequence[Any] | Constant]
+) -> None:
+    selected, constants, varying = list[str](), list[object](), list[Sequence[Any]]()
+    for column in columns:
+        if varying and isinstance(column, list) and column.count(column[0]) == len(column):
+            column = Constant(column[0])
+        if isinstance(column, Constant):
+            constants.append(column.value)
+            selected.append("?")
+        else:
+            varying.append(column)
+            selected.append(f"column{len(varying)}")
+    values: list[Any] = [None] * (len(varying) * len(varying[0]))
+    for at, column in enumerate(varying):
+        values[at :: len(varying)] = column
+    statement = f"insert into {table} select {', '.join(selected)} from (values {{}})"
+    _insert(database, statement, len(varying), values, constants)
+
+
+def _insert(
+    database: sqlite3.Connection,
+    statement: str,
+    width: int,
+    values: list[Any],
+    constants: Sequence[object] = (),
+) -> None:
+    """The statement has `{}` where the rows go, after the parameters for `constants`."""
+    row, stride = f"({','.join('?' * width)})", width * ROWS_PER_INSERT
+    for first in range(0, len(values), stride):
+        some = values[first : first + stride]
+        rows = ",".join([row] * (len(some) // width))
+        database.execute(statement.format(rows), [*constants, *some] if constants else some)
