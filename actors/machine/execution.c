@@ -1,7 +1,7 @@
 /* Runs a command in the common case, from its bytes to its reply.
  *
  * It does the same as Executor.run_command in execution.py, byte for byte, and a test runs both. Python is called for
- * the rare cases, so that each rule has one definition: an actor that is created, a quarantined one, a message of
+ * the rare cases, so that each rule has one definition: an actor that may not be created, a quarantined one, a message of
  * another version, no room for timers or holds, strict mode, and any exception but a plain `Rejected`.
  *
  * A handler may change any object that it can reach. So this file holds a reference to whatever it uses afterwards.
@@ -426,6 +426,17 @@ static int is_at_shared_limit(const struct command_loop *self)
            (self->holds != Py_None && PyDict_Size(self->holds) >= self->holds_max);
 }
 
+/* Run a command whose actor does not exist. Python has the refusals. */
+static int run_creation(struct command_loop *self, const struct execution *execution, struct target *target)
+{
+    PyObject *new_refusal = PyObject_CallMethod(self->executor, "refusal_for", "OO", target->actor, self->context_key);
+    if (!new_refusal)
+        return 0;
+    int is_admitted = new_refusal == Py_None;
+    Py_DECREF(new_refusal);
+    return is_admitted ? run_transaction(self, execution, target, NULL) : run_slowly(self, execution);
+}
+
 int run(struct command_loop *self, const struct execution *execution)
 {
     const struct command *command = execution->command;
@@ -441,7 +452,7 @@ int run(struct command_loop *self, const struct execution *execution)
     const struct record *record = hash_table_find(items_of(target->instances), &self->table_key);
     PyObject *instance = record ? object_in(record->value) : NULL;
     if (!instance)
-        return run_slowly(self, execution);
+        return target->route ? run_creation(self, execution, target) : run_slowly(self, execution);
     __builtin_prefetch(instance, 1); /* it arrives while the message is decoded */
     int quarantined = is_quarantined(self, target);
     if (quarantined)

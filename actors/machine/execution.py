@@ -292,7 +292,7 @@ class Executor(ABC):
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return self.refuse_body(error)
         if key not in target.instances or self._state.quarantined:
-            refusal = self._refusal(target.actor, key)
+            refusal = self.refusal_for(target.actor, key)
             if refusal is not None:
                 return refusal
         return self._execute(target, key, message)
@@ -453,7 +453,7 @@ class Executor(ABC):
 
     # Actors
 
-    def _refusal(self, actor: ActorType, key: bytes) -> Answer | None:
+    def refusal_for(self, actor: ActorType, key: bytes) -> Answer | None:
         """Why a command may not reach this actor: it is quarantined, or cannot be created."""
         state = self._state
         if state.quarantined and (quarantine := state.quarantined.get((actor.id, key))):

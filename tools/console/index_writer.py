@@ -6,8 +6,7 @@ its table only with many others, in sorted order, which is several times faster 
 
 import math
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -54,14 +53,12 @@ class Rows:
             values.clear()
 
 
-@contextmanager
-def transaction(work: Path) -> Iterator[sqlite3.Connection]:
-    """No connection stays open: SQLite's locks do not survive a fork."""
-    with closing(sqlite3.connect(work / DATABASE, timeout=60)) as database, database:
-        database.execute("pragma synchronous = off")
-        database.execute("pragma cache_size = -65536")
-        database.execute("pragma secure_delete = fast")
-        yield database
+def connect(work: Path) -> sqlite3.Connection:
+    """A connection for writing. The index does not outlive the console, so nothing is synced."""
+    database = sqlite3.connect(work / DATABASE, timeout=60)
+    database.execute("pragma synchronous = off")
+    database.execute("pragma cache_size = -8192")
+    return database
 
 
 def sort_changes(database: sqlite3.Connection) -> None:

@@ -6,9 +6,11 @@ It runs with the replica's hash seed (history/worker.py) and only reads the repl
 """
 
 import gc
+import sqlite3
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from itertools import repeat
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -20,7 +22,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.identity import FRESH_NAME
 from ...shm import die_with_parent
-from ..history.batches import BATCH_BYTES, RUN_KINDS, StepBatch
+from ..history.batches import BATCH_BYTES, BATCH_OTHERS, RUN_KINDS, StepBatch, by_value
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
 from ..history.decoding import actor_name
@@ -33,11 +35,10 @@ from ..terminal.progress_bar import progress
 from .checkpoints import Checkpoints
 from .field_changes import FieldChanges
 from .index_files import ENTRIES, ENTRY_HEADER, TOUCHED
-from .index_writer import NULL, Constant, Rows, sort_changes, transaction, write_metadata
+from .index_writer import NULL, Constant, Rows, connect, sort_changes, write_metadata
 from .time_travel import TimeTravel
 from .values import text_of
 
-STEPS_PER_COMMIT = 20_000
 UNPUBLISHED_STEPS_MAX = 500_000
 """While it catches up, the indexer publishes its steps whenever they have doubled, or with these."""
 POLL_S = 0.25
@@ -73,10 +74,11 @@ class Indexer:
     _changes: FieldChanges = field(init=False)
     _rows: Rows = field(factory=Rows, init=False)
     _warning: str = field(default="", init=False)
-    _committed: int = field(default=0, init=False)
+    _database: sqlite3.Connection | None = field(default=None, init=False)
+    """It is closed before each fork, which SQLite's locks do not survive."""
     _published: int = field(default=0, init=False)
     """The last step that queries see."""
-    _uncommitted_bytes: int = field(default=0, init=False)
+    _batch_bytes: int = field(default=0, init=False)
     _since_checkpoint: int = field(default=0, init=False)
     _start: int | None = field(init=False)
     _start_ns: int = field(init=False)
@@ -100,12 +102,11 @@ class Indexer:
                 self._index(entry, body)
                 if self._since_checkpoint >= self.checkpoints.interval:
                     self._checkpoint()
-                is_full = self._uncommitted_bytes >= 2 * BATCH_BYTES
-                if is_full or self.step - self._committed >= STEPS_PER_COMMIT:
-                    self._commit()
+                if self._batch_bytes >= BATCH_BYTES or len(self._batch.others) >= BATCH_OTHERS:
+                    self._write()
                 advance(entry.index - first)
         self._warning = self._warning or self.machine.warning()
-        self._commit(is_last=True)
+        self._publish()
 
     def follow(self, history: History) -> bool:
         """Continue with a newer reading of the log; return False if it diverges.
@@ -143,7 +144,7 @@ class Indexer:
         egress = self.machine.replay(entry, body)
         self._changes.record_changed()
         self._steps.collect(batch, entry, body, egress)
-        self._uncommitted_bytes += len(body) + len(egress)
+        self._batch_bytes += len(body) + len(egress)
         ordinals = batch.commands.ordinal[commands:]
         if len(batch.others) > others:
             ordinals += [other.step.ordinal for other in batch.others[others:]]
@@ -187,7 +188,7 @@ class Indexer:
             return
         app, commands = self.machine.app, batch.commands
         steps = range(self.step + 1 - len(batch), self.step + 1)
-        touches = list(map(set(self._rows.touches[::2]).__contains__, steps))
+        touches = list(map(dict.fromkeys(self._rows.touches[::2], 1).get, steps, repeat(0)))
         columns: list[Sequence[Any] | Constant] = [
             commands.log_index,
             commands.ordinal,
@@ -196,7 +197,7 @@ class Indexer:
             batch.by_route(app, lambda route: route.message.__name__),
             batch.by_route(app, lambda route: actor_name(route.actor)),
             batch.key_texts(app),
-            [caller or NULL for caller in commands.caller],
+            by_value(commands.caller, lambda caller: caller or NULL),
             Constant(OK),
             list(map(bytearray, commands.body)),
             list(map(bytearray, commands.reply)),
@@ -210,34 +211,52 @@ class Indexer:
                 for own, others in zip(columns, zip(*rows, strict=True), strict=True)
             ]
             for at, other in enumerate(batch.others):
-                touches[other.after + at] = False
+                touches[other.after + at] = 0
         # A command that has succeeded and touched any actor has also touched its own.
-        self._rows.steps.append([steps, *columns, list(map(int, touches))])
+        self._rows.steps.append([steps, *columns, touches])
 
     def _checkpoint(self) -> None:
         self._since_checkpoint = 0
-        if self.step not in self.checkpoints.pids:
-            self.copy.flush()
-            skips, load = self.history.skips, self.builds.load
-            travel = TimeTravel(self.machine, self.work, self.copy.tell(), skips, load)
-            travel.app_name = self.app_name or self.history.identity.app
-            self.checkpoints.add(self.step, travel.answer)
-            self._commit()
+        if self.step in self.checkpoints.pids:
+            return
+        self._write()
+        self._commit()
+        skips, load = self.history.skips, self.builds.load
+        travel = TimeTravel(self.machine, self.work, self.copy.tell(), skips, load)
+        travel.app_name = self.app_name or self.history.identity.app
+        self.checkpoints.add(self.step, travel.answer)
+        database = self._write()
+        database.execute("delete from checkpoints")
+        steps = [(step,) for step in self.checkpoints.pids]
+        database.executemany("insert into checkpoints values (?)", steps)
+        database.commit()
+        if self.step - self._published >= min(self._published, UNPUBLISHED_STEPS_MAX):
+            self._publish()
 
-    def _commit(self, *, is_last: bool = False) -> None:
-        self.copy.flush()
+    def _write(self) -> sqlite3.Connection:
+        """Insert all rows, and return the connection, whose transaction stays open."""
         self._add_batch()
-        self._committed, self._uncommitted_bytes = self.step, 0
-        with transaction(self.work) as database:
-            self._rows.write(database)
-            database.execute("delete from checkpoints")
-            steps = [(step,) for step in self.checkpoints.pids]
-            database.executemany("insert into checkpoints values (?)", steps)
-            unpublished = self.step - self._published
-            if is_last or unpublished >= min(self._published, UNPUBLISHED_STEPS_MAX):
-                self._published = self.step
-                sort_changes(database)
-                write_metadata(database, self._metadata().items())
+        self._batch_bytes, self._database = 0, self._database or connect(self.work)
+        self._rows.write(self._database)
+        return self._database
+
+    def _publish(self) -> None:
+        database, self._published = self._write(), self.step
+        sort_changes(database)
+        write_metadata(database, self._metadata().items())
+        self._commit()
+
+    def _commit(self) -> None:
+        self.copy.flush()
+        if self._database is not None:
+            self._database.commit()
+            self.close()
+
+    def close(self) -> None:
+        """Close the index, and drop what is not committed."""
+        if self._database is not None:
+            self._database.close()
+            self._database = None
 
     def _metadata(self) -> dict[str, object]:
         build = self.machine.build
@@ -286,7 +305,8 @@ def _index_forever(directory: Path, work: Path, app: str | None, *, as_json: boo
         indexer = Indexer(history, builds_of(history, app), work, copy, Checkpoints(work), app)
         pause_s, is_settled = POLL_S, False
         while True:
-            indexer.catch_up(as_json=as_json)
+            with closing(indexer):  # An error is written to the index, which must not be locked.
+                indexer.catch_up(as_json=as_json)
             time.sleep(pause_s)
             # Modification times are coarse, so the log is read once more after the last change.
             while (now := _journal_signature(directory)) == signature and is_settled:
@@ -308,7 +328,7 @@ def main() -> int:
             Path(directory), Path(work), None if app == FROM_LOG else app, as_json="--json" in flags
         )
     except OperatorError as error:
-        with transaction(Path(work)) as database:
+        with closing(connect(Path(work))) as database, database:
             write_metadata(database, [("error", str(error))])
         return 1
     except KeyboardInterrupt:

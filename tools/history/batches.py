@@ -22,8 +22,11 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 RUN_KINDS = frozenset((int(EntryKind.COMMANDS), int(EntryKind.TIME)))
 """The entries that run handlers, and never change the build."""
-BATCH_BYTES = 2 << 20
-"""A batch is full once its entries and their outputs have this size."""
+BATCH_BYTES = 1 << 19
+"""A batch is full once its entries and their outputs have this size. The memory of a larger one
+would go back to the kernel after each batch, and fetching it again costs more than filling it."""
+BATCH_OTHERS = 4_096
+"""Or with this many `Other` steps, since timers have no slots."""
 VERSION_SHIFT = 16
 """The `kind` of a message is its id, with its version above these bits."""
 
@@ -121,6 +124,8 @@ def key_texts(actor: ActorType, keys: Sequence[bytes]) -> Iterable[str]:
 def by_value(values: Sequence[Any], convert: Callable[[Any], T]) -> list[T]:
     """Like `map`, with one call for each distinct value."""
     converted = {value: convert(value) for value in set(values)}
+    if len(converted) == 1:
+        return [*converted.values()] * len(values)
     return list(map(converted.__getitem__, values))
 
 

@@ -22,6 +22,7 @@ from ...actors.private_events import decode_audience
 from ...runtime.protocol.slots import EntryHeader
 from ..history.batches import (
     BATCH_BYTES,
+    BATCH_OTHERS,
     RUN_KINDS,
     Events,
     StepBatch,
@@ -38,7 +39,6 @@ from .message_json import json_column, json_of
 from .numbers import Array, pa
 from .statement import Needs
 
-BATCH_ROWS = 32_768
 NUMBER, STRING, STRINGS, JSON, TIME = "number", "string", "strings", "json", "time"
 TIME_COLUMNS = {"time": TIME, "time_ns": NUMBER}
 MESSAGE_COLUMNS = {"actor": STRING, "key": STRING, "message": STRING, "fields": JSON}
@@ -129,7 +129,7 @@ class Recorder:
 
     def before(self, entry: EntryHeader) -> None:
         """The machine is about to apply this entry."""
-        is_full = self._bytes >= BATCH_BYTES or len(self._batch.others) >= BATCH_ROWS
+        is_full = self._bytes >= BATCH_BYTES or len(self._batch.others) >= BATCH_OTHERS
         if is_full or entry.kind not in RUN_KINDS:
             self.flush()
 
