@@ -26,7 +26,7 @@
  *   plain_sets      cache/plain_sets.c                the cache's SETs without options
  *   SessionCore     runtime/client/session.c          the clients' requests, replies and events; they share the codec
  *
- * Python (machine/execution.py) has the rare cases: an actor that is created, an error, a send, a timer, an older
+ * Python (machine/execution.py) has the rare cases: an actor that may not be created, an error, a send, a timer, an older
  * version. So each rule has one definition. Python can also run every command, and a test compares both paths over
  * random logs, byte for byte.
  *

@@ -5,6 +5,7 @@
 Each actor of the ledger has had one command. The plain app has had as many commands, for fewer actors.
 Both replicas have stopped with a snapshot. `--baseline` names a directory with another release, such
 as an unpacked wheel, which writes and reads logs of its own, alternating with ours.
+The worker caches no bytecode, so run `python -m compileall` on both, as an installation does.
 """
 
 import json
