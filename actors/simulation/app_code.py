@@ -1,19 +1,22 @@
-"""What a simulation learns from an App's code: the lines that have run, and the constants that a
-handler uses.
+"""What a simulation learns from an App's code: the lines that have run, the constants that a
+handler uses, and whether it would ever end.
 
 The same seed must give the same histories, whatever the process has run before. So only the modules
 of the handlers count, since others may keep state, and nothing below a cached function does.
 """
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
 from types import CodeType, FrameType, FunctionType
 from typing import Any, cast
 
 from ..app import App
+from ..errors import StrictViolation
 from ..schema.routes import Route
 
 CONSTANT_LENGTH_MAX = 64
+HANDLER_LINES_MAX = 1_000_000
 
 TraceFunction = Callable[[FrameType, str, Any], Any]
 
@@ -26,10 +29,7 @@ class Lines:
         self.reached: set[tuple[str, int]] = set()
         self._suspended: Any = None
         self._outermost: FrameType | None = None
-        tables = (app.commands, app.queries, app.timers, app.results)
-        functions: list[Any] = [
-            route.method.function for by_id in tables for route in by_id.values()
-        ]
+        functions: list[Any] = [route.method.function for route in _routes_of(app)]
         handlers = {id(function.__code__) for function in functions}
         modules = {function.__module__ for function in functions}
         add = self.reached.add
@@ -61,6 +61,54 @@ class Lines:
     def __exit__(self, *raised: object) -> None:
         self._outermost = None
         sys.settrace(self._suspended)
+
+
+@contextmanager
+def limited_lines(*apps: App | None) -> Generator[None]:
+    """Stop a handler that an extreme value keeps busy. This counts lines and not time, so that a
+    seed has the same result on every machine."""
+    modules = {route.method.function.__module__ for app in apps if app for route in _routes_of(app)}
+    outermost, count, suspended = None, 0, sys.gettrace()
+
+    def on_line(frame: FrameType, event: str, argument: object) -> TraceFunction:
+        nonlocal outermost, count
+        count += 1
+        if event == "return" and frame is outermost:
+            outermost, count = None, 0
+        elif count > HANDLER_LINES_MAX:
+            raise StrictViolation(
+                f"{(outermost or frame).f_code.co_qualname} has run {HANDLER_LINES_MAX:,} lines "
+                "without ending, which would stall every replica: reject such a value, or declare "
+                "a limit for it"
+            )
+        return on_line
+
+    def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
+        nonlocal outermost
+        if frame.f_globals.get("__name__") not in modules:
+            return None
+        outermost = outermost or frame
+        return on_line
+
+    sys.settrace(on_call)
+    try:
+        yield
+    finally:
+        sys.settrace(suspended)
+
+
+def uses_range(app: App) -> bool:
+    """Whether a handler names `range`. Nothing could stop a `set(range(n))` for a huge n."""
+    seen: set[CodeType] = set()
+    for route in _routes_of(app):
+        function: Any = route.method.function
+        list(_values_in(function.__code__, function.__globals__, route.actor.cls, seen))
+    return any("range" in code.co_names for code in seen)
+
+
+def _routes_of(app: App) -> list[Route]:
+    tables = (app.commands, app.queries, app.timers, app.results)
+    return [route for by_id in tables for route in by_id.values()]
 
 
 def constants_of(route: Route) -> dict[type, list[Any]]:

@@ -6,16 +6,15 @@ Hypothesis is fed seeded bytes: its own generator mixes in constants of whatever
 imported, so a test would get different histories alone and in a suite.
 
 Whatever may be an id is often replaced with one that the history has produced (run.py), and
-guidance.py decides where a history begins.
+guidance.py decides where a history begins. Some histories also send extreme values (edges.py).
 """
 
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
-from itertools import repeat
 from random import Random
 from types import NoneType, UnionType
 from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin, get_type_hints
@@ -33,13 +32,14 @@ from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
 from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
-from ..schema.constraints import KEY
+from ..schema.constraints import KEY, note_for
 from ..schema.routes import NO_KEY, Key, Route, decode_key, encode_body, reply_types
 from ..schema.text_keys import text_key_of, text_of_key
 from ..table import dict_hint
 from ..testing import START_NS
 from ..transaction.shapes import hint_of
-from . import steps
+from . import edges, steps
+from .app_code import uses_range
 from .guidance import Guide
 from .run import Run
 from .scenario import Scenario
@@ -48,6 +48,7 @@ from .steps import Advance, Ask, Finish, History, Restart, ReturnPost, Setup, St
 
 T = TypeVar("T")
 Strategy = st.SearchStrategy[Any]
+Replace = Callable[[Any, Sequence[Any]], Any]
 
 KEYS: dict[type, Sequence[Any]] = {
     str: ("a", "b", "c"),
@@ -88,6 +89,8 @@ class Generator:
         self._rng = Random()
         self._focus = 0.0
         """How often this history stays with the actor that it has just used."""
+        self._has_edges = False
+        self._uses_range = any(map(uses_range, filter(None, (setup.app, setup.previous))))
         self.guide = Guide(setup.app)
         self._run = Run(setup, steps.begin(setup, False))
 
@@ -96,10 +99,15 @@ class Generator:
         self._rng = Random(f"{self._seed} {number}")
         upgrades = self.setup.previous is not None and number % 2 == 1
         run = self._run = Run(self.setup, steps.begin(self.setup, upgrades))
-        is_watched = self.guide.watches(self._rng)
+        self._has_edges = number % edges.HISTORY_PERIOD == edges.HISTORY_PERIOD - 1
+        is_watched = self.guide.watches(self._rng) and not self._has_edges
         for step in self._steps(upgrades, steps_max):
             try:
-                with self.guide.lines if is_watched else nullcontext():
+                with (
+                    self.guide.lines
+                    if is_watched
+                    else steps.guarded([*run.history, step], self.setup)
+                ):
                     run.take(step)
             except Exception as error:  # noqa: BLE001 - every kind is a finding
                 if upgrades and Upgrade() not in run.history:
@@ -114,7 +122,7 @@ class Generator:
         """Part of a history, in which each command uses the ids that the earlier steps produce
         now."""
         run = Run(self.setup, steps.begin(self.setup, Upgrade() in history))
-        with suppress(Exception):  # The history ends at the step that fails.
+        with suppress(Exception), steps.guarded(history, self.setup):  # It ends where it fails.
             for step in history:
                 run.take(self._renamed(step, run))
         return run.history
@@ -183,8 +191,10 @@ class Generator:
             message = self._replace_ids(
                 route.message, message, partial(self._maybe_one_of, constants)
             )
+        if self._has_edges:
+            message = self._replace(route.message, message, self._maybe_edge)
         key = self._key(route, width)
-        return Ask(key, message, self._caller(route, key))
+        return Ask(key, message, self._caller(route, key), has_edges=self._has_edges)
 
     def _caller(self, route: Route, key: Key) -> str:
         """A guard refuses anonymous clients, so its method would never run."""
@@ -242,6 +252,13 @@ class Generator:
         of_type = constants.get(type(value))
         return self._rng.choice(of_type) if of_type and self._rng.random() < 0.5 else value
 
+    def _maybe_edge(self, value: Any, notes: Sequence[Any]) -> Any:
+        cls: type = value.__class__
+        if cls not in edges.EDGES or self._rng.random() >= edges.SHARE:
+            return value
+        edge = self._rng.choice(edges.edges_of(cls, notes, dict(_tests_in(notes))))
+        return -abs(edge) if cls is int and self._uses_range else edge
+
     def _mostly_recent(self, values: list[T]) -> T:
         return self._rng.choice(values[-ITEMS_MAX:] if self._rng.random() < 0.5 else values)
 
@@ -258,30 +275,34 @@ class Generator:
         return attrs.evolve(step, key=step.key if is_listed else current(step.key), message=message)
 
     def _replace_ids(self, hint: Any, value: Any, replace: Callable[[Key], Key]) -> Any:
-        """A copy of a value, with `replace` applied to whatever may be an id. What the user's
-        strategies have generated stays as it is."""
+        """A copy of a value, with `replace` applied to whatever may be an id."""
+        return self._replace(hint, value, lambda one, _: replace(one) if type(one) in KEYS else one)
+
+    def _replace(self, hint: Any, value: Any, replace: Replace, notes: Sequence[Any] = ()) -> Any:
+        """A copy of a value, with `replace` applied to each scalar and the metadata around it. What
+        the user's strategies have generated stays as it is."""
         cls: Any = value.__class__
         if hint in self._strategies or cls in self._strategies:
             return value
-        if hint in KEYS:
-            return replace(value)
+        if hint in LEAVES:
+            return replace(value, notes)
         origin, arguments = get_origin(hint), get_args(hint)
         if origin is Annotated:
-            return self._replace_ids(arguments[0], value, replace)
+            return self._replace(arguments[0], value, replace, (*notes, *arguments[1:]))
+        inside = partial(self._replace, replace=replace, notes=notes)
         if origin in (Union, UnionType):
-            hint = next((part for part in arguments if (get_origin(part) or part) is cls), None)
-            return self._replace_ids(hint, value, replace)
+            return inside(next((part for part in arguments if _class_of(part) is cls), None), value)
         if origin in (list, set, frozenset) or (origin is tuple and Ellipsis in arguments):
             items = value if origin in (list, tuple) else sorted(value, key=_complexity)
-            return cls(self._replace_ids(arguments[0], item, replace) for item in items)
+            return cls(inside(arguments[0], item) for item in items)
         if origin is tuple:
-            return tuple(map(self._replace_ids, arguments, value, repeat(replace)))
+            return tuple(map(inside, arguments, value))
         if origin is dict:
             pair: Any = tuple[arguments]
-            return dict(self._replace_ids(pair, item, replace) for item in value.items())
+            return dict(inside(pair, item) for item in value.items())
         if is_record(cls):
             fields = {
-                name: self._replace_ids(part, getattr(value, name), replace)
+                name: self._replace(part, getattr(value, name), replace)
                 for name, part in self._fields_of(cls).items()
             }
             if _is_valid(built := _built(cls, fields)):
@@ -364,12 +385,22 @@ class Generator:
         base, *notes = get_args(hint)
         names = ("ge", "gt", "le", "lt")
         bounds = [at for note in notes for name in names if (at := getattr(note, name, None))]
-        extras = (note.extra or {} for note in notes if isinstance(note, msgspec.Meta))
-        tests = (test for extra in extras if KEY in extra for test in extra[KEY].tests)
-        bounds += [at for name, at in tests if name in names and at not in bounds]
+        bounds += [at for name, at in _tests_in(notes) if name in names and at not in bounds]
         numbers = bounds if base in (int, float, Decimal) else ()
         near = [base(bound + offset) for bound in numbers for offset in (-1, 0, 1)]
         return self._strategy(base, outer) | (st.sampled_from(near) if near else st.nothing())
+
+
+def _tests_in(notes: Sequence[Any]) -> Iterator[tuple[str, Any]]:
+    """The constraints in the metadata of a type."""
+    notes = [*notes, note_for(tuple(notes))]
+    extras = (note.extra or {} for note in notes if isinstance(note, msgspec.Meta))
+    return (test for extra in extras if KEY in extra for test in extra[KEY].tests)
+
+
+def _class_of(hint: Any) -> Any:
+    origin = get_origin(hint)
+    return _class_of(get_args(hint)[0]) if origin is Annotated else origin or hint
 
 
 def _mix(*strategies: Strategy) -> Strategy:

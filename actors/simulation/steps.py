@@ -5,6 +5,7 @@ any part of a history is a history, which is what shrinking needs.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from attrs import field, frozen
@@ -13,6 +14,7 @@ from ..app import App
 from ..invariants import Invariant
 from ..limits import Limits
 from ..schema.routes import Key
+from .app_code import limited_lines
 from .scenario import Scenario
 from .source import Source
 
@@ -40,6 +42,8 @@ class Ask(_Step):
     key: Key
     message: Any
     caller: str = ""
+    has_edges: bool = field(default=False, kw_only=True, eq=False, repr=False)
+    """Whether it may hold extreme values (edges.py)."""
 
 
 @frozen
@@ -86,6 +90,12 @@ def begin(setup: Setup, upgrades: bool) -> Scenario:
     return Scenario(setup.app, invariants=setup.invariants, limits=setup.limits)
 
 
+def guarded(history: History, setup: Setup) -> AbstractContextManager[None]:
+    """The block in which to take these steps, so that they end."""
+    has_edges = any(isinstance(step, Ask) and step.has_edges for step in history)
+    return limited_lines(setup.app, setup.previous) if has_edges else nullcontext()
+
+
 def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
     """Take a step, and return its reply if it has one. Raises if the App has a bug."""
     match step:
@@ -117,7 +127,8 @@ def replay(
         for step in history:
             if before is not None:
                 before(step, scenario)
-            run(step, scenario, setup)
+            with guarded(history, setup):
+                run(step, scenario, setup)
     except Exception as error:  # noqa: BLE001 - every kind is a finding
         return scenario, error
     return scenario, None

@@ -56,6 +56,7 @@ ALLOWED = {  # Random is seeded from the position.
         for name in ("datetime", "os", "random", "threading", "time", "weakref")
     ),
     # They generate and print values, from a seed.
+    ("simulation/edges.py", "datetime"),
     ("simulation/generation.py", "datetime"),
     ("simulation/generation.py", "random"),
     ("simulation/guidance.py", "random"),

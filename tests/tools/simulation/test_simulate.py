@@ -5,21 +5,28 @@ import os
 import subprocess
 import sys
 from collections.abc import Mapping
+from datetime import date, timedelta
+from decimal import Decimal
 from pathlib import Path
+from typing import Annotated
 
 import pytest
+from annotated_types import Interval
 from campaign_length import rounds
 from hypothesis import strategies as st
 from planted import cents, euros, refunds, rounding
 from processes.replica import APPS
 
 from leftfold import (
+    Actor,
     App,
     Command,
     Context,
     DefinitionError,
     Returned,
+    Unbounded,
     actor,
+    command,
     handler,
     invariant,
     message,
@@ -123,6 +130,65 @@ def test_strategies_keys_and_callers_replace_the_generated_ones():
         )
     assert raised.value.history[-1] == Ask("alice", rounding.Split(7, "x", "y"), "ann")
     assert raised.value.directory is None and "could not be saved" in str(raised.value)
+
+
+class Till(Actor[str]):
+    @command
+    def pay(self, amounts: list[Decimal | None]) -> Decimal:
+        return sum(filter(None, amounts), Decimal(0)).quantize(Decimal("0.01"))
+
+
+class Calendar(Actor[str]):
+    @command
+    def after(self, day: date) -> date:
+        return day + timedelta(days=1)
+
+
+class Gauge(Actor[str]):
+    @command
+    def read(self, value: Annotated[float, Unbounded]) -> int:
+        return round(value)
+
+
+class Countdown(Actor[str]):
+    @command
+    def run(self, count: int) -> None:
+        while count > 0:
+            count -= 1
+
+
+class Careful(Actor[str]):
+    @command
+    def pay(self, amount: Annotated[Decimal, Interval(ge=0, le=10**9)], tip: float) -> Decimal:
+        return amount.quantize(Decimal("0.01")) + (round(tip) > 0)
+
+    @command
+    def seat(self, count: int) -> int:
+        assert count < 10**6, "the next line would not end"
+        return len(set(range(count)))
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("cls", "text"),
+    [
+        (Till, "InvalidOperation"),
+        (Calendar, r"datetime.date\(9999, 12, 31\)"),
+        (Gauge, r'value=float\("(nan|-?inf)"\)'),
+        (Countdown, "Countdown.run has run 1,000,000 lines"),
+    ],
+)
+def test_a_bug_that_only_an_extreme_value_shows_is_found(cls, text):
+    with pytest.raises(SimulationFailed, match=text) as raised:
+        simulate(App(actors=[cls]), determinism=False)
+    assert len(raised.value.history) == 1
+
+
+@pytest.mark.campaign
+def test_extreme_values_stay_within_declared_limits_and_strategies():
+    assert simulate(App(actors=[Careful]), histories=30, determinism=False).never_succeeded == {}
+    cents = {Decimal: st.just(Decimal("0.10"))}
+    assert simulate(App(actors=[Till]), histories=30, strategies=cents, determinism=False).commands
 
 
 @state
