@@ -49,7 +49,7 @@ class Peer:
         self.send("A", f"98=0|108={heartbeat_s}|{more}")
         return self.receive()
 
-    def fields(self) -> list[tuple[int, str]] | None:
+    def raw(self) -> bytes | None:
         """The next message, whose length and checksum must be right; None at the end."""
         while not (found := MESSAGE.match(self.unread)):
             if not (data := self._read()):
@@ -58,7 +58,12 @@ class Peer:
             self.unread += data
         self.unread = self.unread[found.end() :]
         assert int(found[2]) == len(found[3]) and int(found[4]) == sum(found[1] + found[3]) % 256
-        pairs = (part.partition("=") for part in found[0].decode("latin-1").split("\x01")[:-1])
+        return found[0]
+
+    def fields(self) -> list[tuple[int, str]] | None:
+        if (message := self.raw()) is None:
+            return None
+        pairs = (part.partition("=") for part in message.decode("latin-1").split("\x01")[:-1])
         return [(int(tag), value) for tag, _, value in pairs]
 
     def receive(self) -> dict[int, str] | None:

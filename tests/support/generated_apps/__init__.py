@@ -11,6 +11,7 @@ values.py           the model's values, and their source
 formats.py          the ways in which values are written
 names.py            awkward names
 routes.py           how a command leads to a write: at once, or by a timer, an effect or a post
+searches.py         calls of `find` and `count`, and their results
 app_source.py       writes the app's module
 fix_orders.py       writes its FIX messages and their session
 model.py            the oracle
@@ -21,7 +22,7 @@ Running a case:
 drawing.py          draws one from a seed
 running.py          runs one
 sources.py          how a command arrives
-interruptions.py    kill -9, snapshots, restores and upgrades
+interruptions.py    kill -9, failovers, snapshots, restores and upgrades
 readers/            everything that shows values
 worlds.py           what the two modes share
 in_process.py       on a `Scenario`

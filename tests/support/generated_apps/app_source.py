@@ -3,12 +3,22 @@
 from itertools import count
 from textwrap import indent
 
-from .cases import CONFIDANT, CREATE, REASON
+from .cases import CANCEL, CONFIDANT, CREATE, REASON
 from .fix_orders import SESSION, fix_definitions
-from .routes import ROUTES, command_type, later_type, method_name, refusal_type, reply_type
+from .routes import (
+    ROUTES,
+    cancel_type,
+    command_type,
+    later_type,
+    method_name,
+    refusal_type,
+    reply_type,
+)
+from .searches import SEARCH, compound_indexes, result_type, searches
 from .values import source
 
 HEADER = f"""\
+import asyncio
 import datetime
 import enum
 import typing
@@ -17,6 +27,7 @@ from copy import deepcopy
 from dataclasses import dataclass
 from decimal import Decimal
 from math import inf, nan
+from time import sleep
 from typing import Annotated, Literal
 from uuid import UUID
 
@@ -24,7 +35,7 @@ import annotated_types
 import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
 from leftfold import Index as CompoundIndex
-from leftfold import Unbounded, migration
+from leftfold import Cancelled, PermanentError, Unbounded, effect_cancelled, migration
 from leftfold import actor as actor_class
 from leftfold import command, effect, event, handler, index, invariant, message, on_result
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
@@ -43,6 +54,21 @@ def room(calls):
 def use_the_whole_stack():
     if room(3) != 1000:
         raise SystemError("this handler has another stack allowance")
+
+
+def search(cls, conditions, order, limit):
+    find = lambda **options: cls.find(order_by=order or None, **options, **conditions)
+    paged, after = [], None
+    while page := find(limit=1, after=after):
+        paged.append(page[0].key)
+        values = [getattr(page[0], name.lstrip("-")) for name in order]
+        after = (*values, page[0].key) if order else page[0].key
+    return cls.count(**conditions), [found.key for found in find(limit=limit)], paged
+
+
+def expect_cancelled(result, attempts):
+    if type(result) is not Cancelled or result.attempts != attempts:
+        raise SystemError(result)
 
 
 class Refusal(Rejected):
@@ -81,7 +107,8 @@ def app_source(case, version=0, *, rejects_all=False):
     module.definitions += dict.fromkeys(filter(None, (type_.definition() for type_ in types)))
     for number, (actor, former) in enumerate(zip(actors, case.actors, strict=True)):
         calls = [call for call in case.calls if call.actor == number]
-        _Actor(module, actor, former, calls).write()
+        lookups = searches(case, number), compound_indexes(case, number, version)
+        _Actor(module, actor, former, calls, *lookups).write()
     names = [actor.name for actor in actors]
     if definitions := fix_definitions(actors, case.calls):
         module.definitions += definitions
@@ -150,8 +177,9 @@ def _function(decorator, name, parameters, returns, body):
 class _Actor:
     """Writes one actor type, in its style."""
 
-    def __init__(self, module, actor, former, calls):
+    def __init__(self, module, actor, former, calls, searches, indexes):
         self.module, self.actor, self.former, self.calls = module, actor, former, calls
+        self.searches, self.indexes = searches, indexes
         self.members, self.events = [], []
 
     def write(self):
@@ -160,6 +188,12 @@ class _Actor:
         for number, field in enumerate(actor.fields):
             self._field(field, self.former.fields[number], number)
         self._ticks()
+        if actor.is_plain:
+            body = f"return [{', '.join(search.source(actor) for search in self.searches)}]"
+            self._method("query", SEARCH, body, returns=result_type(actor).annotation())
+        if any(ROUTES[call.route].later == "attempt" for call in self.calls):
+            body = "context.cancel_effect(effect_key)"
+            self._method("command", CANCEL, body, _annotated(cancel_type(actor)))
         if actor.needs_creating:
             lines = [f"self.{field.name} = {_default(field)}" for field in actor.fields]
             lines[:0] = ['raise Rejected("closed")'] * module.rejects_all
@@ -171,10 +205,9 @@ class _Actor:
         if actor.is_plain:
             was = self.former.name * (self.former.name != actor.name)
             options = _options(version=version, was=was).strip("()")
-            # It keeps another order among equal values, which must not show in any result.
-            ordered = [field.name for field in actor.fields if field.index == "ordered"]
-            if ordered and len(actor.fields) % 2:
-                options += f"{options and ', '}indexes=[CompoundIndex({ordered[0]!r}, 'ticks')]"
+            names = (tuple(actor.all_fields[at].name for at in fields) for fields in self.indexes)
+            if indexes := ", ".join(f"CompoundIndex{fields}" for fields in names):
+                options += f"{options and ', '}indexes=[{indexes}]"
             key = actor.declared_key.annotation()
             head = f"class {actor.name}(Actor[{key}]{options and ', '}{options}):"
         else:
@@ -189,16 +222,20 @@ class _Actor:
         )
 
     def _method(
-        self, role, name, body, fields=(), returns="None", was="", is_internal=False, allow=""
+        self, role, name, body, fields=(), returns="None", was="", is_internal=False, writes=None
     ):
-        """Add a command, a query or a timer, with its message class if the style needs one."""
+        """Add a command, a query or a timer, with its message class if the style needs one. A
+        command has the options of the field that it `writes`."""
+        allow, frees = (writes.allow, writes.frees) if writes else ("", False)
         message, is_web = self.actor.message_name(name), role != "timer" and not is_internal
         if role == "command" and self.module.rejects_all:
             body = f'raise Rejected("closed")\n{body}'
         if is_internal:
             self.module.imports.append(message)
         if self.actor.is_plain:
-            options = _options(web=is_web, internal=is_internal, was=was * (was != name))
+            options = _options(
+                web=is_web, internal=is_internal, was=was * (was != name), frees=frees
+            )
             parameters = [f"{field}: {annotation}" for field, annotation in fields]
             self._member(_guarded(f"@{role}{options}", allow), name, parameters, returns, body)
             return
@@ -206,7 +243,7 @@ class _Actor:
         self.module.web += [message] * is_web
         decorator = {"command": "@handler", "query": "@query", "timer": "@on_timer"}[role]
         body = "".join(f"{field} = sent.{field}\n" for field, _ in fields) + body
-        decorator += _options(internal=is_internal)
+        decorator += _options(internal=is_internal, frees=frees)
         self._member(_guarded(decorator, allow), name, [f"sent: {message}"], returns, body)
 
     def _member(self, decorator, name, parameters, returns, body):
@@ -276,14 +313,15 @@ class _Actor:
         accepted = _accepted(field, _annotated(message))
         if route.is_function:
             was = command_type(self.former, former, name).name
-            decorator = f"@command{_options(web=True, was=was * (was != message.name))}"
+            options = _options(web=True, was=was * (was != message.name), frees=field.frees)
+            decorator = f"@command{options}"
             parameters = ["context: Context", *map(": ".join, accepted)]
             self.module.functions.append(
                 _function(decorator, message.name, parameters, returns, body)
             )
             return
         method, was = method_name(field, name), method_name(former, name)
-        self._method("command", method, body, accepted, returns, was, allow=field.allow)
+        self._method("command", method, body, accepted, returns, was, writes=field)
         if route.later in ("timer", "schedule"):
             body = self._write(field, name, field.argument)
             if route.later == "schedule":
@@ -303,19 +341,29 @@ class _Actor:
         cls, result = later_type(actor, field, route), reply_type(actor, field).annotation()
         was = later_type(self.former, former, route).name
         options = {"was": was * (was != cls.name)} if actor.is_plain else {"id": next(module.ids)}
-        module.define(
-            f"@effect{_options(**options)}", cls.name, f"Effect[{result}]", _annotated(cls)
+        # No attempt may time out, however busy the machine is.
+        decorator = f"@effect{_options(**options, lease_s=3_600)}"
+        module.define(decorator, cls.name, f"Effect[{result}]", _annotated(cls))
+        value, worker, attempts = (
+            f"sent.{field.argument}",
+            ROUTES[route].worker,
+            ROUTES[route].attempts,
         )
-        body = self._write(field, route, "got" if actor.is_plain else "got.value", "sent.ending")
+        if attempts is None:
+            body = self._write(
+                field, route, "got" if actor.is_plain else "got.value", "sent.ending"
+            )
+        else:
+            body = f"expect_cancelled(got, {attempts})\n"
+            body += self._write(field, route, value, "sent.ending")
         parameters = [f"sent: {cls.name}", f"got: {result} | GaveUp"]
         self._member("@on_result", f"{method_name(field, route)}_result", parameters, "None", body)
-        if ROUTES[route].later == "effect":
-            value = f"sent.{field.argument}"
-            body = f"return {value}" if actor.is_plain else f"return {result}({value})"
+        if worker:
+            body = worker.format(result=value if actor.is_plain else f"{result}({value})")
             parameters = [f"sent: {cls.name}", "key: str"]
-            module.functions.append(
-                _function(f"@runs({cls.name})", f"run_{cls.name}", parameters, result, body)
-            )
+            function = _function("", f"run_{cls.name}", parameters, result, body)
+            head = ", interrupt=True)\nasync " if "await" in worker else ")\n"
+            module.functions.append(f"@runs({cls.name}{head}{function}")
 
     def _returned(self, method, body):
         if self.actor.is_plain:
@@ -388,7 +436,7 @@ class _Actor:
             annotation = "Table" + annotation.removeprefix("dict")
         if field.is_constrained:
             annotation = f"Annotated[{annotation}, ANY_VALUE]"
-        if field.index:
+        if field.index in INDEXES:
             default = f"index({default}{INDEXES[field.index]})"
         elif self.actor.needs_creating and field.method:
             return f"{field.name}: {annotation}"

@@ -21,7 +21,7 @@ class Field:
     argument: str = "value"
     event: str = ""
     index: str = ""
-    """Empty, "plain", "ordered" or "unique"."""
+    """Empty, "plain", "ordered", "unique", or "none" for a field that is searched without one."""
     is_private: bool = False
     """Whether only `CONFIDANT` receives its events."""
     changes: tuple = ()
@@ -32,10 +32,14 @@ class Field:
     """Whether the web server lets NaN and the like into its arguments."""
     is_constrained: bool = False
     """Whether its type has a constraint, which every value meets."""
+    frees: bool = False
+    """Whether the commands that write it are marked `frees=True`."""
 
 
 CONFIDANT = "ann"
-CREATE = "set_up"
+CREATE, CANCEL = "set_up", "cancel_attempt"
+FAILOVER = "failover"
+"""A history with this step runs on three replicas."""
 GUARDS = {
     "": lambda caller, is_sound: True,
     '"anyone"': lambda caller, is_sound: True,

@@ -23,6 +23,7 @@ from .field_types import (
     draw_comparable,
     without_none,
 )
+from .fix_orders import FIX, fix_can_carry
 from .interruptions import INTERRUPTIONS
 from .names import ACTOR_BASE, Names
 from .readers import READERS
@@ -186,8 +187,9 @@ def _draw_actor(rng, names, fields_max):
 def _draw_field(rng, names, scope, is_plain):
     type_, index = TypeDrawer(rng, names).draw(FIELD, rng.randint(1, 3)), ""
     default = type_.plainest() if rng.random() < 0.6 else type_.draw(rng)
-    if is_plain and can_be_indexed(type_) and rng.random() < 0.5:
-        index, default = rng.choice(["plain", "ordered", "unique"]), draw_comparable(type_, rng)
+    if is_plain and can_be_indexed(type_) and rng.random() < 0.8:
+        index = rng.choice(["plain", "ordered", "unique", "none"])
+        default = draw_comparable(type_, rng)
     if index == "unique":
         type_, default = Union((without_none(type_), NONE)), None
     changes = [change for change in FIELD_CHANGES if rng.random() < 0.25]
@@ -199,6 +201,7 @@ def _draw_field(rng, names, scope, is_plain):
     is_private = rng.random() < 0.2
     field = Field(name, type_, default, method, argument, event, index, is_private, tuple(changes))
     allow = rng.choice(list(GUARDS)) if rng.random() < 0.4 else ""
+    field = evolve(field, frees=rng.random() < 0.3)
     return evolve(
         field, is_constrained=rng.random() < 0.2, allow=allow, is_unbounded=rng.random() < 0.5
     )
@@ -216,6 +219,8 @@ def _draw_call(rng, mode, actors, keys):
     while True:
         source = rng.choice([name for name, row in SOURCES.items() if mode in row.modes])
         route = rng.choice(["put", "merge"] if rng.random() < 0.4 else list(ROUTES))
+        if rng.random() < 0.2 and fix_can_carry(Call(FIX, "put", 0, None, 0, value), field):
+            source, route = FIX, "put"  # So few values fit that it would hardly ever be drawn.
         ending = "succeed" if rng.random() < 0.55 else rng.choice(ROUTES[route].endings)
         call = Call(source, route, number, rng.choice(keys[number]), field_number, value, ending)
         # The command that signals a user's leaving needs the actor.

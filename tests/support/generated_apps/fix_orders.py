@@ -1,10 +1,11 @@
-"""FIX as a source of commands: a value travels in a field of a FIX message.
+"""FIX as a source of commands and as a reader: a value travels in a field of a FIX message, which
+the session also sends back.
 
 The session is in the other cluster, and its handler posts the command. So the log that the readers
 compare with the model has no logons or heartbeats.
 """
 
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
 
 from .routes import command_type
@@ -33,6 +34,20 @@ def fix_can_carry(call, field):
     return True
 
 
+def fix_field(value):
+    """The bytes of the field that holds a value."""
+    match value:
+        case bytes():
+            return b"5001=%d\x015002=%s\x01" % (len(value), value)
+        case bool():
+            value = "NY"[value]
+        case datetime():
+            value = f"{value.year:04}{value:%m%d-%H:%M:%S}.{value.microsecond // 1_000:03}"
+        case date():
+            value = f"{value.year:04}{value:%m%d}"
+    return f"5002={value}\x01".encode("latin-1")
+
+
 def call_number(calls, call):
     return next(number for number, other in enumerate(calls) if other is call)
 
@@ -53,6 +68,7 @@ def fix_definitions(actors, calls):
         methods.append(
             f"    @fix.on(FixOrder{number})\n"
             f"    def take_{number}(self, order: FixOrder{number}) -> None:\n"
+            "        self.send(order)\n"
             f'        self.context.post("near", {source(key)}, {command})'
         )
         puts[put] = (

@@ -6,7 +6,7 @@ from functools import cached_property
 from pathlib import Path
 
 from leftfold import ActorFailed, Folded
-from leftfold.actors.protocol.system_requests import RetryDropped
+from leftfold.actors.protocol import system_requests as requests
 from leftfold.testing import BrokenInvariant, Scenario, carry
 from leftfold.tools.simulation.replay_worker import AppName, Log, save
 
@@ -49,15 +49,35 @@ class InProcess(World):
 
     def settle(self, call):
         """Run what the call's command has left for later."""
-        later, scenario = ROUTES[call.route].later, self.scenario
+        later = ROUTES[call.route].later
         if later == "returned":
             self.carry()
         elif later == "effect":
-            actor = self.model.actors[call.actor]
-            result = self.evaluate(source(reply_of(actor, actor.fields[call.field], call.value)))
-            with suppress(ActorFailed):
-                scenario.finish(scenario.effects[-1], result)
-        elif later in ("timer", "schedule"):
+            self._finish(call)
+        elif later == "attempt":
+            self._cancel_attempt(call)
+        elif later in ("timer", "schedule", "cancelled"):
+            self.advance()
+
+    def _finish(self, call):
+        actor = self.model.actors[call.actor]
+        result = self.evaluate(source(reply_of(actor, actor.fields[call.field], call.value)))
+        with suppress(ActorFailed):
+            self.scenario.finish(self.scenario.effects[-1], result)
+
+    def _cancel_attempt(self, call):
+        """Make a worker's requests."""
+        ask = self.scenario.ask_system
+        *_, key = self.scenario.machine.state.timers.effects.by_key
+        ask(requests.LeaseEffect(key))
+        expect("cancelled effects", ask(requests.FindCancelled([key])).keys, [])
+        self.cancel_attempt(call, key)
+        self.advance()
+        expect("cancelled effects", ask(requests.FindCancelled([key])).keys, [key])
+        if ROUTES[call.route].attempts is None:
+            self._finish(call)
+        else:
+            ask(requests.FailEffect(key, 1, "cancelled", permanent=call.route == "abandon"))
             self.advance()
 
     def advance(self):
@@ -68,7 +88,7 @@ class InProcess(World):
 
     def retry_dropped(self, number):
         id = [*self.scenario.machine.state.timers.dropped][number]
-        expect("retried", self.scenario.ask_system(RetryDropped(id)).count, 1)
+        expect("retried", self.scenario.ask_system(requests.RetryDropped(id)).count, 1)
         self.advance()
 
     def index(self):
@@ -80,6 +100,7 @@ class InProcess(World):
             type_ = model.actors[number]
             actor = self.scenario.actor(self.evaluate(type_.name), self.python_key(type_, key))
             expect("state", source(actor), source(model.record(number, values)[1]))
+        self.check_searches(self.python_query(self.scenario.query))
         expect("dropped results", len(self.scenario.dropped), len(model.dropped))
         expect("verdict of the invariant", self.scenario.is_sound, model.is_sound(model.state))
 

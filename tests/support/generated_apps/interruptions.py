@@ -8,6 +8,7 @@ from pathlib import Path
 from attrs import frozen
 from samples.age_keys import new_key
 
+from .cases import FAILOVER
 from .programs import Program, leftfold
 
 
@@ -47,6 +48,11 @@ def _kill(world):
     world.start_replica()
 
 
+@interruption(FAILOVER, replicas=0.15)
+def _failover(world):
+    world.fail_over()
+
+
 @interruption("snapshot", replicas=0.5)
 def _snapshot(world):
     leftfold("snapshot", "--dir", world.directory)
@@ -63,10 +69,11 @@ def _restore(world):
         encryption = "--encrypt-to", new_key(Path("key.txt"))
     leftfold("backup", world.directory, backup, "--from", 1, *encryption)
     world.stop_replica(Program.kill)
-    world.directory, step = Path("restored"), len(world.indexes)
+    restored, step = Path("restored"), len(world.indexes)
     if any(earlier in ("snapshot", "upgrade") for earlier in world.case.steps[:step]):
         world.first_step = step  # A restored log begins at the newest snapshot.
-    leftfold("restore", backup, world.directory, *decryption)
+    leftfold("restore", backup, restored, *decryption)
+    world.replace_cluster(restored)
     world.start_replica()
 
 

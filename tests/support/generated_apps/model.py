@@ -4,8 +4,17 @@ from attrs import define, field, frozen
 
 from .cases import CONFIDANT, CREATE, ENDINGS, GUARDS, REASON, Call
 from .field_types import NONE, Class, Type
-from .routes import ROUTES, command_type, later_type, reply_of, route_reply_type
-from .values import Member, Record, source
+from .routes import (
+    EFFECTS,
+    ROUTES,
+    cancel_type,
+    command_type,
+    later_type,
+    reply_of,
+    route_reply_type,
+)
+from .searches import rank
+from .values import Record, source
 
 
 @frozen
@@ -27,13 +36,16 @@ class Run:
     """Of a rejection, if it is the handler's own."""
     reply_type: Type = NONE
     reply: object = None
+    is_cancelled: bool = False
+    """Whether it is the result `Cancelled`."""
 
     @property
     def is_command(self):
         return self.via not in LATER.values()
 
 
-LATER = {"timer": "timer", "schedule": "schedule", "effect": "effect", "returned": "returned_post"}
+LATER = {"timer": "timer", "schedule": "schedule", "returned": "returned_post"}
+LATER |= dict.fromkeys(EFFECTS, "effect")
 
 
 @frozen
@@ -67,6 +79,12 @@ class Model:
     @property
     def actors(self):
         return self.versions[self.version]
+
+    @property
+    def waiting(self):
+        """Calls whose effect has no result: a `Cancelled` that is parked does not count as one."""
+        cancelled = (call for call in self.parked if ROUTES[call.route].attempts is not None)
+        return [*self.pending, *cancelled]
 
     def record(self, number, values, version=None):
         """The type of an actor's state, and these values as one of that type."""
@@ -102,7 +120,7 @@ class Model:
     def retry_dropped(self):
         """Retry the oldest dropped result whose actor exists. Return its number, if there is one."""
         for number, call in enumerate(self.dropped):
-            if call.route == "effect" and (call.actor, call.key) in self.state:
+            if call.route != "returned" and (call.actor, call.key) in self.state:
                 self._run_later(self.dropped.pop(number))
                 return number
         return None
@@ -144,13 +162,19 @@ class Model:
         command = self._log(before, via, caller, address, self.message(call), *outcome)
         if route.later == "never":
             self.pending.append(call)
-        elif route.later:
+        elif route.later and route.later != "attempt":
             self._run_later(call)
         if route.later == "timer":
             self.tick(call, "timer", None, "tick")
         if via == "on_leave":
             self.tick(call, via, caller, "left")
         return command
+
+    def cancel_attempt(self, call, effect_key):
+        type_ = cancel_type(self.actors[call.actor])
+        sent = (call.actor, call.key), (type_, type_.of(effect_key))
+        self._log(self.state, "client", CONFIDANT, *sent, "OK")
+        self._run_later(call)
 
     def _run_later(self, call):
         actor, before, later = self.actors[call.actor], self.state, ROUTES[call.route].later
@@ -159,11 +183,12 @@ class Model:
             self._update(call, {len(actor.fields) + 1: self.ticks(call) + 1})
         if status == "FAILED":
             self.parked.append(call)
-        elif status == "REJECTED" and later in ("effect", "returned"):
+        elif status == "REJECTED" and later in (*EFFECTS, "returned"):
             self.dropped.append(call)
         type_ = later_type(actor, actor.fields[call.field], call.route)
         message = type_, type_.of(call.value, call.ending)
-        self._log(before, LATER[later], None, (call.actor, call.key), message, status, reason)
+        outcome = status, reason, NONE, None, ROUTES[call.route].attempts is not None
+        self._log(before, LATER[later], None, (call.actor, call.key), message, *outcome)
 
     def is_missing(self, call):
         """Whether the call's actor has yet to be created by a command of its own."""
@@ -239,10 +264,9 @@ class Model:
 
     def ordered(self, actor, number):
         """The keys of all actors, by the field's value and then by key."""
-        type_, column = self.actors[actor].fields[number].type, self._column(actor, number)
+        type_, column = self.actors[actor], self._column(actor, number)
+        return sorted(column, key=lambda key: (rank(type_, number, column[key]), key))
 
-        def rank(key):
-            value = column[key]
-            return value is not None, type_.to_json(value) if type(value) is Member else value, key
-
-        return sorted(column, key=rank)
+    def search(self, actor, search):
+        rows = {key: values for (at, key), values in self.state.items() if at == actor}
+        return search.result(self.actors[actor], rows)

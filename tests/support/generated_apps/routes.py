@@ -10,7 +10,7 @@ A route's `body` is the source of the command's handler, with these placeholders
 
 from attrs import frozen
 
-from .cases import ENDINGS
+from .cases import CANCEL, ENDINGS
 from .field_types import NONE, STR, Class
 
 
@@ -18,12 +18,24 @@ from .field_types import NONE, STR, Class
 class Route:
     body: str
     later: str = ""
-    """What runs the write: "timer", "schedule", "effect", "returned", or "never" for an effect
-    that no worker runs. If empty, the command does."""
+    """What runs the write: "timer", "schedule", "returned", or one of `EFFECTS`. If empty, the
+    command does."""
     has_reply: bool = False
     endings: tuple = tuple(ENDINGS)
     is_function: bool = False
+    worker: str = ""
+    """The body of its effect's function, which is async if it awaits. {result} is the result."""
+    attempts: int | None = None
+    """Of the `Cancelled` that its actor gets in place of a result."""
 
+
+EFFECTS = {
+    "effect": "a worker reports its result",
+    "never": "no worker runs it",
+    "cancelled": "it is cancelled before its first attempt",
+    "attempt": "it is cancelled during its first attempt, by the command `CANCEL`",
+}
+UNTIL_CANCELLED = "while not effect_cancelled():\n    sleep(0.02)\n"
 
 AFTER = "after=datetime.timedelta(milliseconds=%d)"
 SUCCESSES = ("succeed", "break the invariant")
@@ -57,7 +69,20 @@ ROUTES = {
         endings=SUCCESSES,
     ),
     "recursion": Route("use_the_whole_stack()\n{write}\nreturn {reply}", has_reply=True),
-    "effect": Route("context.start({later})", later="effect"),
+    "effect": Route("context.start({later})", later="effect", worker="return {result}"),
+    "cancel": Route("context.cancel_effect(context.start({later}))", later="cancelled", attempts=0),
+    "outrun": Route(
+        "context.start({later})", later="attempt", worker=UNTIL_CANCELLED + "return {result}"
+    ),
+    "abandon": Route(
+        "context.start({later})",
+        later="attempt",
+        worker=UNTIL_CANCELLED + 'raise PermanentError("cancelled")',
+        attempts=1,
+    ),
+    "interrupt": Route(
+        "context.start({later})", later="attempt", worker="await asyncio.Event().wait()", attempts=1
+    ),
     "pending": Route("context.start({later})", later="never", endings=("succeed",)),
     "returned": Route("context.post(FAR, context.key, {later})", later="returned"),
 }
@@ -82,8 +107,12 @@ def command_type(actor, field, route):
 def later_type(actor, field, route):
     """The message that carries the value to a timer, a worker or another cluster."""
     name = f"{method_name(field, route)}_later"
-    is_effect = ROUTES[route].later in ("effect", "never")
+    is_effect = ROUTES[route].later in EFFECTS
     return _carrying(f"{actor.name}_{name}" if is_effect else actor.message_name(name), field)
+
+
+def cancel_type(actor):
+    return Class(actor.message_name(CANCEL), (("effect_key", STR),))
 
 
 def reply_type(actor, field):

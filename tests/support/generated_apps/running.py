@@ -19,7 +19,7 @@ def run_case(case, servers):
     it needs a process of its own."""
     with WORLDS[case.mode](case, servers) as world:
         if _passes(world, "start", world.start) and _run_history(world):
-            for name in case.readers:
+            for name in sorted(case.readers, key=lambda name: READERS[name].is_last):
                 world.rng.seed(f"{case.seed} {name}")
                 with world.checking(name):
                     READERS[name].read(world)
@@ -46,7 +46,7 @@ def _run_history(world):
                 INTERRUPTIONS[step].happen(world)
         if not _passes(world, f"after {subject}", _end_step, world):
             return False
-    return True
+    return _passes(world, "after the history", world.end_history)
 
 
 def _end_step(world):

@@ -115,6 +115,7 @@ def _simpler_field(case, number, at):
         *({"index": ""}, {"is_private": False}, {"default": field.type.plainest()}),
         *({"changes": _without(field.changes, i)} for i in range(len(field.changes))),
         *({"name": f"field{at}"}, {"method": f"write{at}"}, {"argument": "value"}),
+        {"frees": False},
         {"event": f"Written{number}{at}"},
     ):
         yield with_field(**change)

@@ -12,13 +12,12 @@ from attrs import frozen
 from fix_engines.peers import SocketPeer
 
 from leftfold import BlockingClient
-from leftfold.actors.fix.messages import layout_of
 from leftfold.runtime.fix.wire import frame
 from leftfold.testing import FixMember
 
 from .cases import CONFIDANT
 from .findings import expect
-from .fix_orders import FIX, call_number, fix_can_carry
+from .fix_orders import FIX, call_number, fix_can_carry, fix_field
 from .programs import Program
 from .replicas import READY
 from .routes import ROUTES, command_type
@@ -184,25 +183,34 @@ def _post(world, call):
         world.carry(outward=False)
 
 
+def _expect_echo(peer, what, body):
+    message = peer.raw()
+    expect(what, message[message.find(b"\x01500") + 1 : -len(b"10=000|")], body)
+
+
 @source(FIX, "post", modes=("in-process", "replicas"), can_carry=fix_can_carry)
 def _fix(world, call):
     number = call_number(world.case.calls, call)
     order = world.evaluate(f"FixOrder{number}(value={source_of(call.value)})")
     if world.case.mode == "in-process":
-        member = FixMember(world.far_cluster(), f"M{number}")
+        member = FixMember(world.far_cluster(), f"M{number}", reads=[type(order)])
         member.send(order)
-        expect("rejects", member.receive(), [])
+        expect("echo", source_of(member.receive()), source_of([order]))
         world.carry()
         return
-    layout = layout_of(type(order))
+    type_, body = f"U{number}", fix_field(call.value)
     acceptor = Program("fix", world.app_name, "--connect", world.far.address, "--port", 0)
     try:
         with SocketPeer(int(acceptor.wait_for(READY)[2]), name=f"M{number}") as peer:
             peer.log_on()
-            body = layout.write(order)
-            peer.write(frame(layout.type, 2, peer.name, peer.venue, time.time_ns(), body))
-            peer.send("5", number=3)
-            expect("answer to the Logout", peer.next(35, 34), ("5", "2"))
+            peer.write(
+                frame(type_, 2, peer.name, peer.venue, time.time_ns(), body.decode("latin-1"))
+            )
+            _expect_echo(peer, "echo", body)
+            peer.send("2", "7=2|16=2|", number=3)
+            _expect_echo(peer, "resent echo", body)
+            peer.send("5", number=4)
+            expect("answer to the Logout", peer.next(35, 34), ("5", "3"))
     finally:
         acceptor.stop()
     world.carry(outward=False)

@@ -21,7 +21,8 @@ from .field_types import Items
 from .findings import Finding, Wrong, expect, gist
 from .formats import Format
 from .model import Model
-from .routes import reply_of, reply_type
+from .routes import cancel_type, reply_of, reply_type
+from .searches import SEARCH, result_type, searches
 from .values import source
 
 MODULES = ("first", "second")
@@ -84,6 +85,7 @@ class World(ExitStack):
         super().__init__()
         self.case, self.servers, self.model = case, servers, Model(case.versions)
         self.findings, self.modules = [], []
+        self.searches = [searches(case, number) for number in range(len(case.actors))]
         self.indexes = []
         """The last entry of the log after each step."""
         self.first_step = 0
@@ -149,9 +151,26 @@ class World(ExitStack):
         actor = self.model.actors[call.actor]
         return self.python_key(actor, call.key), self.evaluate(f"{actor.message_name(CREATE)}()")
 
+    def cancel_attempt(self, call, effect_key):
+        actor = self.model.actors[call.actor]
+        message = self.evaluate(source(cancel_type(actor).of(effect_key)))
+        self.ask(self.python_key(actor, call.key), message)
+        self.model.cancel_attempt(call, effect_key)
+
+    def end_history(self):
+        """Get ready for the readers."""
+
+    def check_searches(self, query):
+        for number, key in dict(self.model.state.keys()).items():
+            if (actor := self.model.actors[number]).is_plain:
+                results = [self.model.search(number, one) for one in self.searches[number]]
+                with self.checking(f"{self.subject}, searches"):
+                    query(actor, key, SEARCH).check(result_type(actor), results)
+
     def check_queries(self, query):
         """Ask for every field of every actor. `query` takes the actor type, a key and a method."""
         model = self.model
+        self.check_searches(query)
         for (number, key), values in model.state.items():
             actor = model.actors[number]
             for at, (field, value) in enumerate(zip(actor.fields, values, strict=False)):

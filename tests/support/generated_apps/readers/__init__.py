@@ -6,11 +6,22 @@ history.py      the commands that read a log: log, state, trace, replay, diff, u
 sql.py          `leftfold sql`, in each format
 console.py      the console's API
 operations.py   status, parked, effects, dead-letters, schema
+memory.py       `frees=True` and `--forget-after`
 exports.py      each sink of `leftfold export`
 web.py          HTTP, server-sent events, the JavaScript client and its TypeScript types
 """
 
-from . import clients, console, exports, history, operations, sql, web
+from . import clients, console, exports, history, memory, operations, sql, web
 from .registry import READERS
 
-__all__ = ["READERS", "clients", "console", "exports", "history", "operations", "sql", "web"]
+__all__ = [
+    "READERS",
+    "clients",
+    "console",
+    "exports",
+    "history",
+    "memory",
+    "operations",
+    "sql",
+    "web",
+]

@@ -23,11 +23,11 @@ def _folded(world):
         ],
     )
     pending = []
-    for call in model.pending:
+    for call in model.waiting:
         actor = model.actors[call.actor]
         type_ = later_type(actor, actor.fields[call.field], call.route)
         pending.append(source(type_.of(call.value, call.ending)))
-    expect("effects", [*map(source, scenario.effects)], pending)
+    expect("effects", sorted(map(source, scenario.effects)), sorted(pending))
 
 
 @reader("check_replay", in_process=0.5)

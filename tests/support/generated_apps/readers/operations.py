@@ -46,7 +46,7 @@ def _parked(world):
 
 @reader("effects", "effects", replicas=1)
 def _effects(world):
-    _check_waiting(world, "effects", world.model.pending, "effect")
+    _check_waiting(world, "effects", world.model.waiting, "effect")
 
 
 @reader("dead-letters", "dead-letters", replicas=1)

@@ -18,15 +18,17 @@ class Reader:
     shares: dict
     """By mode: the share of the cases that use it, which is low if it is costly."""
     server: str
+    is_last: bool
+    """Whether it destroys what the others read."""
 
 
 READERS = {}
 
 
-def reader(name, command="", *, in_process=0.0, replicas=0.0, server=""):
+def reader(name, command="", *, in_process=0.0, replicas=0.0, server="", is_last=False):
     def register(read):
         shares = {"in-process": in_process, "replicas": replicas}
-        READERS[name] = Reader(read, command, shares, server)
+        READERS[name] = Reader(read, command, shares, server, is_last)
         return read
 
     return register

@@ -200,6 +200,10 @@ def _commands(world):
         elif run.reason is not None:
             expect("reason", row["error"], run.reason)
             expect("class of the rejection", row["reply"]["$type"].endswith("Refusal"), True)
+        is_cancelled = (
+            isinstance(result := row["result"], dict) and result.get("$type") == "Cancelled"
+        )
+        expect("cancellation", is_cancelled, run.is_cancelled)
         expect("via", row.get("via"), run.via)
 
     rows = [row for row in _log_table(world, "commands") if row["via"] != "migration"]
