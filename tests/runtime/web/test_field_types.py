@@ -13,7 +13,7 @@ from functools import cache
 from itertools import count
 from pathlib import Path
 from types import new_class
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 
 import attrs
 import jsonschema
@@ -151,6 +151,47 @@ def test_the_fields_of_a_named_tuple_are_checked_one_by_one():
 
     assert extreme_number(Put(Reading(math.nan))) is None
     assert extreme_number(Put(Reading(1.0, math.nan))).startswith("`given.limit`")
+
+
+class Sample(TypedDict):
+    raw: NotRequired[Annotated[float, Unbounded]]
+    limit: NotRequired[float]
+
+
+class Batch(TypedDict):
+    first: NotRequired[Sample]
+
+
+@pytest.mark.parametrize(
+    ("hint", "holding"),
+    [
+        (Sample, lambda held: held),
+        (Sample | list[float] | None, lambda held: held),
+        (Batch, lambda held: {"first": held}),
+        (list[Sample], lambda held: [{}, held]),
+        (tuple[Sample, ...], lambda held: ({}, held)),
+        (deque[Sample], lambda held: deque([held])),
+        (dict[str, tuple[int, Sample]], lambda held: {"a": (1, {}), "b": (1, held)}),
+    ],
+)
+def test_the_keys_of_a_typed_dict_are_checked_one_by_one(hint, holding):
+    Put = app_of({"given": hint})[1]
+
+    assert extreme_number(Put(holding({"raw": math.nan, "limit": 1.0}))) is None
+    assert ".limit` must be" in extreme_number(Put(holding({"raw": 1.0, "limit": math.nan})))
+
+
+def test_a_dict_beside_a_typed_dict_gets_no_exception():
+    Put = app_of({"given": tuple[Sample, dict[str, float]]})[1]
+
+    assert extreme_number(Put(({}, {"raw": math.nan})))
+
+
+@pytest.mark.parametrize("cls", [list, deque])
+def test_the_items_of_a_container_can_be_unbounded(cls):
+    Put = app_of({"given": cls[Annotated[float, Unbounded]]})[1]
+
+    assert extreme_number(Put(cls([math.nan]))) is None
 
 
 @pytest.mark.parametrize("text", ["9007199254740993.0", "1.0000000000000000001", "1e-400"])
