@@ -7,6 +7,17 @@
 PyObject *new_list_class(struct shape *shape);
 /* Before a check: move the ranges of pending changes to where later changes have shifted their items. */
 int follow_shifts(struct undo_log *log);
+
+/* The changes of a list, or of a deque. */
+struct splice_kinds {
+    struct change_kind splice, range;
+};
+
+/* Log that `added` items will replace `removed` others, which `new_old` holds; it is stolen. `written` is the new item, or
+ * a list of them; NULL if there are none, or if the items are only reordered. */
+int log_sequence_splice(struct undo_log *log, const struct splice_kinds *kinds, PyObject *sequence, Py_ssize_t at,
+                        Py_ssize_t removed, PyObject *new_old, Py_ssize_t added, PyObject *written, int is_single);
+int undo_nothing(struct change *change);
 int add_list_functions(PyObject *module);
 
 /* tracked_dict.c */
@@ -35,7 +46,7 @@ PyObject *new_set_class(struct shape *shape);
 
 PyObject *new_deque_class(struct shape *shape);
 /* Like a list's, the range of a pending change follows the shifts of its items. */
-extern const struct change_kind deque_range;
+extern const struct splice_kinds deque_kinds;
 int adopt_deque_items(const struct shape *declared, PyObject *deque, Py_ssize_t at, Py_ssize_t count, size_t depth);
 
 /* tracked_fields.c */

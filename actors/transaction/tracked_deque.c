@@ -69,12 +69,6 @@ int adopt_deque_items(const struct shape *declared, PyObject *deque, Py_ssize_t 
 
 static int undo_splice(struct change *change) { return replace(change->owner, change->at, change->added, change->old); }
 
-static int undo_range(struct change *change)
-{
-    (void)change;
-    return 1;
-}
-
 static int check_range(struct check *check, struct change *change)
 {
     const struct shape *shape = shape_of(change->owner);
@@ -93,35 +87,15 @@ static int adopt_range(struct undo_log *log, struct change *change)
            adopt_deque_items(shape_of(change->owner)->parts[0].shape, change->owner, change->at, change->added, 0);
 }
 
-static const struct change_kind splice = {.undo = undo_splice};
-const struct change_kind deque_range = {.undo = undo_range, .check = check_range, .adopt = adopt_range};
+const struct splice_kinds deque_kinds = {
+    .splice = {.undo = undo_splice},
+    .range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range},
+};
 
 static int log_splice(struct undo_log *log, PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
 {
-    const struct shape *shape = shape_of(deque);
-    Py_ssize_t added = Py_SIZE(items);
-    int is_pending = is_limited(shape);
-    for (Py_ssize_t item = 0; !is_pending && item < added; item++)
-        is_pending = !is_settled(shape->parts[0].shape, PyList_GetItem(items, item));
     PyObject *new_old = slice_of(deque, at, removed);
-    struct change *change = new_old ? log_change(log, is_pending ? &deque_range : &splice, deque) : NULL;
-    if (change && is_pending) {
-        change->at = at;
-        change->added = added;
-        set_pending(change, items);
-        change = log_change(log, &splice, deque);
-    }
-    if (!change) {
-        Py_XDECREF(new_old);
-        return 0;
-    }
-    change->old = new_old;
-    change->at = at;
-    change->added = added;
-    change->removed = removed;
-    change->shifts = removed == added ? added > 1 : at + removed < Py_SIZE(deque);
-    log->has_shifts |= change->shifts;
-    return 1;
+    return new_old && log_sequence_splice(log, &deque_kinds, deque, at, removed, new_old, Py_SIZE(items), items, 0);
 }
 
 static PyObject *deque_splice(PyObject *self, PyObject *arguments)

@@ -39,35 +39,31 @@ static int adopt_range(struct undo_log *log, struct change *change)
            adopt_items(shape_of(change->owner)->parts[0].shape, change->owner, change->at, change->at + change->added, 0);
 }
 
-static int undo_nothing(struct change *change)
+int undo_nothing(struct change *change)
 {
     (void)change;
     return 1;
 }
 
-static const struct change_kind splice = {.undo = undo_splice};
-static const struct change_kind range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range};
+static const struct splice_kinds list_kinds = {
+    .splice = {.undo = undo_splice},
+    .range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range},
+};
 
-/* `written` is the new item, or a list of them; NULL if there are none, or if the items are only reordered. */
-static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssize_t added, PyObject *written, int is_single)
+int log_sequence_splice(struct undo_log *log, const struct splice_kinds *kinds, PyObject *sequence, Py_ssize_t at,
+                        Py_ssize_t removed, PyObject *new_old, Py_ssize_t added, PyObject *written, int is_single)
 {
-    struct undo_log *log = active_log;
-    if (!log || (!removed && !added))
-        return 1;
-    PyObject *new_old = removed > 1    ? PyList_GetSlice(list, at, at + removed)
-                        : removed == 1 ? Py_NewRef(PyList_GetItem(list, at))
-                                       : NULL;
-    const struct shape *shape = shape_of(list);
+    const struct shape *shape = shape_of(sequence);
     int is_pending = (removed != added || shape->constraint) && is_limited(shape);
     for (Py_ssize_t item = 0; written && !is_pending && item < added; item++)
         is_pending = !is_settled(shape->parts[0].shape, is_single ? written : PyList_GetItem(written, item));
     /* The range comes first, so that a failure to log it leaves no splice that was not made. */
-    struct change *change = (removed && !new_old) ? NULL : log_change(log, is_pending ? &range : &splice, list);
+    struct change *change = log_change(log, is_pending ? &kinds->range : &kinds->splice, sequence);
     if (change && is_pending) {
         change->at = at;
         change->added = added;
         set_pending(change, written);
-        change = log_change(log, &splice, list);
+        change = log_change(log, &kinds->splice, sequence);
     }
     if (!change) {
         Py_XDECREF(new_old);
@@ -77,12 +73,26 @@ static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssiz
     change->at = at;
     change->added = added;
     change->removed = removed;
-    change->shifts = removed == added ? added > 1 : at + removed < Py_SIZE(list);
+    change->shifts = removed == added ? added > 1 : at + removed < Py_SIZE(sequence);
     log->has_shifts |= change->shifts;
     return 1;
 }
 
-static int is_range(const struct change *change) { return change->kind == &range || change->kind == &deque_range; }
+static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssize_t added, PyObject *written, int is_single)
+{
+    struct undo_log *log = active_log;
+    if (!log || (!removed && !added))
+        return 1;
+    PyObject *new_old = removed > 1    ? PyList_GetSlice(list, at, at + removed)
+                        : removed == 1 ? Py_NewRef(PyList_GetItem(list, at))
+                                       : NULL;
+    return (!removed || new_old) && log_sequence_splice(log, &list_kinds, list, at, removed, new_old, added, written, is_single);
+}
+
+static int is_range(const struct change *change)
+{
+    return change->kind == &list_kinds.range || change->kind == &deque_kinds.range;
+}
 
 static int by_list_and_age(const void *a, const void *b)
 {
