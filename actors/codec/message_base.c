@@ -7,18 +7,9 @@
  * Most messages live for one command. So each class keeps two unreferenced instances for reuse: a send needs one
  * for the sender and one for the receiver.
  */
-#include "message_codec.h"
-#include "type_object.h"
+#include "message_base.h"
 
-enum { RECENT_CLASSES = 509, SPARES_MAX = 2 };
-
-struct message_class {
-    PyTypeObject *type;
-    PyObject *spares[SPARES_MAX]; /* instances without values */
-    size_t spares_count;
-    int keeps_spares;
-    size_t count, offsets[CODEC_FIELDS_MAX];
-};
+enum { RECENT_CLASSES = 509 };
 
 /* The address of each class's struct. It holds references to the classes, so that none can take the address of another. */
 static PyObject *classes;
@@ -35,34 +26,15 @@ static inline struct message_class *find_class(PyTypeObject *type)
     return address ? *recent = PyLong_AsVoidPtr(address) : NULL;
 }
 
-static PyObject **field_of(PyObject *message, const struct message_class *class, size_t number)
-{
-    return (PyObject **)((char *)message + class->offsets[number]);
-}
-
-static inline PyObject *take_spare(struct message_class *class)
-{
-    return class->spares_count ? class->spares[--class->spares_count] : PyType_GenericAlloc(class->type, 0);
-}
-
-PyObject *empty_message(PyTypeObject *type)
-{
-    struct message_class *class = find_class(type);
-    return class ? take_spare(class) : PyType_GenericAlloc(type, 0);
-}
+struct message_class *message_class_of(PyTypeObject *type) { return find_class(type); }
 
 void release_message(PyObject *message)
 {
     struct message_class *class = Py_REFCNT(message) == 1 ? find_class(Py_TYPE(message)) : NULL;
-    if (class && class->keeps_spares && !((struct type_object *)class->type)->finalize) {
-        for (size_t at = 0; at < class->count; at++)
-            Py_CLEAR(*field_of(message, class, at));
-        if (class->spares_count < SPARES_MAX) {
-            class->spares[class->spares_count++] = message;
-            return;
-        }
-    }
-    Py_DECREF(message);
+    if (class)
+        keep_spare(class, message);
+    else
+        Py_DECREF(message);
 }
 
 static int init_by_attrs(PyObject *self, PyObject *arguments, PyObject *names)
@@ -82,7 +54,7 @@ static int message_init(PyObject *self, PyObject *arguments, PyObject *names)
     if (names || !class || (size_t)PyTuple_Size(arguments) != class->count)
         return init_by_attrs(self, arguments, names);
     for (size_t at = 0; at < class->count; at++) {
-        PyObject **slot = field_of(self, class, at), *before = *slot;
+        PyObject **slot = message_field(self, class, at), *before = *slot;
         *slot = Py_NewRef(PyTuple_GetItem(arguments, (Py_ssize_t)at));
         Py_XDECREF(before); /* it may be called again */
     }
@@ -108,9 +80,9 @@ static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t c
     count &= SIZE_MAX >> 1; /* the highest bit is a flag */
     if (names || !class || count != class->count || parts->init != message_init || parts->new != object_new)
         return call_as_type(type, arguments, (Py_ssize_t)count, names);
-    PyObject *new_message = take_spare(class);
+    PyObject *new_message = empty_message(class, class->type);
     for (size_t at = 0; new_message && at < count; at++)
-        *field_of(new_message, class, at) = Py_NewRef(arguments[at]);
+        *message_field(new_message, class, at) = Py_NewRef(arguments[at]);
     return new_message;
 }
 

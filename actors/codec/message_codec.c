@@ -5,6 +5,7 @@
 
 #include <structmember.h>
 
+#include "message_base.h"
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
 
@@ -97,7 +98,7 @@ static int read_fields(const struct message_codec *codec, struct reader *reader,
 PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length)
 {
     struct reader reader = {body, body + length};
-    PyObject *message = empty_message(codec->type);
+    PyObject *message = empty_message(codec->class, codec->type);
     if (message && !read_fields(codec, &reader, message)) {
         Py_CLEAR(message); /* this also releases the fields that were read */
         if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_Exception) && !PyErr_ExceptionMatches(PyExc_MemoryError))
@@ -244,6 +245,7 @@ static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *na
         return NULL;
     Py_INCREF(class);
     codec->type = (PyTypeObject *)class;
+    codec->class = message_class_of(codec->type);
     codec->is_in_dict = is_in_dict;
     for (Py_ssize_t at = 0; at < PyTuple_Size(fields); at++) {
         PyObject *pair = PyTuple_GetItem(fields, at);

@@ -36,6 +36,7 @@ struct codec_field {
 struct message_codec {
     PyObject_HEAD
     PyTypeObject *type;
+    struct message_class *class; /* message_base.h; may be NULL */
     size_t count;
     int has_forms;  /* writing a message may then allocate objects */
     int is_in_dict; /* of a nested record without slots, whose fields have no offsets */

@@ -11,6 +11,14 @@ static PyObject *utc, *name_tzinfo, *name_value;
 /* The last datetime that was written, and its bytes. It is usually `context.now`, which all commands of an entry share. */
 static PyObject *last_moment, *last_timestamp;
 
+/* Recent decimals and their text, by address. A price that a command brings is often in its event and its reply too,
+ * and formatting costs more than all else that is done with it. */
+enum { NUMERALS = 8, NUMERAL_BYTES_MAX = 23 };
+static struct numeral {
+    PyObject *decimal; /* a reference */
+    uint8_t length, text[NUMERAL_BYTES_MAX];
+} numerals[NUMERALS];
+
 int prepare_typed_values(void)
 {
     PyObject *new_module = PyImport_ImportModule("datetime");
@@ -31,6 +39,41 @@ int is_in_utc(PyObject *moment)
     return is_utc;
 }
 
+/* Decimals */
+
+static struct numeral *numeral_of(PyObject *decimal)
+{
+    return &numerals[((uint64_t)(uintptr_t)decimal * UINT64_C(0x9e3779b97f4a7c15) >> 32) % NUMERALS];
+}
+
+static const uint8_t *after_digits(const uint8_t *at, const uint8_t *end)
+{
+    while (at < end && *at >= '0' && *at <= '9')
+        at++;
+    return at;
+}
+
+/* Whether `str` gives this text back in any context. It would drop extra zeros, and write tiny numbers with an exponent. */
+static int is_canonical(const uint8_t *text, size_t length)
+{
+    const uint8_t *end = text + length, *start = text + (length && *text == '-'), *point = after_digits(start, end);
+    if (point == start || (*start == '0' && point > start + 1) || (end - start >= 8 && memcmp(start, "0.000000", 8) == 0))
+        return 0;
+    return point == end || (*point == '.' && point + 1 < end && after_digits(point + 1, end) == end);
+}
+
+static void keep_numeral(PyObject *decimal, const uint8_t *text, size_t length)
+{
+    if (length > NUMERAL_BYTES_MAX || !is_canonical(text, length))
+        return;
+    struct numeral *numeral = numeral_of(decimal);
+    PyObject *former = numeral->decimal;
+    numeral->decimal = Py_NewRef(decimal);
+    numeral->length = (uint8_t)length;
+    memcpy(numeral->text, text, length);
+    Py_XDECREF(former);
+}
+
 /* Reading */
 
 static int is_numeral(const uint8_t *text, uint64_t length)
@@ -48,6 +91,8 @@ static PyObject *decimal_from(PyTypeObject *type, const uint8_t *text, uint64_t 
     PyObject *new_decimal = new_arguments ? ((newfunc)PyType_GetSlot(type, Py_tp_new))(type, new_arguments, NULL) : NULL;
     Py_XDECREF(new_arguments);
     Py_XDECREF(new_text);
+    if (new_decimal)
+        keep_numeral(new_decimal, text, (size_t)length);
     return new_decimal;
 }
 
@@ -65,6 +110,30 @@ static PyObject *read_record(struct reader *reader, uint8_t head, const struct m
     return new_record;
 }
 
+/* Among a few members, comparing their text is faster than making a string and hashing it. */
+static PyObject *read_member(struct reader *reader, uint8_t head, PyObject *by_value)
+{
+    enum { SEARCHED_MAX = 6 };
+    uint64_t length;
+    int is_text = head >> 5 == 5 || (head >= 0xd9 && head <= 0xdb);
+    if (!is_text || PyDict_Size(by_value) > SEARCHED_MAX) {
+        PyObject *new_value = is_text ? read_str(reader, head) : read_int(reader, head);
+        PyObject *new_member = new_value ? Py_XNewRef(PyDict_GetItemWithError(by_value, new_value)) : NULL;
+        Py_XDECREF(new_value);
+        return new_member;
+    }
+    const uint8_t *text = next_str(reader, head, &length);
+    PyObject *value, *member;
+    for (Py_ssize_t at = 0, size; text && PyDict_Next(by_value, &at, &value, &member) && PyUnicode_CheckExact(value);) {
+        const char *known = PyUnicode_AsUTF8AndSize(value, &size);
+        if (!known)
+            return NULL;
+        if ((uint64_t)size == length && are_equal((const uint8_t *)known, text, (size_t)size))
+            return Py_NewRef(member);
+    }
+    return NULL;
+}
+
 PyObject *read_typed(struct reader *reader, enum form form, const struct typed_field *field)
 {
     const uint8_t *start = next(reader, 1), *text;
@@ -76,13 +145,8 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
         if (!(text = next_str(reader, *start, &length)) || !is_numeral(text, length))
             return NULL;
         return decimal_from(field->type, text, length);
-    case FORM_ENUM: {
-        int is_text = *start >> 5 == 5 || (*start >= 0xd9 && *start <= 0xdb);
-        PyObject *new_value = is_text ? read_str(reader, *start) : read_int(reader, *start);
-        PyObject *new_member = new_value ? Py_XNewRef(PyDict_GetItemWithError(field->read, new_value)) : NULL;
-        Py_XDECREF(new_value);
-        return new_member;
-    }
+    case FORM_ENUM:
+        return read_member(reader, *start, field->read);
     case FORM_RECORD:
         return read_record(reader, *start, (const struct message_codec *)field->read);
     case FORM_MOMENT: /* a timestamp has 4, 8 or 12 bytes after its type */
@@ -102,17 +166,29 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
 
 static int write_record(uint8_t **at, const uint8_t *end, const struct message_codec *codec, PyObject *record)
 {
-    PyObject *new_fields = NULL;
     int done = write_number(at, end, (uint8_t)(0x80 | codec->count), 0, 0);
     for (size_t number = 0; done && number < codec->count; number++) {
         const struct codec_field *field = &codec->fields[number];
-        if (!field->offset && !new_fields && !(new_fields = PyObject_GenericGetDict(record, NULL)))
-            return 0;
-        PyObject *value =
-            field->offset ? *field_address(record, field) : PyDict_GetItemWithError(new_fields, codec->typed[number].name);
+        PyObject *value = field->offset ? *field_address(record, field)
+                                        : get_dict_field(record, codec->typed[number].name, (Py_ssize_t)number + 1);
         done = write_name(at, end, field) && write_field_value(at, end, codec, number, value);
     }
-    Py_XDECREF(new_fields);
+    return done;
+}
+
+static int write_decimal(uint8_t **at, const uint8_t *end, PyObject *decimal)
+{
+    const struct numeral *numeral = numeral_of(decimal);
+    if (numeral->decimal == decimal)
+        return write_str(at, end, numeral->text, numeral->length);
+    /* PyObject_Str would run signal handlers, whose exceptions must not be cleared. */
+    PyObject *new_text = ((reprfunc)PyType_GetSlot(Py_TYPE(decimal), Py_tp_str))(decimal);
+    Py_ssize_t length;
+    const char *text = new_text ? PyUnicode_AsUTF8AndSize(new_text, &length) : NULL;
+    int done = text && write_str(at, end, text, (size_t)length);
+    if (done)
+        keep_numeral(decimal, (const uint8_t *)text, (size_t)length);
+    Py_XDECREF(new_text);
     return done;
 }
 
@@ -139,9 +215,10 @@ int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct t
     Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
     if (form == FORM_RECORD) {
         done = write_record(at, end, (const struct message_codec *)field->read, value);
-    } else if (form == FORM_DECIMAL || form == FORM_ENUM) {
-        /* PyObject_Str would run signal handlers, whose exceptions must not be cleared. */
-        new_part = form == FORM_DECIMAL ? ((reprfunc)PyType_GetSlot(field->type, Py_tp_str))(value) : PyObject_GetAttr(value, name_value);
+    } else if (form == FORM_DECIMAL) {
+        done = write_decimal(at, end, value);
+    } else if (form == FORM_ENUM) {
+        new_part = PyObject_GetAttr(value, name_value);
         done = write_value(at, end, new_part);
     } else {
         new_part = form == FORM_MOMENT ? timestamp_of(value, field->write) : PyObject_Vectorcall(field->write, &value, 1, NULL);

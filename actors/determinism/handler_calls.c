@@ -27,7 +27,7 @@ static hashfunc original_hash;
 static ternaryfunc original_power;
 static PyObject *power_substitute, *choose_sum;
 
-static __thread struct running_handler running;
+static THREAD_LOCAL struct running_handler running;
 
 int running_mode(void) { return running.mode; }
 
@@ -49,7 +49,7 @@ void end_handlers(struct handler_thread *thread)
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names)
 {
     struct handler_thread thread = begin_handlers();
-    PyObject *new_result = call_in_thread(thread.running, mode, call, arguments, count, names);
+    PyObject *new_result = call_in_thread(thread.running, mode, PyObject_Vectorcall, call, arguments, count, names);
     end_handlers(&thread);
     return new_result;
 }

@@ -44,12 +44,15 @@ struct handler_thread begin_handlers(void);
 void end_handlers(struct handler_thread *thread);
 PyObject *end_refused(PyObject *new_result);
 
-static inline PyObject *call_in_thread(struct running_handler *running, int mode, PyObject *call, PyObject *const *arguments,
-                                       size_t count, PyObject *names)
+/* PyObject_Vectorcall, or what that would call. */
+typedef PyObject *(*invoker)(PyObject *call, PyObject *const *arguments, size_t count, PyObject *names);
+
+static inline PyObject *call_in_thread(struct running_handler *running, int mode, invoker invoke, PyObject *call,
+                                       PyObject *const *arguments, size_t count, PyObject *names)
 {
     int outer = running->mode;
     running->mode = mode;
-    PyObject *new_result = PyObject_Vectorcall(call, arguments, count, names);
+    PyObject *new_result = invoke(call, arguments, count, names);
     running->mode = outer;
     return running->refusal ? end_refused(new_result) : new_result;
 }

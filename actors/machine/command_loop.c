@@ -83,7 +83,9 @@ static int apply_slots(struct command_loop *self, struct execution *execution, c
     int fetches = large_tables != 0;
     if (fetches)
         ahead = (struct prefetch){0};
-    for (size_t at = 0; at < bytes; execution->ordinal++) {
+    for (size_t at = 0, block_end = 0; at < bytes; execution->ordinal++) {
+        if (at >= block_end)
+            block_end = prefetch_block(self, slots, at, bytes);
         if (fetches && execution->ordinal % PREFETCH_COMMANDS == 0)
             prefetch(self, &ahead, slots, bytes);
         struct command command = {0};

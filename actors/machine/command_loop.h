@@ -59,8 +59,6 @@ struct command_loop {
     int running;                 /* an entry is being applied */
     const struct target *context_target; /* whose actor and ... */
     PyObject *context_key;               /* ... which key the context holds; NULL: unknown */
-    const uint8_t *key_bytes;            /* those of `context_key` */
-    Py_ssize_t key_length;
     struct key table_key;                /* the same, for the table of actors */
 };
 
@@ -84,7 +82,16 @@ PyObject *apply_entries(PyObject *self, PyObject *arguments);
 PyObject *answer_queries(PyObject *self, PyObject *arguments);
 
 /* The target of a client's message, or NULL. */
-struct target *target_of(struct command_loop *self, uint16_t id);
+static inline struct target *target_of(struct command_loop *self, uint16_t id)
+{
+    size_t hint = self->target_of[id % TARGET_HINTS];
+    if (hint && self->targets[hint - 1].id == id)
+        return &self->targets[hint - 1];
+    for (size_t at = 0; at < self->targets_count; at++)
+        if (self->targets[at].id == id)
+            return &self->targets[at];
+    return NULL;
+}
 
 /* prefetch.c */
 
@@ -109,6 +116,8 @@ struct prefetch {
 
 /* Call it before the first command of an entry, and again after each PREFETCH_COMMANDS. */
 void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *slots, size_t bytes);
+/* For tables of actors that are not large: call it before the command at `at`. Returns where to call it again. */
+size_t prefetch_block(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes);
 
 /* execution.c. Each returns 0 with an exception that goes to the caller of `apply`. */
 

@@ -103,7 +103,7 @@ static PyObject *copy_message(const struct transaction *self, const struct route
         }
         bytes += (Py_ssize_t)field->name_bytes + 9 + length; /* at least what it takes */
     }
-    PyObject *new_copy = codec && bytes <= self->message_bytes_max ? empty_message(codec->type) : NULL;
+    PyObject *new_copy = codec && bytes <= self->message_bytes_max ? empty_message(codec->class, codec->type) : NULL;
     for (size_t at = 0; new_copy && at < codec->count; at++)
         *field_address(new_copy, &codec->fields[at]) = Py_NewRef(*field_address(message, &codec->fields[at]));
     if (!new_copy)
@@ -166,7 +166,7 @@ static PyObject *ask(PyObject *context, PyObject *const *arguments, Py_ssize_t c
         return call_context_method(self->context, "_ask", arguments, count, names);
     PyObject *new_reply = call_route(self, route, new_key, new_message);
     Py_DECREF(new_key);
-    release_message(new_message);
+    release_message_of(route->codec, new_message);
     if (!new_reply || !route->is_boxed)
         return new_reply;
     PyObject *new_value = PyObject_GetAttrString(new_reply, "value");
@@ -205,8 +205,16 @@ static const struct buffered_event *encode_event(struct transaction *self, PyObj
 {
     PyObject *key = *context_slot(self, self->key_at);
     size_t key_length = (size_t)Py_SIZE(key), head_bytes = sizeof(struct buffered_event) + key_length;
+    /* An allocation may run a finalizer that emits, and so moves the buffer. */
+    uint8_t body[CODEC_TEXT_BYTES];
+    size_t length = codec->has_forms ? codec_encode(codec, message, body) : 0;
     uint8_t *room = fifo_room(&self->events, slot_padded(head_bytes + CODEC_TEXT_BYTES));
-    size_t length = room ? codec_encode(codec, message, room + head_bytes) : 0;
+    if (!room)
+        return NULL;
+    if (codec->has_forms)
+        memcpy(room + head_bytes, body, length);
+    else
+        length = codec_encode(codec, message, room + head_bytes);
     if (!length || (Py_ssize_t)length > self->message_bytes_max)
         return NULL;
     struct buffered_event *event = (struct buffered_event *)room;
@@ -308,7 +316,7 @@ static PyObject *event_output(struct transaction *self, PyObject *id, const stru
     return new_output;
 }
 
-/* Only public events of plain fields are buffered. Old logs may hold the context's repr, which shows all others. */
+/* A public event is buffered, unless it follows an output that is not. */
 static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     (void)context;
@@ -322,7 +330,7 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
         return call_context_method(self->context, "_emit", arguments, count, names);
     PyObject *id = PyTuple_GetItem(id_and_codec, 0);
     const struct message_codec *codec = (struct message_codec *)PyTuple_GetItem(id_and_codec, 1);
-    if (names || codec->has_forms || Py_SIZE(self->outputs)) {
+    if (names || Py_SIZE(self->outputs)) {
         PyObject *new_output = event_output(self, id, codec, arguments[0], names ? arguments[1] : Py_None);
         if (!new_output)
             return PyErr_Occurred() ? NULL : call_context_method(self->context, "_emit", arguments, count, names);

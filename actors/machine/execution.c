@@ -161,36 +161,41 @@ static int end_raised(struct command_loop *self, const struct execution *executi
 
 /* The path in C */
 
-struct target *target_of(struct command_loop *self, uint16_t id)
+static int is_context_key(const struct command_loop *self, const struct execution *execution)
 {
-    size_t hint = self->target_of[id % TARGET_HINTS];
-    if (hint && self->targets[hint - 1].id == id)
-        return &self->targets[hint - 1];
-    for (size_t at = 0; at < self->targets_count; at++)
-        if (self->targets[at].id == id)
-            return &self->targets[at];
-    return NULL;
+    size_t length;
+    const uint8_t *bytes = key_bytes(&self->table_key.stored, &length);
+    return self->context_key && length == execution->command->key_length && are_equal(bytes, execution->key, length);
 }
 
-/* Set the context for this command. Only what differs from the previous command is changed. A transaction sets it
- * itself, and needs only the key. */
-static int set_context(struct command_loop *self, const struct target *target, const struct execution *execution)
+/* The key as an object. An actor's own saves an allocation, but among very many actors it would be a cache miss. */
+static PyObject *key_for(const struct target *target, const struct execution *execution, PyObject *instance)
+{
+    int may_share = instance && target->route && target->route->actors->keeps_key && !is_large(items_of(target->instances));
+    PyObject *own = may_share ? ((struct keyed_actor *)instance)->key : NULL;
+    return own && PyBytes_CheckExact(own) ? Py_NewRef(own) : bytes_from(execution->key, execution->command->key_length);
+}
+
+/* Find this command's actor, which is NULL if it does not exist, and set the context. Only what differs from the previous
+ * command is changed. A transaction sets the context itself, and needs only the key. */
+static inline int set_context(struct command_loop *self, const struct target *target, const struct execution *execution,
+                              PyObject **instance)
 {
     const struct target *context_target = self->context_target;
-    size_t key_length = execution->command->key_length;
     self->context_target = NULL; /* the context is inconsistent until all of it is set */
     if (!target->route && context_target != target && PyObject_SetAttr(self->context, self->name_actor, target->actor) < 0)
         return 0;
-    int is_same = self->context_key && self->key_length == (Py_ssize_t)key_length &&
-                  are_equal(self->key_bytes, execution->key, key_length);
+    int is_same = is_context_key(self, execution);
+    if (!is_same)
+        make_key(&self->table_key, KEY_BYTES, execution->key, execution->command->key_length);
+    const struct record *record = hash_table_find(items_of(target->instances), &self->table_key);
+    *instance = record ? object_in(record->value) : NULL;
     if (!is_same) {
-        PyObject *new_key = bytes_from(execution->key, key_length);
-        if (!new_key)
-            return 0;
         Py_XDECREF(self->context_key);
-        self->context_key = new_key;
-        self->key_bytes = bytes_of(new_key, &self->key_length);
-        make_key(&self->table_key, KEY_BYTES, self->key_bytes, (uint32_t)key_length);
+        if (!(self->context_key = key_for(target, execution, *instance)))
+            return 0;
+        if (is_long(&self->table_key.stored)) /* it outlives the entry */
+            self->table_key.stored.outside.bytes = (uint8_t *)PyBytes_AsString(self->context_key);
     }
     if (!target->route && !(is_same && context_target) && PyObject_SetAttr(self->context, self->name_key, self->context_key) < 0)
         return 0;
@@ -409,8 +414,8 @@ static int run_transaction(struct command_loop *self, const struct execution *ex
     int done = new_result && encode(self, target, new_result, &encoded);
     /* Before the commit, which copies whatever they share with the state. */
     if (new_result)
-        release_message(new_result);
-    release_message(new_message);
+        release_message_of(target->reply_codec, new_result);
+    release_message_of(target->codec, new_message);
     if (done && prepare_commit(transaction))
         done = commit_transaction(transaction) && commit_outputs(self, execution, transaction) &&
                answer_encoded(self, execution, &encoded);
@@ -447,10 +452,9 @@ int run(struct command_loop *self, const struct execution *execution)
     uint64_t *position = self->position.buf;
     position[1] = execution->ordinal;
     position[2] = command->tag;
-    if (!set_context(self, target, execution))
+    PyObject *instance;
+    if (!set_context(self, target, execution, &instance))
         return 0;
-    const struct record *record = hash_table_find(items_of(target->instances), &self->table_key);
-    PyObject *instance = record ? object_in(record->value) : NULL;
     if (!instance)
         return target->route ? run_creation(self, execution, target) : run_slowly(self, execution);
     __builtin_prefetch(instance, 1); /* it arrives while the message is decoded */
@@ -512,8 +516,7 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
         Py_RETURN_NONE;
     }
     PyObject *new_caller = PyUnicode_DecodeUTF8((const char *)caller, (Py_ssize_t)caller_bytes, "replace");
-    if (!new_caller || !set_context(self, target, execution) || !note_decimal_context(transaction) ||
-        !begin_transaction(transaction, 1)) {
+    if (!new_caller || !note_decimal_context(transaction) || !begin_transaction(transaction, 1)) {
         Py_XDECREF(new_caller);
         Py_DECREF(new_message);
         return NULL;
@@ -561,7 +564,9 @@ PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t byt
     execution.key = slot + COMMAND_BYTES;
     execution.body = execution.key + query.key_length;
     execution.body_bytes = query.length - other_bytes;
-    PyObject *instance = table_object(target->instances, execution.key, query.key_length);
+    PyObject *instance;
+    if (!set_context(self, target, &execution, &instance))
+        return NULL;
     if (!instance)
         Py_RETURN_NONE;
     return run_query(self, target, &execution, instance, execution.body + execution.body_bytes, caller_bytes);

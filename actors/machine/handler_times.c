@@ -41,7 +41,8 @@ static inline PyObject *call_untimed(struct handler_times *self, PyObject *call,
     if (!self->mode)
         return PyObject_Vectorcall(call, arguments, count, names);
     if (self->thread.running)
-        return call_in_thread(self->thread.running, self->mode, call, arguments, count, names);
+        return call_in_thread(self->thread.running, self->mode,
+                              Py_TYPE(call) == unpacking_type ? call_unpacked : PyObject_Vectorcall, call, arguments, count, names);
     return call_in_mode(self->mode, call, arguments, count, names);
 }
 

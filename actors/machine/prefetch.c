@@ -6,11 +6,14 @@
  *
  * The guess is simple: a command reads its actor, and its fields are keys, either of other actors of that type or in the
  * actor's tables. Nothing is changed and no Python runs, so a wrong guess only costs time.
+ *
+ * A thousand actors fit in the cache, but leave it whenever the core does something else. Their table may move while a
+ * handler runs, so a block of commands takes all steps at once, and waits for its lines in parallel.
  */
 #include "command_loop.h"
 #include "type_object.h"
 
-enum { SLOTS_AHEAD_BYTES = 1024, LINE_BYTES = 64, OTHER_ACTORS_MAX = 2, FIELDS_MAX = 3 };
+enum { SLOTS_AHEAD_BYTES = 1024, LINE_BYTES = 64, OTHER_ACTORS_MAX = 2, FIELDS_MAX = 3, MEDIUM_ACTORS_MIN = 256 };
 
 /* The large tables of the actor that the last command was for. */
 struct actor_tables {
@@ -46,13 +49,19 @@ static void add_lookup(struct lookups *lookups, const struct hash_table *table, 
         lookups->all[lookups->count++] = (struct lookup){table, hash, NULL, actors};
 }
 
+static inline void add_actor(struct lookups *lookups, const struct target *target, const struct command *command,
+                             const uint8_t *key)
+{
+    struct key actor_key;
+    make_key(&actor_key, KEY_BYTES, key, command->key_length);
+    add_lookup(lookups, items_of(target->instances), actor_key.hash, target->route ? target->route->actors : NULL);
+}
+
 /* The command's actor, and the actors that it may call or send to. */
 static void add_actors(struct lookups *lookups, const struct target *target, const struct command *command, const uint8_t *key)
 {
     const struct actors *actors = target->route ? target->route->actors : NULL;
-    struct key actor_key;
-    make_key(&actor_key, KEY_BYTES, key, command->key_length);
-    add_lookup(lookups, items_of(target->instances), actor_key.hash, actors);
+    add_actor(lookups, target, command, key);
     if (!target->may_name_actors)
         return;
     uint64_t hashes[CODEC_FIELDS_MAX];
@@ -83,23 +92,32 @@ static void add_lookups(struct lookups *lookups, struct actor_tables *tables, co
     }
 }
 
+/* The head of the slot at `at`, and its target or NULL. 0: there is no whole slot. */
+static inline int read_command(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes,
+                               struct command *command, const struct target **target)
+{
+    if (at + COMMAND_BYTES > bytes)
+        return 0;
+    memcpy(command, slots + at, sizeof *command);
+    *target = command->type == TYPE_COMMAND || command->type == TYPE_QUERY ? target_of(self, command->tag) : NULL;
+    return command->length >= COMMAND_BYTES + (size_t)command->key_length && command->length <= bytes - at;
+}
+
 /* Prefetch for the commands starting at `at`; returns where it stopped. */
 static size_t fetch_cells(struct command_loop *self, struct lookups *lookups, const uint8_t *slots, size_t at,
                           size_t bytes)
 {
     struct actor_tables tables = {0};
     lookups->count = 0;
-    for (int number = 0; number < PREFETCH_COMMANDS && at + COMMAND_BYTES <= bytes; number++) {
+    for (int number = 0; number < PREFETCH_COMMANDS; number++) {
         if (at + SLOTS_AHEAD_BYTES + LINE_BYTES < bytes) { /* another core has written them */
             __builtin_prefetch(slots + at + SLOTS_AHEAD_BYTES);
             __builtin_prefetch(slots + at + SLOTS_AHEAD_BYTES + LINE_BYTES);
         }
         struct command command;
-        memcpy(&command, slots + at, sizeof command);
-        if (command.length < COMMAND_BYTES + (size_t)command.key_length || command.length > bytes - at)
+        const struct target *target;
+        if (!read_command(self, slots, at, bytes, &command, &target))
             break;
-        int is_request = command.type == TYPE_COMMAND || command.type == TYPE_QUERY;
-        const struct target *target = is_request ? target_of(self, command.tag) : NULL;
         if (target)
             add_lookups(lookups, &tables, target, &command, slots + at + COMMAND_BYTES);
         at += slot_padded(command.length);
@@ -110,7 +128,7 @@ static size_t fetch_cells(struct command_loop *self, struct lookups *lookups, co
     return at;
 }
 
-static void fetch_records(struct lookups *lookups)
+static inline void fetch_records(struct lookups *lookups)
 {
     for (struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++)
         lookup->record = hash_table_guess(lookup->table, lookup->hash);
@@ -138,18 +156,38 @@ static inline __attribute__((always_inline)) void fetch_objects(const struct loo
     }
 }
 
-/* The values in an actor's first slots. */
-static inline __attribute__((always_inline)) void fetch_fields(const struct lookups *lookups)
+/* The values in an actor's first slots, and its key if the command will use that (key_for in execution.c). */
+static inline __attribute__((always_inline)) void fetch_fields(const struct lookups *lookups, int with_keys)
 {
     for (const struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++) {
         PyObject *actor = lookup->actors && lookup->record ? object_in(lookup->record->value) : NULL;
         if (!actor)
             continue;
-        void **slot = (void **)(actor + 1) + lookup->actors->keeps_key;
+        void **slot = (void **)(actor + 1) + (lookup->actors->keeps_key && !with_keys);
         void **end = (void **)((char *)actor + ((struct type_object *)Py_TYPE(actor))->instance_bytes);
         for (int count = 0; count < FIELDS_MAX && slot < end; count++, slot++)
             __builtin_prefetch(*slot);
     }
+}
+
+size_t prefetch_block(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes)
+{
+    struct lookups lookups;
+    struct command command;
+    const struct target *target;
+    lookups.count = 0;
+    for (int number = 0; number < PREFETCH_LOOKUPS_MAX && read_command(self, slots, at, bytes, &command, &target); number++) {
+        const struct hash_table *table = target ? items_of(target->instances) : NULL;
+        if (table && table->count >= MEDIUM_ACTORS_MIN && !is_large(table))
+            add_actor(&lookups, target, &command, slots + at + COMMAND_BYTES);
+        else if (!number) /* the next commands are probably alike */
+            return at + SLOTS_AHEAD_BYTES;
+        at += slot_padded(command.length);
+    }
+    fetch_records(&lookups);
+    fetch_objects(&lookups);
+    fetch_fields(&lookups, 1);
+    return at;
 }
 
 void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *slots, size_t bytes)
@@ -160,7 +198,7 @@ void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *
     ahead->released = large_tables_released;
     do {
         size_t step = ahead->steps++;
-        fetch_fields(&stages[(step + 1) % PREFETCH_STAGES]);
+        fetch_fields(&stages[(step + 1) % PREFETCH_STAGES], 0);
         fetch_objects(&stages[(step + 2) % PREFETCH_STAGES]);
         fetch_records(&stages[(step + 3) % PREFETCH_STAGES]);
         ahead->at = fetch_cells(self, &stages[step % PREFETCH_STAGES], slots, ahead->at, bytes);

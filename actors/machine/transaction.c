@@ -60,7 +60,7 @@ static inline void drop_visits(struct visits *visits, size_t kept)
         struct visit *visit = &visits->all[--visits->count];
         Py_DECREF(visit->key);
         if (visit->route)
-            release_message(visit->object);
+            release_message_of(visit->route->codec, visit->object);
         else
             Py_DECREF(visit->object);
     }
@@ -578,6 +578,7 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
                          &actors->is_created_explicitly, &PyDict_Type, &actors->timers, &actors->create,
                          &actors->has_text_keys, &actors->posts))
             return 0;
+        actors->indexed_slots = indexed_slots(actors->indexes);
         self->has_indexes |= Py_SIZE(actors->indexes) != 0;
     }
     for (Py_ssize_t at = 0; at < self->routes_count; at++) {

@@ -6,6 +6,7 @@
  * (transaction_context.py), so that each rule has one definition.
  */
 #pragma once
+#include "message_base.h"
 #include "shape.h"
 
 /* The limit on nested calls. It is replicated state, and far below Python's own limit, which is not. */
@@ -15,6 +16,7 @@ enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8, SPEN
 struct actors {
     PyObject *actor, *id, *class, *instances, *create;
     PyObject *indexes; /* a tuple (plain/index.c) */
+    uint64_t indexed_slots; /* the fields in those */
     PyObject *emits; /* (message id, codec) by class, for the events that need no Python */
     PyObject *timers; /* the same for timers */
     PyTypeObject *key_type;
@@ -211,6 +213,8 @@ PyObject *call_route(struct transaction *self, const struct route *route, PyObje
 
 /* plain/index.c: bring the indexes up to date, and check those that are unique. */
 int prepare_indexes(struct transaction *self);
+/* The slots that a tuple of indexes reads, as a set of bits. */
+uint64_t indexed_slots(PyObject *indexes);
 
 /* timer_calls.c */
 

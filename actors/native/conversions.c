@@ -111,6 +111,18 @@ PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t
     return new_arguments;
 }
 
+PyObject *get_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank)
+{
+    PyObject *new_fields = PyObject_GenericGetDict(object, NULL), *key, *value = NULL;
+    Py_ssize_t position = rank - 1;
+    if (new_fields && !(rank && PyDict_Next(new_fields, &position, &key, &value) && key == name))
+        value = PyDict_GetItemWithError(new_fields, name);
+    Py_XDECREF(new_fields);
+    if (!value && PyErr_Occurred())
+        PyErr_Clear();
+    return value;
+}
+
 size_t slot_offset(PyTypeObject *type, const char *name)
 {
     const PyMemberDef *member = PyType_GetSlot(type, Py_tp_members);

@@ -59,6 +59,14 @@ PyAPI_FUNC(PyObject *) PyObject_Vectorcall(PyObject *, PyObject *const *, size_t
 PyAPI_FUNC(PyObject *) PyVectorcall_Call(PyObject *, PyObject *, PyObject *);
 #endif
 
+/* By default, each access to a thread-local variable of a shared library is a call. glibc reserves room for the few
+ * words of this one next to the program's own. Other C libraries do not, and on ARM any library may use that room up. */
+#if defined(__GLIBC__) && defined(__x86_64__)
+#define THREAD_LOCAL __thread __attribute__((tls_model("initial-exec")))
+#else
+#define THREAD_LOCAL __thread
+#endif
+
 /* Like memcmp, without a call: for names and keys, which are short. */
 static inline int are_equal(const uint8_t *left, const uint8_t *right, size_t length)
 {
@@ -90,5 +98,8 @@ int parse_named(PyObject *fields, const char *format, char **names, ...);
 /* A zero-initialized instance. */
 void *new_instance(PyTypeObject *type);
 void end_instance(PyObject *self);
+/* A field in an object's __dict__, borrowed; NULL, without an exception: it is not set. `rank` is a guess at its place
+ * there, from 1, or 0 for none. Fields are usually set in their declared order, and a right guess saves the lookup. */
+PyObject *get_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank);
 /* Where a class keeps the value of a field; 0 with ValueError: it has no such slot. */
 size_t slot_offset(PyTypeObject *type, const char *name);

@@ -65,12 +65,13 @@ PyObject *call_handler(struct handler_times *handlers, size_t row, PyObject *cal
 /* Whether this row exists. */
 int has_handler_row(const struct handler_times *handlers, size_t row);
 
+/* plain/method.c: a plain method as a handler. Calling it directly saves a detour through the interpreter. */
+
+extern PyTypeObject *unpacking_type;
+PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_count, PyObject *names);
+
 /* message_base.c */
 
-/* An instance whose fields are not set. */
-PyObject *empty_message(PyTypeObject *type);
-/* Like Py_DECREF, for an object that may be a message. */
-void release_message(PyObject *message);
 /* (class, the names of its fields in order): a call of the class with all fields by position sets them in C. */
 PyObject *set_by_position(PyObject *module, PyObject *arguments);
 PyObject *convert_instances(PyObject *module, PyObject *arguments);

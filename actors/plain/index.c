@@ -454,16 +454,34 @@ static int check_entry(struct index *self, PyObject *value, PyObject *key)
     return !PyErr_Occurred();
 }
 
-/* A shortcut for a common case: all changes are writes to actors of the current type, and that type has no index. */
+/* In a class with many fields, several share a bit. */
+static uint64_t slot_bit(size_t offset) { return UINT64_C(1) << offset / sizeof(PyObject *) % 64; }
+
+uint64_t indexed_slots(PyObject *indexes)
+{
+    uint64_t slots = 0;
+    for (Py_ssize_t number = 0; number < Py_SIZE(indexes); number++) {
+        const struct index *index = (struct index *)PyTuple_GetItem(indexes, number);
+        for (Py_ssize_t field = 0; field < index->fields_count; field++)
+            slots |= slot_bit(index->offsets[field]);
+    }
+    return slots;
+}
+
+/* A shortcut for a common case: no index has changed, and the only fields written are unindexed ones of the current type. */
 static int wrote_only_unindexed(const struct transaction *transaction)
 {
     const struct actors *actors = transaction->current;
     const struct undo_log *log = &transaction->log;
-    if (!actors || Py_SIZE(actors->indexes))
+    if (!actors)
         return 0;
-    for (size_t at = 0; at < log->count; at++)
-        if (log->changes[at].kind != &field_written || (PyObject *)Py_TYPE(log->changes[at].owner) != actors->class)
+    for (size_t at = 0; at < log->count; at++) {
+        const struct change *change = &log->changes[at];
+        if (change->kind == &field_written
+                ? (PyObject *)Py_TYPE(change->owner) != actors->class || actors->indexed_slots & slot_bit((size_t)change->at)
+                : change->kind == &entry_changed)
             return 0;
+    }
     return 1;
 }
 

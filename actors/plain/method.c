@@ -147,13 +147,14 @@ struct unpacking {
     PyObject *owned;                           /* everything below points into this */
     PyObject *function, *keywords, *box_reply; /* keywords: the names of the last arguments, or NULL */
     PyTypeObject *message, *box;               /* box: the class whose one field carries the reply, or NULL */
+    struct message_class *box_class;
     size_t box_offset, count, offsets[ARGUMENTS_MAX];
     unsigned int holds;           /* the replies that need no check */
     const struct shape *declared; /* of the box's field */
     int takes_actor, takes_context;
 };
 
-static PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_count, PyObject *names)
+PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_count, PyObject *names)
 {
     const struct unpacking *unpacking = (struct unpacking *)self;
     if ((flagged_count & (SIZE_MAX >> 1)) != 3 || names || Py_TYPE(passed[1]) != unpacking->message)
@@ -170,7 +171,8 @@ static PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t f
     if (!new_reply || !unpacking->box)
         return new_reply;
     int is_plain = kind_of(new_reply) & unpacking->holds || fits_exactly(unpacking->declared, new_reply);
-    PyObject *new_box = is_plain ? empty_message(unpacking->box) : PyObject_Vectorcall(unpacking->box_reply, &new_reply, 1, NULL);
+    PyObject *new_box = is_plain ? empty_message(unpacking->box_class, unpacking->box)
+                                 : PyObject_Vectorcall(unpacking->box_reply, &new_reply, 1, NULL);
     if (is_plain && new_box)
         *(PyObject **)((char *)new_box + unpacking->box_offset) = new_reply;
     else
@@ -206,7 +208,7 @@ static PyType_Slot unpacking_parts[] = {
     {0, NULL},
 };
 
-static PyTypeObject *unpacking_type;
+PyTypeObject *unpacking_type;
 static PyType_Spec unpacking_spec = {
     .name = "leftfold.actors._native.Unpacking",
     .basicsize = sizeof(struct unpacking),
@@ -237,6 +239,7 @@ static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
     if (unpacking.box) {
         if (Py_TYPE(shape) != shape_type || ((struct shape *)shape)->count != 1)
             return PyErr_Format(PyExc_TypeError, "a box needs its shape");
+        unpacking.box_class = message_class_of(unpacking.box);
         unpacking.declared = ((struct shape *)shape)->parts[0].shape;
     }
     struct unpacking *self = new_instance(unpacking_type);

@@ -71,7 +71,7 @@ struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type)
     return shape;
 }
 
-struct shape *shape_for(const struct shape *declared, PyObject *value)
+struct shape *find_shape_for(const struct shape *declared, PyObject *value)
 {
     PyTypeObject *type = Py_TYPE(value);
     for (Py_ssize_t at = 0; at < declared->count; at++) {
@@ -85,29 +85,10 @@ struct shape *shape_for(const struct shape *declared, PyObject *value)
     return NULL;
 }
 
-PyObject *get_field(PyObject *object, const struct part *field)
+int set_dict_field(PyObject *object, PyObject *name, PyObject *new_value)
 {
-    if (field->offset)
-        return *(PyObject **)((char *)object + field->offset);
     PyObject *new_fields = PyObject_GenericGetDict(object, NULL);
-    PyObject *value = new_fields ? PyDict_GetItemWithError(new_fields, field->name) : NULL;
-    Py_XDECREF(new_fields);
-    if (!value)
-        PyErr_Clear();
-    return value;
-}
-
-int set_field(PyObject *object, const struct part *field, PyObject *new_value)
-{
-    if (field->offset) {
-        PyObject **slot = (PyObject **)((char *)object + field->offset), *before = *slot;
-        *slot = new_value;
-        Py_XDECREF(before);
-        return 1;
-    }
-    PyObject *new_fields = PyObject_GenericGetDict(object, NULL);
-    int done = new_fields && (new_value ? PyDict_SetItem(new_fields, field->name, new_value)
-                                        : PyDict_DelItem(new_fields, field->name)) == 0;
+    int done = new_fields && (new_value ? PyDict_SetItem(new_fields, name, new_value) : PyDict_DelItem(new_fields, name)) == 0;
     Py_XDECREF(new_fields);
     Py_XDECREF(new_value);
     return done;
@@ -141,9 +122,11 @@ static PyObject *shape_define(PyObject *object, PyObject *arguments)
     self->function = function == Py_None ? NULL : function;
     if (!(self->parts = calloc((size_t)PyTuple_Size(parts) + 1, sizeof *self->parts)))
         return PyErr_NoMemory();
-    for (; self->count < PyTuple_Size(parts); self->count++)
+    for (; self->count < PyTuple_Size(parts); self->count++) {
+        self->parts[self->count].rank = self->count + 1;
         if (!read_part(&self->parts[self->count], PyTuple_GetItem(parts, self->count)))
             return NULL;
+    }
     if (self->kind != LIST && self->kind != DICT && self->kind != SET && self->kind != DEQUE)
         Py_RETURN_NONE;
     self->tracked = (PyTypeObject *)(self->kind == LIST   ? new_list_class(self)

@@ -42,6 +42,7 @@ struct shape {
         struct shape *shape;
         PyObject *name; /* of a field */
         size_t offset;  /* of its slot; 0: it is in the object's __dict__ */
+        Py_ssize_t rank; /* see get_dict_field */
     } *parts;
     PyObject *owned;                           /* everything above points into this */
     PyMethodDef methods[TRACKED_METHODS_MAX]; /* those of `tracked`, by whose address it finds its shape */
@@ -104,12 +105,35 @@ static inline struct shape *class_shape(struct undo_log *log, PyTypeObject *type
 /* Adopt the fields of an actor, outside of the log. Returns None. */
 PyObject *shape_adopt(PyObject *shape, PyObject *instance);
 
+struct shape *find_shape_for(const struct shape *declared, PyObject *value);
+
 /* The part of a place that describes this value; NULL: it has to be converted. */
-struct shape *shape_for(const struct shape *declared, PyObject *value);
+static inline struct shape *shape_for(const struct shape *declared, PyObject *value)
+{
+    if (!declared->count)
+        return NULL;
+    struct shape *first = declared->parts[0].shape;
+    return first->type == Py_TYPE(value) && !first->function ? first : find_shape_for(declared, value);
+}
+
 /* Borrowed; NULL, without an exception: the field is not set. */
-PyObject *get_field(PyObject *object, const struct part *field);
+static inline PyObject *get_field(PyObject *object, const struct part *field)
+{
+    return field->offset ? *(PyObject **)((char *)object + field->offset) : get_dict_field(object, field->name, field->rank);
+}
+
+int set_dict_field(PyObject *object, PyObject *name, PyObject *new_value);
+
 /* Steals the reference. */
-int set_field(PyObject *object, const struct part *field, PyObject *new_value);
+static inline int set_field(PyObject *object, const struct part *field, PyObject *new_value)
+{
+    if (!field->offset)
+        return set_dict_field(object, field->name, new_value);
+    PyObject **slot = (PyObject **)((char *)object + field->offset), *before = *slot;
+    *slot = new_value;
+    Py_XDECREF(before);
+    return 1;
+}
 
 /* check_value.c */
 

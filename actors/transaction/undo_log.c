@@ -3,7 +3,7 @@
 
 enum { CAPACITY_FIRST = 64, CAPACITY_KEPT = 1 << 16 };
 
-__thread struct undo_log *active_log;
+THREAD_LOCAL struct undo_log *active_log;
 
 int grow_log(struct undo_log *log)
 {

@@ -71,7 +71,7 @@ struct undo_log {
 };
 
 /* NULL outside of a transaction: nothing is logged then. */
-extern __thread struct undo_log *active_log;
+extern THREAD_LOCAL struct undo_log *active_log;
 
 int grow_log(struct undo_log *log);
 

@@ -3,7 +3,7 @@
  * They are compiled into leftfold.actors._native, because they use its message codec. None of them does I/O.
  */
 #pragma once
-#include "message_codec.h"
+#include "message_base.h"
 #include "objects.h"
 
 #include <structmember.h>

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, fields, is_dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag, IntEnum, StrEnum
+from itertools import product
 from typing import Annotated, Any, ClassVar, Optional
 from uuid import UUID
 
@@ -33,6 +34,9 @@ class Level(IntEnum):
 
 class Suit(StrEnum):
     HEARTS = "1"
+
+
+Digit = Enum("Digit", {f"D{number}": str(number) for number in range(10)})
 
 
 class Labeled(str, Enum):  # noqa: UP042 (its text is not its value)
@@ -93,6 +97,7 @@ USUAL = {
     Color: list(Color),
     Level: list(Level),
     Suit: list(Suit),
+    Digit: list(Digit),
     datetime: MOMENTS,
     datetime | None: [None, NOON],
     date: [date.min, date.max],
@@ -179,9 +184,24 @@ def test_damaged_bodies_are_read_as_by_msgspec_or_left_to_it(hint):
             is_read_like_msgspec(cls, decode, bytes(damaged))
 
 
+def test_a_decimal_is_written_as_by_str_whatever_text_it_was_read_from():
+    cls = HOLDERS[Decimal]
+    codec = codec_for(cls)
+    wholes = ["", "0", "00", "01", "1", "10", "9" * 22]
+    fractions = ["", ".", *(f".{'0' * zeros}{last}" for zeros in range(9) for last in "01")]
+    for parts in product(["", "-", "+"], wholes, fractions, ["", "E+3", "E-9"]):
+        if decoded := codec.decode(encode(cls("".join(parts), 0))):
+            for capitals in (1, 0):
+                with decimal.localcontext(capitals=capitals):
+                    assert codec.encode(decoded) == encode(cls(str(decoded.value), 0)), parts
+        else:
+            assert not parts[1] and len(parts[2]) < 2
+
+
 def test_no_reference_is_kept_or_lost():
     cls = HOLDERS[Parcel]
-    codec, line = codec_for(cls), Line(Decimal(5), Color.LONG)
+    price = Decimal("5E+1")  # The codec keeps a few decimals, but none with an exponent.
+    codec, line = codec_for(cls), Line(price, Color.LONG)
     good, bad = (cls(Parcel(1.0, line, Stamp(NOON, by)), 7) for by in ("ann", "\ud800"))
     body, watched = encode(good), (line, vars(line), line.price, Color.LONG, NOON, UTC, Line, Stamp)
 
