@@ -219,7 +219,8 @@ class Shelf(Actor[str]):
 
 
 APP = App(actors=[Shelf, Bet])
-STEPS = ["records", "copies", "sequences", "mappings", "sets", "mathematics", "events", "timers", "messages", "lookups"]
+STEPS = ["records", "copies", "sequences", "mappings", "sets"]
+STEPS += ["mathematics", "events", "timers", "messages", "lookups"]
 
 
 # The interpreter's cache of attributes keeps their names, and takes thousands of commands to fill.
