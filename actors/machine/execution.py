@@ -109,7 +109,7 @@ class Executor(ABC):
         self._strict = strict
         self._position = position
         self._slots = slots
-        self._watch = watch
+        self._watch: Watch | None = watch
         self.witness = Witness()
         self._rules = rules
         self._failures, self._drops = failures, drops

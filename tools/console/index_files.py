@@ -21,6 +21,7 @@ TOUCHED = " "
 """Another, which is recorded when a step has touched an actor and changed no field in the index."""
 
 SCHEMA = """
+pragma page_size = 16384;
 pragma journal_mode = wal;
 pragma synchronous = off;
 pragma cache_size = -131072;

@@ -24,6 +24,9 @@ from ..history.batches import VERSION_SHIFT, by_group, id_of
 from ..history.decoding import fields_of
 
 NUMBER_AS_KEY = re.compile(rb'"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
+DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
+NUMBER_ENDINGS = b'0":', b'"nan":', b'inf":'
+"""A search for these, after that translation, is several times faster than the pattern."""
 NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
 """The start of such a float in msgpack."""
 _encode = msgspec.json.Encoder().encode
@@ -68,7 +71,7 @@ def _all_at_once(
     cls: Any, are_commands: bool, bodies: list[bytes], one_by_one: Callable[[bytes], bytes | None]
 ) -> Sequence[bytes | None]:
     values: list[Any] = decoder(list[cls])(b"\xdd" + len(bodies).to_bytes(4) + b"".join(bodies))
-    has_tags = bool(vars(cls).get("__union_fields__"))
+    has_tags = bool(getattr(cls, "__union_fields__", ()))
     if is_boxed(cls):
         values = list(map(attrgetter("value"), values))
         has_tags = TaggedUnion.exists and not UNTOUCHED.issuperset(map(type, values))
@@ -77,8 +80,8 @@ def _all_at_once(
     if has_tags:
         return list(map(one_by_one, bodies))
     texts: list[bytes] = _native.with_sorted_sets(list, map(_encode, values))
-    whole = b"\n".join(texts)
-    has_number_keys = NUMBER_AS_KEY.search(whole)
+    whole = b"\n".join(texts).translate(DIGITS_AS_ZEROS)
+    has_number_keys = any(ending in whole for ending in NUMBER_ENDINGS)
     may_hide_floats = b"null" in whole and NOT_FINITE.search(encode_64_bits(values))
     is_long = max(map(len, texts)) > INTEGER_CHARACTERS_MAX
     if not (has_number_keys or may_hide_floats or is_long or b"null" in texts):

@@ -41,7 +41,7 @@ def _shop_command(number: int, earlier: int) -> object:
 
 LOGS = {
     "message classes": Log(
-        "leftfold.actors.ledger:app", "Account", "cents", lambda *_: PayIn(AMOUNT)
+        "leftfold.actors.ledger:app", "Account", "cents", lambda _number, _earlier: PayIn(AMOUNT)
     ),
     "plain classes": Log("everyday_app:app", "Customer", "points", _shop_command),
 }
