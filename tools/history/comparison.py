@@ -54,12 +54,14 @@ class Side:
                 trace.close()
 
     def commands(self, index: int) -> dict[int, Line]:
-        """The commands of one entry by ordinal, with their outputs."""
-        return self.checked_commands(index)[0]
+        """The commands of one entry by ordinal, with their outputs and their later work."""
+        return self.checked_commands(index, with_later=True)[0]
 
-    def checked_commands(self, index: int) -> tuple[dict[int, Line], str]:
+    def checked_commands(
+        self, index: int, *, with_later: bool = False
+    ) -> tuple[dict[int, Line], str]:
         """The same, and where the replay up to there differs from what clients received."""
-        with self.trace("entry", index) as trace:
+        with self.trace("entry", index, int(with_later)) as trace:
             *lines, verdict = map(decode, trace.lines())
         return {line["ordinal"]: line for line in lines}, verdict["difference"]
 

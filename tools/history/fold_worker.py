@@ -3,8 +3,9 @@ comparison.py to read.
 
 python -P -m leftfold.tools.history.fold_worker outputs DIRECTORY APP SOURCES FIRST LAST
     a MARK for each entry: what the entry is, and the digest of all outputs up to it
-python -P -m leftfold.tools.history.fold_worker entry DIRECTORY APP SOURCES INDEX
-    a JSON line for each command of one entry, with its outputs; then one with `Replay.difference`
+python -P -m leftfold.tools.history.fold_worker entry DIRECTORY APP SOURCES INDEX [1]
+    a JSON line for each command of one entry, with its outputs, and given 1, its later work
+    (later_work.py); then one with `Replay.difference`
 python -P -m leftfold.tools.history.fold_worker answers DIRECTORY APP SOURCES FIRST LAST
     for each command, and each entry of timers: INDEX ORDINAL, the command as JSON and its outputs
     as JSON, separated by tabs
@@ -64,7 +65,7 @@ from .outputs import by_ordinal, describe
 from .worker import take_stdout
 
 MARK = struct.Struct("<QII")
-"""The index, a crc of the entry (kind, log time and body), and the machine's digest of outputs."""
+"""The index, a crc of the entry (kind, log time and body), and a digest of outputs and later work."""
 ENTRY_HEADER = struct.Struct("<Hq")
 FROM_LOG = "-"
 """In place of an app: the builds that the log names."""
@@ -114,12 +115,13 @@ def marks(history: History, builds: Builds, first: int, last: int) -> Iterator[b
     """A mark for the state before `first`, and one for each entry from there to `last`."""
     machine = _before(history, builds, first)
     yield MARK.pack(first - 1, 0, machine.digest)
-    outputs = Outputs()
+    outputs, later_work, later = Outputs(), LaterWork(machine), 0
     for entry, body in entries_between(history, first, last):
         apply(machine, entry, body, outputs)
         outputs.egress.clear()
+        later = later_work.digest(later)
         content = zlib.crc32(body, zlib.crc32(ENTRY_HEADER.pack(entry.kind, entry.time_ns)))
-        yield MARK.pack(entry.index, content, machine.digest)
+        yield MARK.pack(entry.index, content, machine.digest ^ later)
 
 
 def _before(history: History, builds: Builds, first: int) -> Replay:
@@ -145,12 +147,15 @@ def unchanged(history: History, builds: Builds, first: int, last: int) -> Iterat
             yield b"%d\n" % entry.index
 
 
-def commands(history: History, builds: Builds, index: int) -> Iterator[bytes]:
+def commands(history: History, builds: Builds, index: int, with_later: int = 0) -> Iterator[bytes]:
     """The commands of one entry with their outputs, then the verdict on the replay."""
     machine = _before(history, builds, index)
+    later_work = LaterWork(machine)
     for applied in _applied(machine, history, index, index):
-        for line, slots in outputs_by_command(machine.app, *applied):
+        later = later_work.take(with_raw=True) if with_later else {}
+        for line, slots in outputs_by_command(machine.app, *applied, later):
             described = [describe(slot, machine.app) | {"raw": bytes(slot).hex()} for slot in slots]
+            described += later.get(line["ordinal"], [])
             yield _exact(line | {"outputs": described}) + b"\n"
     yield _line({"difference": machine.difference()})
 

@@ -4,6 +4,7 @@ It is in neither their outputs nor their actors, so a comparison of two builds w
 charges a card a different amount. Ids are left out, since they depend on the cluster version.
 """
 
+import zlib
 from collections.abc import Sequence
 
 from attrs import define, field
@@ -22,7 +23,7 @@ NS_PER_S = 1e9
 
 @define(eq=False)
 class LaterWork(Witness):
-    """Follows a machine: call `take` after each entry that it applies."""
+    """Follows a machine: call `take` or `digest` after each entry that it applies."""
 
     machine: Machine
     renamed: App | None = None
@@ -51,11 +52,19 @@ class LaterWork(Witness):
                 if timer and (timer.actor_type, timer.key) == (output.actor_type, output.key):
                     self._seen.append((position[1], timer, True))
 
-    def take(self) -> dict[int, list[Line]]:
-        """What the last entry started and cancelled, as plain values, by ordinal."""
+    def digest(self, crc: int) -> int:
+        """Continue a checksum with what the last entry started and cancelled."""
+        for ordinal, timer, is_cancelled in self._seen:
+            crc = zlib.crc32(b"%d %b" % (ordinal, _raw(timer, is_cancelled)), crc)
+        self._seen.clear()
+        return crc
+
+    def take(self, *, with_raw: bool = False) -> dict[int, list[Line]]:
+        """The same as plain values, by ordinal. `raw` holds what the checksum covers."""
         lines: dict[int, list[Line]] = {}
         for ordinal, timer, is_cancelled in self._seen:
-            lines.setdefault(ordinal, []).append(self._describe(timer, is_cancelled))
+            raw = {"raw": _raw(timer, is_cancelled).hex()} if with_raw else {}
+            lines.setdefault(ordinal, []).append(self._describe(timer, is_cancelled) | raw)
         self._seen.clear()
         return lines
 
@@ -84,3 +93,14 @@ class LaterWork(Witness):
         if is_cancelled:
             return line | {"cancelled": True}
         return line | {"fields": to_plain(app.decode(id, body, version))} | when
+
+
+def _raw(timer: Timer | SetTimer, is_cancelled: bool) -> bytes:
+    """The timer without any names, which a build may have changed."""
+    what: tuple[object, ...] = timer.message_id, timer.body, timer.deadline_ns
+    if timer.message_id == EFFECT:
+        effect = decode_effect(timer.body)
+        what = effect.message_id, effect.body, effect.give_up_ns
+    elif isinstance(timer, SetTimer) and (schedule := timer.schedule) is not None:
+        what += schedule.every_ns, schedule.cron, schedule.zone, schedule.catch_up
+    return repr((timer.actor_type, timer.key, is_cancelled, what)).encode()

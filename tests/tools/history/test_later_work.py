@@ -1,4 +1,4 @@
-"""`upgrade --check` compares the effects and timers that commands start and cancel."""
+"""`upgrade --check` and `diff` compare the effects and timers that commands start and cancel."""
 
 import pytest
 from processes.command import NO_BYTECODE, leftfold
@@ -93,3 +93,14 @@ def test_the_active_build_is_named_although_the_new_one_cannot_load_the_state(di
 
     assert "cannot load the state" in result.stdout
     assert "unknown" not in result.stdout and "go ahead" not in result.stdout
+
+
+@pytest.mark.campaign
+def test_diff_finds_the_first_effect_or_timer_that_differs(directory, tmp_path):
+    sources = write_sources(tmp_path / "new", SOURCE.replace("days=1", "days=2"))
+    result = leftfold("diff", directory, "--path-b", sources, cwd=tmp_path, variables=NO_BYTECODE)
+
+    assert result.returncode == 3, result.stdout + result.stderr
+    assert "The outputs first differ at 4.0" in result.stdout
+    assert "  A  timer Order.renew() after 86400 s" in result.stdout
+    assert "  B  timer Order.renew() after 172800 s" in result.stdout
