@@ -68,7 +68,7 @@ def _cluster():
 
 
 class Replicas(World):
-    """`replicas` are those that run, `near` is their leader, and the tools read `directory`."""
+    """`replicas` are those that run, and `near` is their leader, whose `directory` the tools read."""
 
     app_name = APP
 
@@ -89,7 +89,7 @@ class Replicas(World):
         return ",".join(f"127.0.0.1:{port}" for port in self.ports)
 
     def start_replica(self, *options):
-        """Start every member that does not run, and return those."""
+        """Start every member that does not run."""
         self.runs_before_start = len(self.model.runs)
         running = [replica.directory for replica in self.replicas]
         started = [
@@ -99,7 +99,6 @@ class Replicas(World):
         ]
         self.replicas += map(Replica.ready, started)
         self._find_leader()
-        return started
 
     def _find_leader(self):
         def leader():
@@ -133,14 +132,14 @@ class Replicas(World):
             self.start_replica()
 
     def end_history(self):
-        """The tools read the files of the member that had to catch up."""
+        """The old leader returns, and must catch up without a difference."""
         if len(self.members) > 1:
-            started, index = self.start_replica(), self.index()
+            self.start_replica()
+            index = self.index()
             for replica in self.replicas:
                 has_all = lambda replica=replica: replica.counter("applied_index", "logic") >= index
                 wait_until("every member has caught up", has_all, replica.program.text)
                 replica.check()
-            self.directory = started[0].directory if started else self.directory
 
     def stop_services(self):
         for name in SERVICES:
