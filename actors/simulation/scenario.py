@@ -4,6 +4,7 @@ The tests that `simulate` prints and that the console copies are written with it
 """
 
 from collections.abc import Iterable
+from datetime import timedelta
 from typing import Any
 
 from attrs import evolve
@@ -24,6 +25,21 @@ from ..schema.routes import Key, encode_body, key_and_message
 from ..testing import START_NS, CommandFailed, Folded, UpgradeRefused
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
+
+
+def pending_timers(
+    app: App, timers: Iterable[Timer], now_ns: int
+) -> list[tuple[Key, Any, timedelta]]:
+    """Those that are not effects, as `Scenario.timers` lists them."""
+    return [
+        (
+            app.decode_key(timer.actor_type, timer.key),
+            app.decode(timer.message_id, timer.body),
+            timedelta(microseconds=(timer.deadline_ns - now_ns) // 1000),
+        )
+        for timer in sorted(timers, key=lambda timer: (timer.deadline_ns, timer.id))
+        if timer.message_id != EFFECT
+    ]
 
 
 class Scenario(Folded):
@@ -89,6 +105,14 @@ class Scenario(Folded):
             self.refusal = str(failure)
         return None
 
+    @property
+    def timers(self) -> list[tuple[Key, Any, timedelta]]:
+        """The timers and schedules in the order they will fire, without parked ones. Each is its
+        actor's key, its message, and the time until it is due."""
+        timers = self.machine.state.timers
+        waiting = (timer for id, timer in timers.by_id.items() if id not in timers.parked)
+        return pending_timers(self.app, waiting, self.time_ns)
+
     def return_post(self, post: Post, reason: str = "rejected") -> None:
         """Have one of `posts` fail in the other cluster, and come back to its sender."""
         self.posts.remove(post)
@@ -136,10 +160,11 @@ class Scenario(Folded):
         self._invariants = None
         self.restart()
 
-    def given_timer(self, key: Key, message: object) -> None:
-        """Give an actor a timer that is due now; `advance()` fires it."""
+    def given_timer(self, key: Key, message: object, *, due_ns: int | None = None) -> None:
+        """Give an actor a timer that is due now, or at the log time `due_ns`; `advance` fires it."""
         actor = self.app.route_for(type(message)).actor.cls
-        self._set_timer(actor, key, self.time_ns, *self.app.encode(message))
+        due_ns = self.time_ns if due_ns is None else due_ns
+        self._set_timer(actor, key, due_ns, *self.app.encode(message))
 
     def given_effect(
         self,

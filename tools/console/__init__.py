@@ -18,6 +18,7 @@ checkpoints.py   forks of the indexer that keep the machine of an earlier positi
 time_travel.py   the requests that a checkpoint serves
 tracing.py       the calls, lines and local values of one step
 reproduction.py  one step as a pytest function
+trial_run.py     runs that function, with the step's build and with the current code
 values.py        state as rows of text
 ordering.py      the order of a column in the grid of actors
 page/            the page itself; it loads nothing from elsewhere

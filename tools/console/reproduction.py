@@ -1,11 +1,14 @@
 """One step of a log as a pytest function that needs no log: it puts the actors that the step used
 into a `Scenario`, takes the step, and asserts what happened.
 
-The test is run before it is offered, and gets a comment if it does not reproduce the step.
+The test is run before it is offered (trial_run.py). It gets a comment if it does not reproduce the
+step with the build that ran it, and another if it does not suit the code in the current directory.
 """
 
 from collections.abc import Sequence
 from contextlib import suppress
+from decimal import Decimal
+from math import isnan
 from typing import Any
 
 from attrs import define, evolve, field
@@ -13,16 +16,20 @@ from attrs import define, evolve, field
 from ...actors.effect import Cancelled, GaveUp
 from ...actors.machine.machine import Machine
 from ...actors.machine.requests.system import DECODERS
-from ...actors.machine_state.pending_effects import CANCELLED_NS, Outcome, decode_effect
+from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, Outcome, decode_effect
 from ...actors.machine_state.timers import Timer
-from ...actors.protocol.slot_layout import COMMAND, EntryKind, Status
+from ...actors.post import POST, decode_post
+from ...actors.private_events import decode_audience
+from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, Status, parse_event
 from ...actors.protocol.system_requests import REQUESTS, SYSTEM, FinishEffect
+from ...actors.simulation.scenario import pending_timers
 from ...actors.simulation.source import Source
-from ...actors.testing import CommandFailed
+from ...runtime.builds.source_archive import SourceArchive
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
-from ..history.steps import DUPLICATE, Step, Via
+from ..history.steps import DUPLICATE, OK, Step, Via
 from .index_files import Entry
+from .trial_run import HANDLER_RAISED, failure_here, failure_in_directory
 from .values import fingerprint
 
 Actor = tuple[int, bytes]
@@ -30,6 +37,32 @@ STATE_BYTES_MAX = 256 << 10
 NOT_REPRODUCED = (
     "# This test does not reproduce the step yet: it depends on more than is set up here.\n"
 )
+
+
+@define
+class AssertingSource(Source):
+    """Also writes the values that a test compares with."""
+
+    _is_expected: bool = field(default=False, init=False)
+
+    def assertion(self, expression: str, value: Any) -> str:
+        """A statement that the expression has this value."""
+        self._is_expected = True
+        try:
+            return f"assert {expression} == {self.of(value)}"
+        finally:
+            self._is_expected = False
+
+    def of(self, value: Any) -> str:
+        """NaN equals nothing, so an assertion has a stand-in for it, at any depth."""
+        text = super().of(value)
+        if not self._is_expected:
+            return text
+        if type(value) is Decimal and value.is_snan():  # Comparing it with a number raises.
+            return self.name("unittest.mock", "ANY")
+        if type(value) in (float, Decimal) and isnan(value):
+            return f"{self.module('pytest')}.approx({text}, nan_ok=True)"
+        return text
 
 
 @define(eq=False)
@@ -41,7 +74,9 @@ class Reproduction:
     entry: Entry
     ordinal: int
     actors: Sequence[Actor]
-    _source: Source = field(factory=Source, init=False)
+    archive: SourceArchive | None
+    """The sources of the build that runs the step; None if the current directory's app does."""
+    _source: AssertingSource = field(factory=AssertingSource, init=False)
     _given: list[str] = field(factory=list[str], init=False)
     _timer: Timer | None = field(default=None, init=False)
     """The timer or the effect that the step concerns, which is gone afterwards."""
@@ -50,11 +85,16 @@ class Reproduction:
     _caller: str = field(default="", init=False)
     _before: dict[Actor, bytes] = field(factory=dict[Actor, bytes], init=False)
     _asserts: list[str] = field(factory=list[str], init=False)
+    _first_timer_id: int = field(default=0, init=False)
+    _new_timers: list[Timer] = field(factory=list[Timer], init=False)
+    """The timers and effects that the step has left."""
+    _late_timer: str = field(default="", init=False)
+    """The line that replaces the last of `_given` if the step depends on when its timer was due."""
     _refusal: str = field(default="", init=False)
 
     def before(self) -> None:
         """Record the actors and the step."""
-        source = self._source
+        source, self._first_timer_id = self._source, self.machine.state.timers.next_id
         self._before = {actor: fingerprint(self._instance(actor)) for actor in self.actors}
         if sum(map(len, self._before.values())) > STATE_BYTES_MAX:
             self._refuse("The actors are too large for a test.")
@@ -70,17 +110,24 @@ class Reproduction:
             self._timer = self.machine.state.timers.by_id.get(fired.id, fired)
 
     def after(self) -> None:
-        """Record the actors that changed."""
+        """Record the actors that changed, and the new timers and effects."""
+        source, timers = self._source, self.machine.state.timers.by_id
+        self._new_timers = [timers[id] for id in timers if id >= self._first_timer_id]
         for actor in () if self._refusal else self.actors:
             instance = self._instance(actor)
-            if instance is not None and fingerprint(instance) != self._before[actor]:
-                expression = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
+            if fingerprint(instance) == self._before[actor]:
+                continue
+            expression = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
+            if instance is None:
+                deleted = f"with {source.module('pytest')}.raises(KeyError):  # It was deleted."
+                self._asserts += [deleted, f"    {expression}"]
+            else:
                 self._asserts += [
-                    f"assert {expression}.{name} == {self._source.of(getattr(instance, name))}"
+                    source.assertion(f"{expression}.{name}", getattr(instance, name))
                     for name in (attribute.name for attribute in instance.__attrs_attrs__)
                 ]
 
-    def source(self, step: Step | None) -> str:
+    def source(self, step: Step | None, outputs: Sequence[memoryview]) -> str:
         """The test. It sets the position and the seed only if the step depends on them."""
         action = "" if step is None or self._refusal else self._action(step)
         if step is None or not action:
@@ -88,7 +135,7 @@ class Reproduction:
                 self._refusal or "This step runs no handler that a test could call."
             )
         source, machine = self._source, self.machine
-        app = source.name(*self.app_name.split(":"))
+        app = source.name(*(self.archive.app if self.archive else self.app_name).split(":"))
         scenario = f"scenario = {source.name('leftfold.testing', 'Scenario')}({app}"
         time = f"time_ns={self.entry.time_ns:_}"
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
@@ -97,31 +144,82 @@ class Reproduction:
             "# What happened in the log. Change it to what should have happened.",
             *self._outcome(step, action),
             *self._asserts,
+            *(self._consequences(outputs) if step.status == OK else ()),
         ]
-        name, text = f"test_step_{self.entry.index}_{self.ordinal}", ""
+        exact = [*self._given[:-1], self._late_timer] if self._late_timer else self._given
+        name, text, failure = f"test_step_{self.entry.index}_{self.ordinal}", "", ""
         for lines in (
             [f"{scenario}, {time})", *self._given],
-            [f"{scenario}, {time}, seed={machine.seed})", *self._given, position],
+            [f"{scenario}, {time}, seed={machine.seed})", *exact, position],
         ):
             source.lines = lines + rest
             text = source.function(name)
-            if _passes(text, name):
-                return text
-        return NOT_REPRODUCED + text
+            if not (failure := failure_here(text, name)):
+                break
+        comment = NOT_REPRODUCED if failure else ""
+        return comment + self._other_build(text, name, failure) + text
+
+    def _other_build(self, text: str, name: str, own_failure: str) -> str:
+        """A comment if the test fails in another way with the code in the current directory."""
+        build = self.machine.build
+        if self.archive is None or build is None:
+            return ""
+        failure = failure_in_directory(text, name)
+        if failure in ("", own_failure):
+            return ""
+        lines = [
+            f"This test was written for build {build.name} of the app, which ran the step.",
+            "It fails with the code that the console's working directory holds now:",
+            f"    {failure}",
+        ]
+        if settings := ", ".join(map(repr, self.archive.settings)):
+            lines.append(f"That build had the settings {settings}; a test gets their defaults.")
+        lines += ["Adapt the test, or debug the step with its own build:", f"    {self._replay()}"]
+        return "".join(f"# {line}\n" for line in lines)
+
+    def _consequences(self, outputs: Sequence[memoryview]) -> list[str]:
+        """Assertions on the step's events, posts, effects and timers, for those that it had."""
+        app = self.machine.app
+        events: list[tuple[Any, tuple[str, ...] | None]] = []
+        clusters: list[str] = []
+        for slot in (slot for slot in outputs if slot[4] == SlotType.EVENT):
+            *_, tag, version, body, audience = parse_event(bytes(slot))
+            if tag == POST:
+                clusters.append(decode_post(body).to)
+            else:
+                events.append((app.decode(tag, body, version), decode_audience(audience)))
+        effects = [decode_effect(t.body) for t in self._new_timers if t.message_id == EFFECT]
+        expected: dict[str, list[Any]] = {}
+        if any(to is not None for _, to in events):
+            expected["[(event.message, event.to) for event in scenario.events]"] = events
+        else:
+            expected["[event.message for event in scenario.events]"] = [e for e, _ in events]
+        expected |= {
+            "[post.to for post in scenario.posts]": clusters,
+            "scenario.effects": [app.decode(e.message_id, e.body, e.version) for e in effects],
+        }
+        timers = pending_timers(app, self._new_timers, self.entry.time_ns)
+        if self.archive and self.archive.settings:  # A test gets their defaults, delays included.
+            expected["[timer[:2] for timer in scenario.timers]"] = [timer[:2] for timer in timers]
+        else:
+            expected["scenario.timers"] = timers
+        return [self._source.assertion(*pair) for pair in expected.items() if pair[1]]
+
+    def _replay(self) -> str:
+        return f"leftfold replay DIR --to {self.entry.index}.{self.ordinal} --pdb"
 
     def _refuse(self, reason: str) -> None:
-        command = f"leftfold replay DIR --to {self.entry.index}.{self.ordinal} --pdb"
-        self._refusal = f"{reason} Debug the step in place instead: {command}"
+        self._refusal = f"{reason} Debug the step in place instead: {self._replay()}"
 
     def _outcome(self, step: Step, action: str) -> list[str]:
         source = self._source
         if step.status == Status.FAILED.name:
-            return ["# The handler raised, so this test fails until that is fixed.", action]
+            return [HANDLER_RAISED, action]
         if not action.startswith("scenario.ask"):
             return [action]
         if step.reply is not None:
             value = self.machine.app.decode(*step.reply)
-            return [action if value is None else f"assert {action} == {source.of(value)}"]
+            return [action if value is None else source.assertion(action, value)]
         error = ("leftfold", "Rejected") if step.status == Status.REJECTED.name else None
         typed = self.machine.app.rejections.get(step.rejection["name"] if step.rejection else "")
         if typed and typed.__qualname__ == typed.__name__:
@@ -167,6 +265,9 @@ class Reproduction:
         message = self._source.of(self.machine.app.decode(timer.message_id, timer.body))
         key = self._key((timer.actor_type, timer.key))
         self._given.append(f"scenario.given_timer({key}, {message})")
+        if timer.deadline_ns != self.entry.time_ns:
+            due = f"due_ns={timer.deadline_ns:_}"
+            self._late_timer = f"scenario.given_timer({key}, {message}, {due})"
         return "scenario.advance()"
 
     def _result(self, timer: Timer) -> str:
@@ -196,17 +297,3 @@ class Reproduction:
     def _class(self, actor: Actor) -> str:
         cls = self.machine.app.actor_types[actor[0]].cls
         return self._source.name(cls.__module__, cls.__qualname__)
-
-
-def _passes(text: str, name: str) -> bool:
-    names: dict[str, Any] = {}
-    try:
-        exec(text, names)  # noqa: S102 - the application's own code, with its values as literals
-        names[name]()
-    except ModuleNotFoundError as error:
-        return error.name == "pytest"
-    except CommandFailed as error:
-        return error.status == Status.FAILED and "# The handler raised" in text
-    except BaseException:  # noqa: BLE001 - pytest's failures are not Exceptions
-        return False
-    return "# The handler raised" not in text

@@ -183,16 +183,15 @@ class TimeTravel:
         """A test that sets up these actors, and takes a step."""
         entry, used = self._advance(position[0]), [(id, bytes.fromhex(key)) for id, key in actors]
         build = self.machine.build
-        name = (
-            SourceArchive.unpack(build.sources).app if build and self._sources() else self.app_name
-        )
-        test = Reproduction(self.machine, name, entry, position[1], used)
+        archive = SourceArchive.unpack(build.sources) if build and self._sources() else None
+        test = Reproduction(self.machine, self.app_name, entry, position[1], used, archive)
 
         def before() -> None:
             test.machine = self.machine
             test.before()
 
-        return {"source": test.source(self._run(entry, position[1], before, test.after).step)}
+        run = self._run(entry, position[1], before, test.after)
+        return {"source": test.source(run.step, run.outputs)}
 
     def _around(
         self, position: Position | None, before: Callable[[], Any], after: Callable[[], Any]
