@@ -188,7 +188,9 @@ class Scenario(Folded):
         self._set_timer(cls, key, due_ns, EFFECT, encode_body(pending))
 
     def given_position(self, index: int, ordinal: int, *, caller: str = "") -> None:
-        """Run the next command at this position, which determines `context.rng` and timer ids."""
+        """Run the next command at this position, which determines `context.rng` and timer ids.
+        As after `given`, invariants are no longer checked."""
+        self._invariants = None
         self._ensure_session(caller)
         self.machine.state.index, self._padding = index - 1, IGNORED_SLOT * ordinal
 

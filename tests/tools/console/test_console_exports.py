@@ -22,7 +22,7 @@ from datetime import timedelta
 from decimal import Decimal
 from typing import Any
 from leftfold import Actor, App, Effect, GaveUp, Returned
-from leftfold import command, effect, event, on_result, returned, timer
+from leftfold import command, effect, event, invariant, on_result, returned, timer
 
 @event
 class Read:
@@ -60,6 +60,10 @@ class Meter(Actor[str]):
 
     @returned(close)
     def came_back(self, command: Any, returned: Returned) -> None: ...
+
+@invariant
+def no_reading_is_one_and_a_half() -> bool:
+    return all(meter.last.get("value") != 1.5 for meter in Meter.all())
 
 app = App(actors=[Meter])
 """
@@ -128,10 +132,10 @@ def test_a_delay_that_a_setting_may_have_changed_is_not_asserted(tmp_path):
         "@event", "from leftfold import setting\nDELAY_S = setting('delay-s', 60)\n@event"
     )
     code = write_sources(tmp_path / "code", text)
-    (code / "leftfold.toml").write_text("[app]\ndelay-s = 5\n")
-    with replica(tmp_path / "data", app=NAME, cwd=code) as running, imports_undone():
+    config = {"app_directory": str(code), "app_settings": {"delay-s": "5"}}
+    with replica(tmp_path / "data", NAME, **config) as running, imports_undone():
         (meter,) = (actor.cls for actor in load_app(NAME, code).actor_types.values())
-        with BlockingClient(f"127.0.0.1:{running.port}") as client:
+        with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:
             client.ask("a", meter.read(1.5, Decimal(2), None))
 
     with console(tmp_path / "data", code) as running:
