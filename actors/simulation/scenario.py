@@ -92,6 +92,16 @@ class Scenario(Folded):
             self.app = self.machine.app
         return self._send(slot, caller)
 
+    def ask_trusted(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
+        """As `ask`, but `allow=` is not checked, just as for a post or an imported command. The log
+        does not record that, so `check_replay` cannot follow."""
+        executor = self.machine._executor  # pyright: ignore[reportPrivateUsage]
+        guarded, executor.guarded = executor.guarded, {}
+        try:
+            return self.ask(key, command, caller=caller)
+        finally:
+            executor.guarded = guarded
+
     def attempt(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
         """As `ask`, but a rejection or a refusal is returned as None. Only a bug raises."""
         self.refusal = None

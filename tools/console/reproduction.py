@@ -248,7 +248,9 @@ class Reproduction:
             return ""
         self._caller = step.caller or ""
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
-        return f"scenario.ask({source.of(key)}, {source.of(message)}{caller})"
+        is_trusted = route.guard is not None and step.via in (Via.POST, Via.IMPORT, Via.ON_LEAVE)
+        ask = "ask_trusted" if is_trusted else "ask"
+        return f"scenario.{ask}({source.of(key)}, {source.of(message)}{caller})"
 
     def _note_report(self) -> None:
         _, tag, slot = list(slots_of(memoryview(self.entry.body)))[self.ordinal]

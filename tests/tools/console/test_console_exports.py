@@ -12,7 +12,7 @@ from samples.upgraded_shop import FIRST, NAME, SECOND, write_log, write_sources
 from leftfold import BlockingClient
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
-from leftfold.testing import Folded
+from leftfold.testing import Folded, carry
 from leftfold.tools.console.trial_run import HANDLER_RAISED, failure_in_directory
 
 pytestmark = pytest.mark.campaign
@@ -54,7 +54,7 @@ class Meter(Actor[str]):
     def reported(self, report: Report, result: None | GaveUp) -> None:
         self.context.start(Report(0.0))
 
-    @command
+    @command(allow="owner")
     def close(self) -> None:
         self.context.delete()
 
@@ -91,7 +91,10 @@ def test_events_posts_effects_timers_and_deletions_are_asserted(tmp_path, monkey
         fold.finish(fold.effects[0], None)
         fold.time_ns += 61_000_000_000  # The timers fire a second late.
         fold.apply(EntryKind.TIME, b"")
-        fold.at(meter, "a").close()
+        other = Folded(app)
+        other.at(meter, "a").read(0.5, Decimal(2), None)
+        fold.posts.clear()
+        carry({"near": other, "far": fold})  # A post is not subject to `allow=`.
         directory = save_log(fold, NAME, tmp_path / "data")
 
     with console(directory, tmp_path / "code") as running:
@@ -105,7 +108,7 @@ def test_events_posts_effects_timers_and_deletions_are_asserted(tmp_path, monkey
     assert '("ann",))]' in private
     assert "scenario.effects == [Report(value=0.0)]" in result
     assert "datetime.timedelta(seconds=86399)" in late
-    assert "raises(KeyError)" in deletion
+    assert "ask_trusted" in deletion and "raises(KeyError)" in deletion
     assert failure(private) == ""
     assert failure(private.replace('value=float("nan")', "value=1.0")) == "AssertionError"
 
