@@ -1,7 +1,8 @@
 """Applies a sweep (machine_state/forgetting.py): removes the state's copies of past data.
 
-Events, stored replies and dropped results go once they are older than a quarter of the period. The
-rest is for the snapshots and the log that hold them too (runtime/consensus/forgetting_schedule.py).
+Events, stored replies, dropped results and the reasons of dead letters go once they are older than a
+quarter of the period. The rest is for the snapshots and the log that hold them too
+(runtime/consensus/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
 that an exporter still needs stay, and so do parked timers: the state then says which is the oldest.
@@ -15,6 +16,7 @@ from ..machine_state.state import State
 
 KEPT_SHARE = 4
 EXPIRED_TEXT = b"the reply has expired, since the cluster forgets old data"
+EXPIRED_REASON = "the reason has expired, since the cluster forgets old data"
 
 
 def apply(state: State, sweep: Sweep) -> None:
@@ -25,16 +27,14 @@ def apply(state: State, sweep: Sweep) -> None:
     forgetting, now_ns = state.forgetting, state.time_ns
     forgetting.period_ns, marks = sweep.period_ns, forgetting.marks
     if not marks:  # The age of the replies so far is unknown, so they count from here.
-        marks.append(
-            Mark(state.index - 1, now_ns, state.clock_ns, state.events.oldest_ns or now_ns)
-        )
+        marks.append(_mark(state, state.index - 1, state.events.oldest_ns or now_ns))
     cutoff_ns = now_ns - sweep.period_ns // KEPT_SHARE
     state.events.expire(cutoff_ns)
     dropped = state.timers.dropped
     for id in [id for id, item in dropped.items() if item.timer.deadline_ns <= cutoff_ns]:
         del dropped[id]
     oldest_ns = _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns)
-    mark = forgetting.swept = Mark(state.index, now_ns, state.clock_ns, oldest_ns)
+    mark = forgetting.swept = _mark(state, state.index, oldest_ns)
     progress_ns = max(now_ns - marks[-1].time_ns, oldest_ns - marks[-1].oldest_ns)
     if progress_ns >= sweep.period_ns // MARKS_PER_PERIOD:
         marks.append(mark)
@@ -49,8 +49,26 @@ def note_jump(state: State, index: int, time_ns: int) -> None:
     remove all that has expired meanwhile."""
     forgetting = state.forgetting
     if forgetting.period_ns and time_ns - state.time_ns >= forgetting.period_ns // MARKS_PER_PERIOD:
-        before = Mark(state.index, state.time_ns, state.clock_ns, forgetting.swept.oldest_ns)
+        before = _mark(state, state.index, forgetting.swept.oldest_ns)
         forgetting.marks += [before, evolve(before, index=index, time_ns=time_ns)]
+
+
+def _mark(state: State, index: int, oldest_ns: int) -> Mark:
+    set_aside = {
+        name: source.set_aside
+        for name, source in state.streams.sources.items()
+        if source.dead_letters and source.dead_letters[-1].reason != EXPIRED_REASON
+    }
+    return Mark(index, state.time_ns, state.clock_ns, oldest_ns, set_aside)
+
+
+def _expire_reasons(state: State, mark: Mark) -> None:
+    """A handler's reason for refusing an imported message may quote it, or the state."""
+    for name, last in mark.set_aside.items():
+        if (source := state.streams.sources.get(name)) is not None:
+            letters = source.dead_letters
+            for at in range(len(letters) - max(0, source.set_aside - last)):
+                letters[at] = evolve(letters[at], reason=EXPIRED_REASON)
 
 
 def _expire_replies(state: State, cutoff_ns: int) -> int:
@@ -64,6 +82,7 @@ def _expire_replies(state: State, cutoff_ns: int) -> int:
         forgetting.expired = last
         state.sessions.erase_replies(last.index, EXPIRED_TEXT)
         state.receipts.erase_replies(last.clock_ns, EXPIRED_TEXT)
+        _expire_reasons(state, last)
     return max(mark.time_ns for mark in forgetting.marks if mark.index <= last.index + 1)
 
 

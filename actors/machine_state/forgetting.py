@@ -51,6 +51,8 @@ class Mark:
     """On the session clock."""
     oldest_ns: int = 0
     """From this entry on, the state holds nothing that was deleted before this log time."""
+    set_aside: dict[str, int] = Factory(dict[str, int])
+    """The number of each source's latest dead letter, unless its reason had expired."""
 
 
 @define

@@ -10,7 +10,12 @@ from leftfold.actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgettin
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, Status
-from leftfold.actors.protocol.system_requests import DiscardParked, KeepHold, ReleaseHold
+from leftfold.actors.protocol.system_requests import (
+    DiscardParked,
+    ImportMessage,
+    KeepHold,
+    ReleaseHold,
+)
 from leftfold.actors.protocol.web_requests import RunOnce
 from leftfold.actors.testing import CommandFailed
 
@@ -152,3 +157,22 @@ def test_without_a_period_or_under_older_rules_nothing_expires(fold):
 def test_entropy_is_never_taken_for_a_sweep():
     assert Sweep.read(b"forget".ljust(32, b"\1")) is None
     assert Sweep.read(Sweep(1, 2, (3, 4)).encode()) == Sweep(1, 2, (3, 4))
+
+
+def test_the_reason_of_a_dead_letter_expires_like_a_reply(fold):
+    def dead_letter(previous, position, name):
+        id, body = fold.app.encode(Person.reject(name))
+        command = EncodedCommand("str", b"key", id, 0, body)
+        fold.ask_system(ImportMessage("in", previous, position, 0, command=command))
+
+    dead_letter("", "1", "gone")
+    sweep(fold, 7)
+    assert b"gone-rejection" in stored(fold)
+    dead_letter("1", "2", "late")
+    sweep(fold, 2)
+
+    assert b"gone-rejection" not in stored(fold) and b"late-rejection" in stored(fold)
+    letters = fold.machine.state.streams.sources["in"].dead_letters
+    assert [letter.position for letter in letters] == ["1", "2"]
+    assert sweep(fold, 9).swept.set_aside == {} and b"late-rejection" not in stored(fold)
+    fold.check_replay()
