@@ -81,7 +81,9 @@ def _check_steps(world, console, last):
         with world.checking():
             console.ask("explain", step=row["step"])
             if row.get("via") != "returned_post":
-                console.ask("pytest", step=row["step"])
+                test = console.ask("pytest", step=row["step"])["source"]
+                if "does not reproduce" in test:
+                    raise Wrong("the exported test does not reproduce its step", test)
 
 
 def _check_actor(world, console, last, name):
