@@ -31,7 +31,7 @@ from .app_warnings import AppWarning, Listener, warn
 from .clock.instants import datetime_of, instant_ns
 from .codec.subclasses import may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
-from .effect import Effect, GaveUp
+from .effect import Cancelled, Effect, GaveUp
 from .errors import ActorsError
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .limits import SECOND_NS, Limits
@@ -252,8 +252,14 @@ class Folded:
     def finish(self, effect: Effect[R], result: R | GaveUp) -> None:
         """Deliver a result to the oldest pending effect equal to this one, as a worker would.
 
+        `GaveUp()` abandons the effect, and the actor gets its real key, attempts and last error.
         Raises CommandFailed if the @on_result method fails.
         """
+        if isinstance(result, Cancelled):
+            raise ValueError(  # noqa: TRY004 - Cancelled is a GaveUp, so the type is right
+                "only its actor can cancel an effect: send the command that calls "
+                "`context.cancel_effect`, and then call `advance()`"
+            )
         # One that holds NaN equals no other, but prints the same.
         keys = (
             p.key for p, other in self._effects() if other == effect or repr(other) == repr(effect)

@@ -9,6 +9,7 @@ from apps.charging import Buy, Charge, Charged, Crash, Order, Ship, app
 
 from leftfold import (
     App,
+    Cancelled,
     Context,
     DefinitionError,
     Effect,
@@ -110,6 +111,8 @@ def test_folded_finishes_effects_in_each_way():
     fold.finish(Charge("a", 5), Charged("ship"))
     fold.finish(Ship(), None)
     fold.ask("a", Buy(6))
+    with pytest.raises(ValueError, match="only its actor can cancel an effect"):
+        fold.finish(Charge("a", 6), Cancelled())
     fold.finish(Charge("a", 6), GaveUp())
     with pytest.raises(ValueError, match="is not pending"):
         fold.finish(Ship(), None)
