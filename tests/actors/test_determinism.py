@@ -61,6 +61,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("simulation/generation.py", "random"),
     ("simulation/guidance.py", "random"),
     ("simulation/source.py", "datetime"),
+    # A timer's delay is a timedelta.
+    ("simulation/scenario.py", "datetime"),
 }
 
 
