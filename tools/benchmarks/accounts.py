@@ -9,6 +9,7 @@ unpacked wheel: both get the same commands, in alternating runs.
 """
 
 import random
+import shutil
 import sys
 import tempfile
 import time
@@ -25,8 +26,8 @@ from ..replicas.child_process import Child
 from ..replicas.snapshot_request import take_snapshot
 from ..terminal.console import stdout_console
 from .load import frames_load as load
+from .load import plain_ledger_app
 from .measure.report import Directory, Flag, machine, program
-from .replica import LEDGER_APP
 from .rivals.redis_server import LOOPBACK
 
 SIZES = (1_000, 100_000, 1_000_000)
@@ -43,9 +44,9 @@ def run(
     directory: Directory = None,
 ) -> dict[str, Any]:
     """Return the results of every run, by number of accounts."""
-    releases: dict[str, dict[str, str]] = {"this": {}}
+    releases: dict[str, Path | None] = {"this": None}
     if baseline is not None:
-        releases["other"] = {"PYTHONPATH": str(baseline.absolute())}
+        releases["other"] = baseline.absolute()
     rows: list[dict[str, Any]] = []
     for accounts in sizes:
         print(f"Measuring {accounts:,} accounts.", file=sys.stderr)
@@ -58,19 +59,19 @@ def run(
         ]
         row: dict[str, Any] = {"accounts": accounts}
         for _ in range(runs):
-            for name, environment in releases.items():
-                row.setdefault(name, []).append(
-                    _measure(openings, transfers, environment, directory)
-                )
+            for name, release in releases.items():
+                row.setdefault(name, []).append(_measure(openings, transfers, release, directory))
         rows.append(row)
     return {"machine": machine(), "commands": commands, "rows": rows}
 
 
 def _measure(
-    openings: list[Call], transfers: list[Call], environment: dict[str, str], directory: Path | None
+    openings: list[Call], transfers: list[Call], release: Path | None, directory: Path | None
 ) -> dict[str, float]:
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
-        child = Child(LEDGER_APP, Path(scratch) / "replica", environment=environment)
+        shutil.copy(plain_ledger_app.__file__, scratch)  # Another release may not have it.
+        environment = {"PYTHONPATH": f"{release}:{scratch}" if release else scratch}
+        child = Child("plain_ledger_app:app", Path(scratch) / "replica", environment=environment)
         child.start()
         try:
             load.send_all(LOOPBACK, child.port, openings, SESSIONS)

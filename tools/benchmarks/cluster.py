@@ -35,7 +35,6 @@ from attrs import define, field, frozen
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.ledger import Deposit, Transfer
 from ...runtime.client.asyncio_client import Client
 from ...runtime.client.blocking_client import BlockingClient
 from ...runtime.errors import OperatorError
@@ -46,11 +45,10 @@ from ..replicas.local_cluster import kill as kill_replica
 from .load import frames_load as load
 from .load.open_loop import OpenLoop
 from .measure.report import Directory, Flag, machine, program
-from .replica import sync_alone
+from .replica import Ledger, sync_alone
 from .rivals import etcd
 from .rivals import pysyncobj as syncobj
 
-APP = "leftfold.actors.ledger:app"
 PARTS = ("latency", "throughput", "kills", "restart", "calm", "away")
 SESSIONS = 8
 MANY_CLIENTS = 64
@@ -145,7 +143,7 @@ class Cluster:
 @contextmanager
 def running(directory: Path) -> Generator[Cluster]:
     """Run a new cluster in this directory for the duration of the block."""
-    layout = Layout.bootstrap(directory / "cluster", APP, 3, 0)
+    layout = Layout.bootstrap(directory / "cluster", load.APP, 3, 0)
     with (directory / "output.txt").open("ab") as errors:
         members = Members(layout, errors=errors)
         try:
@@ -200,8 +198,8 @@ def restart(directory: Path, sizes: Sizes) -> dict[str, Any]:
         for id in cluster.layout.replicas:
             cluster.members.start(id)
         with BlockingClient.connect(cluster.layout.addresses, connect_s=LEADER_S) as client:
-            balance = client.ask(load.LEDGER, Deposit(load.account(0), 1))
-            assert balance.cents == load.opening_cents(0) + 1
+            balance = client.ask(load.LEDGER, Ledger.deposit(load.account(0), 1))
+            assert balance == load.opening_cents(0) + 1
             return {"answered_after_ms": (time.monotonic() - began_s) * 1e3}
 
 
@@ -290,7 +288,7 @@ class ClientTasks:
         while not self.stopping:
             source, target = load.account(number), load.account(number + 1)
             try:
-                await client.ask(load.LEDGER, Transfer(source, target, 1))
+                await client.ask(load.LEDGER, Ledger.transfer(source, target, 1))
             except Exception as error:  # noqa: BLE001 - every failure is counted and shown
                 self.failures.append(f"{type(error).__name__}: {error}")
                 await asyncio.sleep(POLL_S)

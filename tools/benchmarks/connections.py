@@ -38,7 +38,6 @@ from .load import frames_load as load
 from .load.closed_loop import run_closed_loop
 from .measure.memory_use import pss_bytes
 from .measure.report import Directory, program
-from .replica import LEDGER_APP
 from .rivals.redis_server import LOOPBACK
 
 SPARE_DESCRIPTORS = 512
@@ -170,7 +169,7 @@ def run(sizes: Sizes, directory: Directory = None) -> dict[str, Any]:
     _raise_file_limit(sizes.connections + SPARE_DESCRIPTORS)
     results: dict[str, Any] = {}
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
-        child = Child(LEDGER_APP, Path(scratch) / "replica")
+        child = Child(load.APP, Path(scratch) / "replica")
         child.start()
         idle_connections = IdleConnections(child.port)
         try:
@@ -186,7 +185,7 @@ def run(sizes: Sizes, directory: Directory = None) -> dict[str, Any]:
             results["connections"] = reading.counter("gateway", "connections")
             results["sessions"] = reading.counter("gateway", "sessions")
             child.kill()
-            child = Child(LEDGER_APP, child.directory)
+            child = Child(load.APP, child.directory)
             began_s = time.perf_counter()
             child.start()
             results["started_again_s"] = time.perf_counter() - began_s

@@ -52,7 +52,6 @@ from .measure.memory_use import footprint
 from .measure.report import Directory, Flag, machine, program
 from .rivals.echo_server import echoed
 
-APP = "leftfold.actors.ledger:app"
 BLOCK = 1_000_000
 """How many commands are encoded at a time."""
 NO_SCHEDULE = ("--snapshot-log-mib", "1000000")
@@ -68,7 +67,7 @@ Results = dict[str, Any]
 @contextmanager
 def replica(directory: Path) -> Generator[Child]:
     """A replica that takes no automatic snapshots, and is killed at the end of the block."""
-    child = Child(APP, directory, ready_s_max=READY_S_MAX, options=NO_SCHEDULE)
+    child = Child(load.APP, directory, ready_s_max=READY_S_MAX, options=NO_SCHEDULE)
     child.start()
     try:
         yield child

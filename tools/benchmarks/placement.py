@@ -23,7 +23,6 @@ from ..metrics.sample import take_reading
 from ..replicas.child_process import Child
 from .load import frames_load as load
 from .measure.report import Directory, program
-from .replica import LEDGER_APP
 
 WARM_UP = 200
 Results = dict[str, float]
@@ -38,7 +37,7 @@ ROWS = (
 
 def measure(profile: str, directory: Path, commands: int, singles: int) -> Results:
     """Start a replica with this profile, and measure it."""
-    child = Child(LEDGER_APP, directory / profile, options=(f"--placement={profile}",))
+    child = Child(load.APP, directory / profile, options=(f"--placement={profile}",))
     child.start()
     try:
         load.latency("127.0.0.1", child.port, commands=WARM_UP)

@@ -39,7 +39,6 @@ from .load import frames_load as load
 from .measure.recording_cost import sample_cost_ns, samples_per_command
 from .measure.report import Directory, program
 
-APP = "leftfold.actors.ledger:app"
 LOOPBACK = "127.0.0.1"
 RESAMPLES = 10_000
 CONFIDENCE = 0.95
@@ -61,7 +60,7 @@ def started(directory: Path, *, recording: bool) -> Child:
     before = os.environ.pop(VARIABLE, None)
     if not recording:
         os.environ[VARIABLE] = OFF
-    child = Child(APP, directory)
+    child = Child(load.APP, directory)
     try:
         child.start()
     finally:

@@ -29,9 +29,9 @@ from ...runtime.protocol import client_frames as frames
 from ...runtime.replica.topology import PROCESSES
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.child_process import Child
+from .load.frames_load import APP
 from .measure.report import Flag, program
 
-APP = "leftfold.actors.ledger:app"
 WINDOW = 2048
 ACCOUNTS = 1000
 RECEIVE_BYTES = 1 << 20

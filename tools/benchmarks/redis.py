@@ -38,7 +38,7 @@ from .load import frames_load as load
 from .load.closed_loop import run_closed_loop
 from .load.resp_load import connect_resp
 from .measure.report import Directory, machine, program
-from .replica import LEDGER_APP, python_client, sync_alone
+from .replica import python_client, sync_alone
 from .rivals.redis_server import LOOPBACK, Benchmark, benchmark, missing, synced_server
 
 CACHE_APP = "leftfold.actors.cache:app"
@@ -83,7 +83,7 @@ class Ports:
 def servers(directory: Path) -> Generator[Ports]:
     """Run all three servers for the duration of the block."""
     server, redis_port = synced_server(directory / REDIS)
-    ledger = Child(LEDGER_APP, directory / LEDGER)
+    ledger = Child(load.APP, directory / LEDGER)
     cache = Child(CACHE_APP, directory / CACHE, options=("--resp", "0"))
     with contextlib.ExitStack() as running:
         running.enter_context(server)

@@ -22,13 +22,13 @@ from typing import Annotated, Any
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.ledger import Deposit, Transfer
 from ...runtime.client.blocking_client import BlockingClient
 from ...shm import Counters
 from ..orders import send_orders as traffic
 from ..orders.order_flow import read_pitch, to_command
 from ..replicas.child_process import Child
 from .load import frames_load as load
+from .load import plain_ledger_app
 from .measure.report import Directory, Flag, machine, program
 
 LEDGER_APP = "leftfold.actors.ledger:app"
@@ -38,11 +38,12 @@ SINGLES = 2000
 SYNC_BYTES = 4096
 
 Results = dict[str, float]
+Ledger: Any = plain_ledger_app.Ledger  # Type checkers take its `leftfold` for another package.
 
 
 def ledger(directory: Path, commands: int) -> Results:
     """Measure pipelined and single transfers, the Python client, and a restart on that log."""
-    child = Child(LEDGER_APP, directory / "ledger")
+    child = Child(load.APP, directory / "ledger")
     empty_s = _start(child)
     try:
         rate = load.throughput("127.0.0.1", child.port, commands=commands)
@@ -51,7 +52,7 @@ def ledger(directory: Path, commands: int) -> Results:
         single = load.latency("127.0.0.1", child.port, commands=SINGLES)
         python = python_client(child.port, commands // 10)
         child.kill()
-        child = Child(LEDGER_APP, child.directory)
+        child = Child(load.APP, child.directory)
         restart_s = _start(child)
         replay_s = child.seen_s["ready"] - child.seen_s["replaying"]
         replayed = Counters.read(child.directory / "counters")["logic"].histograms["apply_ns"]
@@ -155,9 +156,9 @@ def _handler_seconds(directory: Path) -> float:
 def python_client(port: int, commands: int) -> float:
     """The rate of one BlockingClient."""
     with BlockingClient("127.0.0.1", port) as client:
-        client.ask("python", Deposit("from", 10**9))
-        client.ask("python", Deposit("to", 1))
-        transfers = [("python", Transfer("from", "to", 1)) for _ in range(commands)]
+        client.ask("python", Ledger.deposit("from", 10**9))
+        client.ask("python", Ledger.deposit("to", 1))
+        transfers = [("python", Ledger.transfer("from", "to", 1)) for _ in range(commands)]
         started_s = time.perf_counter()
         for reply in client.ask_many(transfers):
             assert not isinstance(reply, Exception), reply

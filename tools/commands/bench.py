@@ -31,7 +31,7 @@ from ..benchmarks.load.open_loop import OpenLoop
 from ..benchmarks.measure import ring_latency
 from ..benchmarks.measure.report import machine, print_report
 from ..benchmarks.redis import CLIENTS, PIPELINE
-from ..benchmarks.replica import LEDGER_APP, sync_alone
+from ..benchmarks.replica import sync_alone
 from ..benchmarks.rivals.redis_server import LOOPBACK, benchmark, missing, synced_server
 from ..metrics.percentile_curves import Curve, plot, shown_percents, svg_of
 from ..metrics.tables import format_ns
@@ -317,7 +317,7 @@ def _show_cluster(results: dict[str, Any]) -> None:
 def _measure_ledger(
     directory: Path, commands: int, rate: float, seconds: int, curves: list[Curve]
 ) -> float:
-    child = Child(LEDGER_APP, directory / "ledger")
+    child = Child(load.APP, directory / "ledger")
     child.start()
     try:
         peak = load.throughput(LOOPBACK, child.port, commands=commands)

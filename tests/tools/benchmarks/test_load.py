@@ -1,20 +1,24 @@
 """The load generators apply every transfer exactly once, and report consistent results."""
 
 import msgspec
+import pytest
 from harnesses.gateway_thread import Fold, RunningGateway
 
-from leftfold.actors.ledger import Ledger, Transfer, app
+from leftfold.actors import ledger as bundled
+from leftfold.actors.ledger import Transfer, app
 from leftfold.actors.limits import Limits
 from leftfold.tools.benchmarks.load import frames_load as load
+from leftfold.tools.benchmarks.load import plain_ledger_app
 
 
-def test_every_transfer_of_a_load_is_applied_once() -> None:
-    fold = Fold(app, Limits(session_window=64))
+@pytest.mark.parametrize("module", [bundled, plain_ledger_app])
+def test_every_transfer_of_a_load_is_applied_once(module) -> None:
+    fold = Fold(module.app, Limits(session_window=64))
     with RunningGateway(fold, window=64) as served:
         results = load.throughput(
             served.host, served.port, commands=4012, sessions=4, window=1000, accounts=50
         )
-        ledger = fold.machine.instance(Ledger, load.LEDGER)
+        ledger = fold.machine.instance(module.Ledger, load.LEDGER)
 
     assert (results["commands"], results["failures"], results["refused"]) == (4012, 0, 0)
     assert results["per_second"] > 0

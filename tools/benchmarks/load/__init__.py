@@ -7,6 +7,7 @@ open_loop.py     commands are due at a given rate, regardless of replies
 click_players.js players in Node.js                 click_room.py  the app that they play
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
 plain_bank_app.py  the same app with plain methods
+plain_ledger_app.py  the app that frames_load.py sends transfers to
 logs.py          the long logs that SQL and the console read
 everyday_app.py  the app of the benchmark of everyday handlers
 everyday_worker.py  its process for one release    bare_objects.py  an app without leftfold

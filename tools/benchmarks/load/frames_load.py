@@ -1,4 +1,4 @@
-"""Load on a replica of leftfold.actors.ledger: transfers per second, and the latency of one.
+"""Load on a replica of the ledger: transfers per second, and the latency of one.
 
 The frames are encoded before the clock starts and the replies are counted in C, so the generator
 uses little of the cores that it shares with the replica. The accounts live in one ledger, or in an
@@ -24,6 +24,8 @@ from .connection import STALLED_S, LoadConnection, connect_socket
 if TYPE_CHECKING:
     from ....runtime._native import CData
 
+APP = "leftfold.tools.benchmarks.load.plain_ledger_app:app"
+"""What the benchmarks serve. The bundled ledger takes the same frames."""
 LEDGER = "load"
 ACCOUNTS = 1000
 WINDOW = 1024
