@@ -198,7 +198,9 @@ class Reproduction:
             "[post.to for post in scenario.posts]": clusters,
             "scenario.effects": [app.decode(e.message_id, e.body, e.version) for e in effects],
         }
-        timers = pending_timers(app, self._new_timers, self.entry.time_ns)
+        timers: list[tuple[Any, ...]] = []
+        with suppress(Exception):  # A timer's values are checked only when it fires.
+            timers = pending_timers(app, self._new_timers, self.entry.time_ns)
         if self.archive and self.archive.settings:  # A test gets their defaults, delays included.
             expected["[timer[:2] for timer in scenario.timers]"] = [timer[:2] for timer in timers]
         else:

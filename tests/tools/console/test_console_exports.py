@@ -8,6 +8,7 @@ from imported_modules import imports_undone
 from processes.console_server import console, save_log
 from processes.replica import replica
 from samples.upgraded_shop import FIRST, NAME, SECOND, write_log, write_sources
+from samples.wrong_values import write_wrong_values
 
 from leftfold import BlockingClient
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -151,3 +152,13 @@ def test_a_delay_that_a_setting_may_have_changed_is_not_asserted(tmp_path):
 def test_a_fixed_handler_is_no_failure_but_a_crash_is():
     assert failure(f"\ndef test():\n    {HANDLER_RAISED}\n    pass") == ""
     assert failure("import os\ndef test():\n    os._exit(1)") == "its process crashed"
+
+
+def test_a_step_whose_timer_has_a_wrong_value_is_exported(tmp_path):
+    directory = write_wrong_values(tmp_path)
+
+    with console(directory, tmp_path / "code") as running:
+        running.indexed()
+        timer = running.api("pytest", **running.api("locate", position="3.0"))["source"]
+
+    assert "Meter.wrong_timer()" in timer and "scenario.timers" not in timer
