@@ -13,6 +13,7 @@ from typing import Any
 import attrs
 
 from ...actors import App
+from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.requests.system import DECODERS, inner_command
@@ -142,6 +143,17 @@ def describe(
         "key": to_plain(decoded_key, STATE),
         "fields": fields,
     }
+
+
+def plain_output(app: App, id: int, body: bytes, version: int | None) -> Any:
+    """A message that a handler has written, as plain values. A replica does not check the types in
+    events and timers, so one that does not suit its class is shown as it was written."""
+    try:
+        return to_plain(app.decode(id, body, version))
+    except Exception:  # noqa: BLE001 - a validator may raise anything
+        with suppress(Exception):
+            return to_plain(decode_untyped(body))
+        return {"body": body.hex()}
 
 
 def fields_of(message: Any) -> Line:

@@ -16,7 +16,7 @@ from ...actors.machine.machine import Machine
 from ...actors.machine.witness import Position, Witness
 from ...actors.machine_state.pending_effects import EFFECT, NEVER_NS, decode_effect
 from ...actors.machine_state.timers import Timer
-from .decoding import Line, actor_name
+from .decoding import Line, actor_name, plain_output
 
 NS_PER_S = 1e9
 
@@ -92,7 +92,7 @@ class LaterWork(Witness):
         }
         if is_cancelled:
             return line | {"cancelled": True}
-        return line | {"fields": to_plain(app.decode(id, body, version))} | when
+        return line | {"fields": plain_output(app, id, body, version)} | when
 
 
 def _raw(timer: Timer | SetTimer, is_cancelled: bool) -> bytes:

@@ -10,7 +10,7 @@ from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status, parse_event
 from ...actors.rejections import describe_rejection
 from ...runtime.protocol.slots import EntryHeader, slots_of
-from .decoding import Line, actor_name
+from .decoding import Line, actor_name, plain_output
 
 ANSWERED = (SlotType.OPEN, SlotType.COMMAND, SlotType.CLOSE)
 
@@ -83,7 +83,7 @@ def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
 
 
 def _fields(app: App, tag: int, content: bytes, version: int | None) -> Line:
-    return {"fields": to_plain(app.decode(tag, content, version))}
+    return {"fields": plain_output(app, tag, content, version)}
 
 
 def output_text(output: Line | None) -> str:

@@ -21,7 +21,7 @@ from ...actors.codec.unions import UNTOUCHED, TaggedUnion
 from ...actors.message import is_boxed, message_names
 from ...actors.post import POST, decode_post
 from ..history.batches import VERSION_SHIFT, by_group, id_of
-from ..history.decoding import fields_of
+from ..history.decoding import fields_of, plain_output
 
 NUMBER_AS_KEY = re.compile(rb'"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
 DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
@@ -54,7 +54,7 @@ def _of_one_kind(
 
     def one_by_one(body: bytes) -> bytes | None:
         if not are_commands:
-            return json_of(to_plain(app.decode(id, body, version)))
+            return json_of(plain_output(app, id, body, version))
         with suppress(Exception):  # As in `Step.fields`.
             return json_of(fields_of(app.decode(id, body, version)))
         return None
