@@ -14,7 +14,13 @@ from ...actors.codec.json_values import STATE, to_plain
 from ...actors.context import CancelTimer, Output, SetTimer
 from ...actors.machine.machine import Machine
 from ...actors.machine.witness import Position, Witness
-from ...actors.machine_state.pending_effects import EFFECT, NEVER_NS, decode_effect
+from ...actors.machine_state.pending_effects import (
+    CANCELLED_NS,
+    EFFECT,
+    NEVER_NS,
+    Phase,
+    decode_effect,
+)
 from ...actors.machine_state.timers import Timer
 from .decoding import Line, actor_name, plain_output
 
@@ -37,20 +43,36 @@ class LaterWork(Witness):
         self.machine.report_to(self)
 
     def committing(self, position: Position, outputs: Sequence[Output]) -> None:
-        """Nothing is decoded yet, since that would run the app's code inside the machine."""
+        """No message is decoded yet, since that would run the app's code inside the machine."""
         state = self.machine.state
-        timers = state.timers
+        started: dict[int | str, Timer | SetTimer] = {}
+        cancelled: dict[int, Timer | SetTimer] = {}
         for output in outputs:
             if isinstance(output, Timer | SetTimer):
                 if output.key in state.actors[output.actor_type]:
-                    self._seen.append((position[1], output, False))
+                    is_effect = output.message_id == EFFECT
+                    started[decode_effect(output.body).key if is_effect else output.id] = output
             elif isinstance(output, CancelTimer):
-                id = output.id
-                timer = timers.by_id.get(
-                    timers.effects.by_key.get(id, 0) if isinstance(id, str) else id
-                )
+                timer = started.get(output.id) or self._cancellable(output.id)
                 if timer and (timer.actor_type, timer.key) == (output.actor_type, output.key):
-                    self._seen.append((position[1], timer, True))
+                    cancelled[timer.id] = timer
+        # Only the outcome counts. A timer that is cancelled at once leaves nothing; an effect, which
+        # is in `started` under its key, still gets a result.
+        ordinal = position[1]
+        self._seen += [(ordinal, new, False) for id, new in started.items() if id not in cancelled]
+        self._seen += [
+            (ordinal, cancelled[id], True) for id in sorted(cancelled) if id not in started
+        ]
+
+    def _cancellable(self, id: int | str) -> Timer | None:
+        """The timer with this id or the effect with this key, if cancelling would change it."""
+        timers = self.machine.state.timers
+        timer = timers.by_id.get(timers.effects.by_key.get(id, 0) if isinstance(id, str) else id)
+        if timer is None or timer.message_id != EFFECT:
+            return timer
+        effect = decode_effect(timer.body)
+        is_over = effect.phase is Phase.FINISHED or effect.give_up_ns == CANCELLED_NS
+        return timer if isinstance(id, str) and not is_over else None
 
     def digest(self, crc: int) -> int:
         """Continue a checksum with what the last entry started and cancelled."""

@@ -5,8 +5,12 @@ from processes.command import NO_BYTECODE, leftfold
 from samples.upgraded_shop import NAME, record_of, write_sources
 from samples.written_log import WrittenLog
 
+from leftfold import Actor, App, Effect, command, effect, timer
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
+from leftfold.testing import Folded
+from leftfold.tools.history.later_work import LaterWork
+from leftfold.tools.history.outputs import output_text
 
 SOURCE = """
 from datetime import timedelta
@@ -104,3 +108,49 @@ def test_diff_finds_the_first_effect_or_timer_that_differs(directory, tmp_path):
     assert "The outputs first differ at 4.0" in result.stdout
     assert "  A  timer Order.renew() after 86400 s" in result.stdout
     assert "  B  timer Order.renew() after 172800 s" in result.stdout
+
+
+@effect
+class Call(Effect[None]):
+    number: int
+
+
+class Alarm(Actor[str]):
+    timers: dict[int, int] = {}  # noqa: RUF012
+    calls: dict[int, str] = {}  # noqa: RUF012
+
+    @command
+    def run(self, script: str) -> None:
+        for verb, digits in map(str.split, script.split(",")):
+            context, number = self.context, int(digits)
+            if verb == "set":
+                self.timers[number] = context.set_timer(Alarm.ring(number), after_ns=number * 10**9)
+            elif verb == "cancel":
+                context.cancel_timer(self.timers[number])
+            elif verb == "start":
+                self.calls[number] = context.start(Call(number))
+            else:
+                context.cancel_effect(self.calls[number])
+
+    @timer
+    def ring(self, number: int) -> None: ...
+
+
+def later_work_of(script):
+    fold = Folded(App(actors=[Alarm]))
+    fold.at(Alarm, "a").run("set 1, set 2, start 1, start 2, start 3, stop 3")
+    later_work = LaterWork(fold.machine)
+    fold.at(Alarm, "a").run(script)
+    return [output_text(line) for lines in later_work.take().values() for line in lines]
+
+
+def test_what_a_command_starts_and_cancels_at_once_is_not_left_running():
+    assert later_work_of("set 4, cancel 4") == []
+    assert later_work_of("start 4, stop 4")[-1].endswith("cancelled")
+
+
+def test_only_the_outcome_of_cancelling_counts():
+    expected = later_work_of("set 4, cancel 1, cancel 2, stop 1")
+
+    assert len(expected) == 4
+    assert later_work_of("stop 1, stop 3, cancel 2, cancel 1, cancel 1, set 4") == expected
