@@ -112,9 +112,8 @@ class LaterWork(Witness):
             "actor": actor_name(actor),
             "key": to_plain(app.decode_key(timer.actor_type, timer.key), STATE),
         }
-        if is_cancelled:
-            return line | {"cancelled": True}
-        return line | {"fields": plain_output(app, id, body, version)} | when
+        line |= {"fields": plain_output(app, id, body, version)} | when
+        return line | {"cancelled": True} if is_cancelled else line
 
 
 def _raw(timer: Timer | SetTimer, is_cancelled: bool) -> bytes:

@@ -106,15 +106,13 @@ def output_text(output: Line | None) -> str:
 
 def _later_work_text(line: Line) -> str:
     kind = "effect" if "effect" in line else "timer"
-    if "cancelled" in line:
-        return f"{kind} {line[kind]} cancelled"
     text = f"{kind} {line[kind]}({arguments(line['fields'])})"
     for word in ("after", "within"):
         if f"{word}_s" in line:
             text += f" {word} {line[f'{word}_s']:.12g} s"
     if "repeats" in line:
         text += f", repeating ({line['repeats']}{', catching up' if line['catch_up'] else ''})"
-    return text
+    return f"{text}, cancelled" if "cancelled" in line else text
 
 
 def rejection_text(rejection: Line) -> str:

@@ -154,3 +154,10 @@ def test_only_the_outcome_of_cancelling_counts():
 
     assert len(expected) == 4
     assert later_work_of("stop 1, stop 3, cancel 2, cancel 1, cancel 1, set 4") == expected
+
+
+def test_a_cancellation_says_which_timer_or_effect_it_ends():
+    ring, call = later_work_of("cancel 2, stop 1")
+
+    assert ring.startswith("timer Alarm.ring(number=2) after ") and ring.endswith(" s, cancelled")
+    assert call.startswith("effect Call(number=1) within ")
