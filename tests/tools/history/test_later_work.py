@@ -42,7 +42,10 @@ app = App(actors=[Order])
 
 @pytest.fixture(scope="module")
 def directory(tmp_path_factory):
-    path = tmp_path_factory.mktemp("later-work")
+    return write_payments(tmp_path_factory.mktemp("later-work"), ["a"])
+
+
+def write_payments(path, keys):
     sources = write_sources(path / "sources", SOURCE)
     (path / "later_work_app.py").write_text(SOURCE)  # Other tests import their own NAME.
     app = load_app("later_work_app:app", path)
@@ -50,7 +53,7 @@ def directory(tmp_path_factory):
     log = WrittenLog(path / "data", app, NAME)
     log.append(EntryKind.TERM_START, [record_of(sources)])
     log.commands(log.open_session())
-    log.commands(log.command("a", pay(5)))
+    log.commands(*(log.command(key, pay(5)) for key in keys))
     log.append(EntryKind.TIME)
     log.close()
     return log.directory
@@ -161,3 +164,15 @@ def test_a_cancellation_says_which_timer_or_effect_it_ends():
 
     assert ring.startswith("timer Alarm.ring(number=2) after ") and ring.endswith(" s, cancelled")
     assert call.startswith("effect Call(number=1) within ")
+
+
+@pytest.mark.campaign
+def test_diff_names_a_later_timer_of_an_entry_in_which_one_side_has_no_outputs(tmp_path):
+    directory, sides = write_payments(tmp_path, ["a", "b"]), []
+    for side, key in (("a", "nobody"), ("b", "b")):
+        source = SOURCE.replace("self.context.sch", f"if self.key == {key!r}: self.context.sch")
+        sides += f"--path-{side}", write_sources(tmp_path / side, source)
+    result = leftfold("diff", directory, *sides, cwd=tmp_path, variables=NO_BYTECODE)
+
+    assert "The outputs first differ at 4.1" in result.stdout
+    assert "  B  timer Order.renew()" in result.stdout
