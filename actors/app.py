@@ -27,6 +27,7 @@ from .limits import OUTSIDE_BYTES_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
 from .plain.contents import Contents
+from .plain.domains import domains_of
 from .plain.indexes import indexed_fields
 from .plain.mentions import classes_named_by
 from .post import KEY_TYPES, Returned, decode_post
@@ -358,6 +359,7 @@ class App:
             indexed_fields(cls),
             cls is self._contents.keyless,
             any(method.creates for method in declared.methods),
+            domains_of(cls),
         )
         self.actor_types[id] = actor
         self._types[cls] = actor

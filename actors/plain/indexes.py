@@ -190,7 +190,7 @@ def _indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
             "datetime or an enum, with or without `| None`. For a tuple, make a field of each "
             'part, and write indexes=[Index("first", "second")]'
         )
-    return IndexedField(name, kinds.pop(), converter(hint_of(info)), where)
+    return IndexedField(name, kinds.pop(), converter(hint_of(info), is_state=False), where)
 
 
 def _kinds(info: inspect.Type) -> set[type]:

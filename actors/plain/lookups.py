@@ -74,7 +74,7 @@ class Lookup:
             keys = self._keys_without_plan(filters, order_by, limit)
             if keys is not None and len(keys) <= self.scan_max:
                 return _native.reach_actors(self.actor.cls, keys)
-        conditions = [self._condition(name, value) for name, value in filters.items()]
+        conditions = self._conditions(filters)
         order = self.order(order_by)
         if limit is not None and limit < 0:
             raise ContextMisuse("find: the limit is 0 or more")
@@ -88,7 +88,7 @@ class Lookup:
         """See `Actor.count`."""
         if not self.is_planned:
             raise AttributeError("count needs cluster version 7: upgrade all replicas")
-        conditions = [self._condition(name, value) for name, value in filters.items()]
+        conditions = self._conditions(filters)
         if not conditions:
             return len(self.state.actors[self.actor.id]) - sum(
                 id == self.actor.id and key in self.state.actors[id]
@@ -139,6 +139,15 @@ class Lookup:
             raise ContextMisuse("find: without `order_by`, `after` is the last actor's key alone")
         return None if after is None else Cursor((), after)
 
+    def _conditions(self, filters: dict[str, Any]) -> list[Condition]:
+        conditions = list[Condition]()
+        for name, value in filters.items():
+            conditions.append(test := self._condition(name, value))
+            if domain := self.actor.domains.get(test.field):
+                for choice in test.choices or ():
+                    domain.check(choice)
+        return conditions
+
     def _condition(self, name: str, value: Any) -> Condition:
         field, _, suffix = name.rpartition("__")
         if field and suffix == IN and self.is_planned and name not in field_names(self.actor.cls):
@@ -158,6 +167,7 @@ class Lookup:
             raise ContextMisuse(
                 f"find: {self.actor.name} has no field {name}; write field=value, or "
                 "field__gt, __gte, __lt or __lte"
+                + (", or field__in=[...]" if self.is_planned else "")
             )
 
     # Plans
@@ -173,7 +183,10 @@ class Lookup:
         if order_by is None and len(filters) == 1:
             ((name, value),) = filters.items()
             index = self.indexes.get(name)
-            return None if index is None else index.keys_of(value, limit)
+            keys = None if index is None else index.keys_of(value, limit)
+            if not keys and (domain := self.actor.domains.get(name)):
+                domain.check(value)
+            return keys
         if type(order_by) is str and not filters:
             name = order_by.removeprefix("-")
             declared = self.actor.indexes.get(name)

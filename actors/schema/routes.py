@@ -93,6 +93,8 @@ class ActorType:
     """Whether it stands in for the actor of the app's functions."""
     is_created_explicitly: bool = attrs.field(default=False, repr=False)
     """Whether only a `@command(creates=True)` creates its actors."""
+    domains: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
+    """Each `Domain` (plain/domains.py), by the name of its field."""
     audience: DefaultAudience | None = attrs.field(
         default=attrs.Factory(lambda self: default_audience(self.cls), takes_self=True),
         init=False,
