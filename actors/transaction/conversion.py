@@ -8,6 +8,7 @@ Smaller differences get a warning.
 from collections import deque
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, time
+from decimal import Decimal
 from enum import Enum
 from functools import cache
 from typing import Any, Union, cast, get_args, get_origin
@@ -63,7 +64,7 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
             return (
                 value if type(value) is moment and value.tzinfo is UTC else decoded.astimezone(UTC)
             )
-        if type(value) in KINDS:
+        if type(value) in KINDS and not _is_float_as_decimal(value, decoded):
             return value if type(decoded) is type(value) else decoded
         if is_state and (creation.actor or running_handler()):  # Else no command is to blame.
             _judge(value, decoded)
@@ -142,8 +143,17 @@ def has_own_behavior(value: object) -> bool:
     return not is_plain and isinstance(value, (*SEQUENCES, *SETS, *MAPPINGS))
 
 
+def _is_float_as_decimal(before: object, after: object) -> bool:
+    """It keeps the rounding errors that a Decimal field is meant to avoid."""
+    return type(before) is float and type(after) is Decimal
+
+
 def _behaves_differently(before: Any, after: Any) -> bool:
-    if isinstance(before, Enum) or is_record(before.__class__):
+    if (
+        isinstance(before, Enum)
+        or is_record(before.__class__)
+        or _is_float_as_decimal(before, after)
+    ):
         return True
     if isinstance(before, (*SEQUENCES, *SETS)):
         return isinstance(before, SETS) != isinstance(after, SETS)

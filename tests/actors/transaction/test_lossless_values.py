@@ -53,6 +53,8 @@ class Book(Actor[str]):
     spread: tuple[int, int] = (0, 0)
     numbers: list[int] = []
     label: str = ""
+    price: Decimal = Decimal(0)
+    prices: list[Decimal] = []
 
     @command
     def run(self, code: str) -> None:
@@ -136,7 +138,16 @@ def test_so_does_a_default():
 
 
 @pytest.mark.parametrize(
-    "code", ["self.label = Side.BUY", "self.label = Decimal(1)", "self.numbers = {1, 2}"]
+    "code",
+    [
+        "self.label = Side.BUY",
+        "self.label = Decimal(1)",
+        "self.numbers = {1, 2}",
+        "self.price = 0.1 + 0.2",
+        "self.prices.append(0.1)",
+        "self.prices = [0.1]",
+        "self.prices = (0.1,)",
+    ],
 )
 def test_a_value_that_will_behave_differently_gets_a_warning(code):
     with pytest.warns(AppWarning, match="W102 .* is stored as the") as caught:
