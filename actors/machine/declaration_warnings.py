@@ -2,7 +2,9 @@
 
 from collections.abc import Iterator
 from functools import lru_cache
-from typing import Any, cast
+from inspect import unwrap
+from types import UnionType
+from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin
 
 from msgspec import inspect
 
@@ -10,8 +12,11 @@ from .. import _native
 from ..app import App
 from ..app_warnings import Listener, warn
 from ..codec.message_codec import CLASSES_MAX
+from ..effect import GaveUp
 from ..machine_state.state import State
 from ..protocol.rules import Rules
+from ..schema.aliases import without_alias
+from ..schema.class_scope import evaluated, signature_of
 from ..schema.constraints import all_members, checker
 from ..schema.routes import decode_key
 
@@ -28,6 +33,10 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
     for cls, at in written.items():
         for code, problem, remedy in _findings(cls):
             warn(code, problem, remedy, at=at, about=problem)
+    for method in (route.method for route in app.results.values()):
+        if method.kind == "on_result" and _excludes_giving_up(method.function):
+            problem = f"{method.name} also gets GaveUp, which the type of its result leaves out"
+            warn("W304", problem, "Add `| GaveUp`, and handle it", at=method.function)
     for actor in app.actor_types.values() if rules.constraints_checked else ():
         check = checker(actor.cls)
         for key, instance in (
@@ -38,6 +47,27 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
                 remedy = "Correct the stored data, or widen the constraint"
                 warn("W303", f"{name}{problem}", remedy, at=actor.cls)
                 break
+
+
+@lru_cache(CLASSES_MAX)
+def _excludes_giving_up(function: Any) -> bool:
+    """Whether an @on_result method declares a result that cannot be GaveUp."""
+    try:
+        result = [*signature_of(function).parameters.values()][2]
+        if result.annotation is result.empty:
+            return False
+        return not _admits_giving_up(evaluated(result.annotation, unwrap(function).__globals__, {}))
+    except Exception:  # noqa: BLE001 - nothing else evaluates this annotation, so it may be invalid
+        return False
+
+
+def _admits_giving_up(hint: Any) -> bool:
+    hint = without_alias(hint)
+    if get_origin(hint) is Annotated:
+        return _admits_giving_up(get_args(hint)[0])
+    if get_origin(hint) in (Union, UnionType):
+        return any(map(_admits_giving_up, get_args(hint)))
+    return hint in (GaveUp, object, Any) or isinstance(hint, TypeVar)
 
 
 @lru_cache(CLASSES_MAX)
