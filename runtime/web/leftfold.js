@@ -455,7 +455,13 @@ class Client {
 
   encode(kind, actor, key, name, fields) {
     const entry = this.routes.get(`${kind} ${actor} ${name}`);
-    if (!entry) throw new TypeError(`${actor} has no ${kind} ${name} for browsers: give it web=True, or list it in App(web=[...])`);
+    if (!entry) {
+      const [other, call] = kind === "command" ? ["query", "query"] : ["command", "ask"];
+      const remedy = this.routes.has(`${other} ${actor} ${name}`)
+        ? `it is a ${other}, so use .${call}()`
+        : "give it web=True, or list it in App(web=[...])";
+      throw new TypeError(`${actor} has no ${kind} ${name} for browsers: ${remedy}`);
+    }
     const [id, { fields: types, version }] = entry;
     const out = new Writer();
     writeFields(out, types, fields, name, this.schema);

@@ -567,7 +567,7 @@ def test_pages_use_the_marked_methods_of_plain_actors_by_name(
         web_server(tmp_path, f"127.0.0.1:{started.port}", *options, app="tips:app") as web,
     ):
         page = chromium.open(web.url)
-        steps, tips, unmarked = run(
+        steps, tips, unmarked, asked, queried = run(
             page,
             """const app = connect({ token: "ann" }), steps = [], tips = [];
             let fullest, total;
@@ -579,7 +579,8 @@ def test_pages_use_the_marked_methods_of_plain_actors_by_name(
               await app.synced();
               steps.push([reply, total, fullest]);
             }
-            return [steps, tips, await failure(app.Jar("ann").ask("empty"))]""",
+            return [steps, tips, await failure(app.Jar("ann").ask("empty")),
+              await failure(app.ask("fullest")), await failure(app.Jar("ann").query("tip"))]""",
         )
         chromium.close(page)
         paths = call(web, "ann", "/openapi.json")[1]["paths"]
@@ -588,6 +589,8 @@ def test_pages_use_the_marked_methods_of_plain_actors_by_name(
         assert steps == [[5, 5, "bob,5"], [1, 5, "bob,5 ann,1"], [None, None, "ann,1"]]
         assert tips == [1]
         assert unmarked.startswith("TypeError: Jar has no command empty")
+        assert asked.endswith("it is a query, so use .query()")
+        assert queried.endswith("it is a command, so use .ask()")
         assert call(web, "ann", "/ask/Jar/ann/tip", {"cents": 2}, Idempotency_Key="1") == (200, 3)
         assert call(web, "ann", "/ask/Jar/ann/empty", {})[0] == 404
         assert call(web, "ann", "/query/App/fullest") == (200, [["ann", 3]])
