@@ -434,6 +434,9 @@ static int is_at_shared_limit(const struct command_loop *self)
 /* Run a command whose actor does not exist. Python has the refusals. */
 static int run_creation(struct command_loop *self, const struct execution *execution, struct target *target)
 {
+    /* Version 6 ran it in Python, where the commit copies the arguments and so drops their undeclared attributes. */
+    if (!((struct transaction *)self->transaction)->log.covers_all_writes)
+        return run_slowly(self, execution);
     PyObject *new_refusal = PyObject_CallMethod(self->executor, "refusal_for", "OO", target->actor, self->context_key);
     if (!new_refusal)
         return 0;

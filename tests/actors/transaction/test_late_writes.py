@@ -169,6 +169,24 @@ def test_an_undeclared_attribute_is_reported_and_rolled_back():
     shelf.look("assert not hasattr(self.profile, 'extra')")
 
 
+class Member(Actor[str]):
+    profile: Profile | None = None
+
+    @command
+    def save(self, profile: Profile) -> bool:
+        was_marked = hasattr(self.profile, "is_marked")
+        profile.is_marked = True
+        self.profile = profile
+        return was_marked
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.AppWarning")
+def test_under_version_6_only_a_new_actor_drops_an_undeclared_attribute_of_an_argument():
+    member = Folded(App(actors=[Member]), rules=6, strict=False).at(Member, "a")
+
+    assert [member.save(Profile()) for _ in range(3)] == [False, False, True]
+
+
 @pytest.mark.parametrize(
     ("code", "inner"),
     [
