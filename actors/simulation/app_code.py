@@ -63,6 +63,10 @@ class Lines:
         sys.settrace(self._suspended)
 
 
+class _Stopped(KeyboardInterrupt):
+    """It passes through a handler's `except Exception`, and through the machine."""
+
+
 @contextmanager
 def limited_lines(*apps: App | None) -> Generator[None]:
     """Stop a handler that an extreme value keeps busy. This counts lines and not time, so that a
@@ -76,7 +80,7 @@ def limited_lines(*apps: App | None) -> Generator[None]:
         if event == "return" and frame is outermost:
             outermost, count = None, 0
         elif count > HANDLER_LINES_MAX:
-            raise StrictViolation(
+            raise _Stopped(
                 f"{(outermost or frame).f_code.co_qualname} has run {HANDLER_LINES_MAX:,} lines "
                 "without ending, which would stall every replica: reject such a value, or declare "
                 "a limit for it"
@@ -93,6 +97,8 @@ def limited_lines(*apps: App | None) -> Generator[None]:
     sys.settrace(on_call)
     try:
         yield
+    except _Stopped as stopped:
+        raise StrictViolation(str(stopped)).with_traceback(stopped.__traceback__) from None
     finally:
         sys.settrace(suspended)
 

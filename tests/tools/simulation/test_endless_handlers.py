@@ -1,0 +1,34 @@
+"""A simulation ends, whatever a handler does with a huge integer. An assertion stands in for each
+computation that would not."""
+
+import pytest
+
+from leftfold import Actor, App, Rejected, command
+from leftfold.actors.simulation import app_code
+from leftfold.testing import SimulationFailed, simulate
+
+pytestmark = pytest.mark.campaign
+
+
+@pytest.fixture(autouse=True)
+def few_lines(monkeypatch):
+    monkeypatch.setattr(app_code, "HANDLER_LINES_MAX", 10_000)
+
+
+def simulated(cls):
+    return simulate(App(actors=[cls]), histories=20, determinism=False)
+
+
+class Catching(Actor[str]):
+    @command
+    def run(self, count: int) -> None:
+        try:
+            while count > 10**9:
+                count -= 1
+        except Exception as error:
+            raise Rejected("it failed") from error
+
+
+def test_a_handler_cannot_catch_the_limit():
+    with pytest.raises(SimulationFailed, match=r"Catching\.run has run 10,000 lines"):
+        simulated(Catching)
