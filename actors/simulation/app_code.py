@@ -2,7 +2,7 @@
 handler uses, and whether it would ever end.
 
 The same seed must give the same histories, whatever the process has run before. So only the modules
-of the handlers count, since others may keep state, and nothing below a cached function does.
+of the handlers guide it, since others may keep state, and nothing below a cached function does.
 """
 
 import sys
@@ -89,7 +89,8 @@ def limited_lines(*apps: App | None) -> Generator[None]:
 
     def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
         nonlocal outermost
-        if frame.f_globals.get("__name__") not in modules:
+        names = frame.f_globals
+        if names.get("__name__") not in modules and not (outermost and _is_app_module(names)):
             return None
         outermost = outermost or frame
         return on_line
@@ -110,6 +111,13 @@ def uses_range(app: App) -> bool:
         function: Any = route.method.function
         list(_values_in(function.__code__, function.__globals__, route.actor.cls, seen))
     return any("range" in code.co_names for code in seen)
+
+
+def _is_app_module(names: dict[str, Any]) -> bool:
+    """Whether these globals belong to neither leftfold nor a library."""
+    package = str(names.get("__name__")).partition(".")[0]
+    is_installed = "-packages" in str(names.get("__file__"))
+    return package != "leftfold" and package not in sys.stdlib_module_names and not is_installed
 
 
 def _routes_of(app: App) -> list[Route]:

@@ -1,6 +1,8 @@
 """A simulation ends, whatever a handler does with a huge integer. An assertion stands in for each
 computation that would not."""
 
+from types import ModuleType
+
 import pytest
 
 from leftfold import Actor, App, Rejected, command
@@ -32,3 +34,27 @@ class Catching(Actor[str]):
 def test_a_handler_cannot_catch_the_limit():
     with pytest.raises(SimulationFailed, match=r"Catching\.run has run 10,000 lines"):
         simulated(Catching)
+
+
+helpers = ModuleType("helpers")
+exec(  # noqa: S102
+    """
+def count_down(count):
+    steps = 0
+    while steps < count - 10**9:
+        steps += 1
+        assert steps < 10**5
+""",
+    vars(helpers),
+)
+
+
+class Delegating(Actor[str]):
+    @command
+    def run(self, count: int) -> None:
+        helpers.count_down(count)
+
+
+def test_the_lines_of_other_modules_count():
+    with pytest.raises(SimulationFailed, match=r"Delegating\.run has run 10,000 lines"):
+        simulated(Delegating)
