@@ -5,10 +5,13 @@ The same seed must give the same histories, whatever the process has run before.
 of the handlers guide it, since others may keep state, and nothing below a cached function does.
 """
 
+import dis
 import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
-from types import CodeType, FrameType, FunctionType
+from inspect import getattr_static
+from itertools import pairwise
+from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, cast
 
 from ..app import App
@@ -17,6 +20,7 @@ from ..schema.routes import Route
 
 CONSTANT_LENGTH_MAX = 64
 HANDLER_LINES_MAX = 1_000_000
+LOOPS_IN_C = frozenset(("range", "pow", "factorial", "comb", "perm"))
 
 TraceFunction = Callable[[FrameType, str, Any], Any]
 
@@ -104,13 +108,63 @@ def limited_lines(*apps: App | None) -> Generator[None]:
         sys.settrace(suspended)
 
 
-def uses_range(app: App) -> bool:
-    """Whether a handler names `range`. Nothing could stop a `set(range(n))` for a huge n."""
-    seen: set[CodeType] = set()
-    for route in _routes_of(app):
-        function: Any = route.method.function
-        list(_values_in(function.__code__, function.__globals__, route.actor.cls, seen))
-    return any("range" in code.co_names for code in seen)
+def may_loop_in_c(app: App) -> bool:
+    """Whether a handler may reach something like `set(range(n))` or `2 ** n`, which nothing could
+    stop for a huge n."""
+    for code in _reachable_code(app):
+        if not LOOPS_IN_C.isdisjoint(code.co_names):
+            return True
+        for operand, operation in pairwise(dis.get_instructions(code)):
+            is_constant = operand.opname in ("LOAD_CONST", "LOAD_SMALL_INT")
+            if operation.argrepr in ("**", "**=") and not is_constant:
+                return True
+    return False
+
+
+def _reachable_code(app: App) -> list[CodeType]:
+    """The handlers, and each function of the app whose name appears in reachable code."""
+    waiting: list[Any] = [route.method.function for route in _routes_of(app)]
+    by_name = _functions_by_name([function.__globals__ for function in waiting])
+    found: list[CodeType] = []
+    while waiting:
+        value = waiting.pop()
+        if isinstance(code := getattr(value, "__code__", value), CodeType):
+            found.append(code)
+            waiting += code.co_consts
+            for name in code.co_names:
+                waiting += by_name.pop(name, ())
+    return found
+
+
+def _functions_by_name(modules: list[dict[str, Any]]) -> dict[str, list[FunctionType]]:
+    """The functions and methods in these globals, and in the app's modules that they import."""
+    by_name: dict[str, list[FunctionType]] = {}
+    seen = {id(names): names for names in modules}
+    waiting = [item for names in seen.values() for item in names.items()]
+    classes: set[type] = set()
+
+    def enter(names: dict[str, Any]) -> bool:
+        if id(names) not in seen and _is_app_module(names):
+            seen[id(names)] = names
+            waiting.extend(names.items())
+        return id(names) in seen
+
+    while waiting:
+        name, value = waiting.pop()
+        if isinstance(value, ModuleType):
+            enter(vars(value))
+        elif isinstance(value, type):
+            module = sys.modules.get(value.__module__)
+            if value not in classes and module and enter(vars(module)):
+                classes.add(value)
+                waiting += vars(value).items()
+        elif isinstance(value, property):
+            waiting.append((name, value.fget))
+        elif isinstance(value, FunctionType) and enter(value.__globals__):
+            by_name.setdefault(name, []).append(value)
+        if getattr_static(value, "__wrapped__", None) is not None:
+            waiting.append((name, cast(Any, value).__wrapped__))
+    return by_name
 
 
 def _is_app_module(names: dict[str, Any]) -> bool:

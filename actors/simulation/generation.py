@@ -39,7 +39,7 @@ from ..table import dict_hint
 from ..testing import START_NS
 from ..transaction.shapes import hint_of
 from . import edges, steps
-from .app_code import uses_range
+from .app_code import may_loop_in_c
 from .guidance import Guide
 from .run import Run
 from .scenario import Scenario
@@ -90,7 +90,7 @@ class Generator:
         self._focus = 0.0
         """How often this history stays with the actor that it has just used."""
         self._has_edges = False
-        self._uses_range = any(map(uses_range, filter(None, (setup.app, setup.previous))))
+        self._may_loop_in_c = any(map(may_loop_in_c, filter(None, (setup.app, setup.previous))))
         self.guide = Guide(setup.app)
         self._run = Run(setup, steps.begin(setup, False))
 
@@ -257,7 +257,7 @@ class Generator:
         if cls not in edges.EDGES or self._rng.random() >= edges.SHARE:
             return value
         edge = self._rng.choice(edges.edges_of(cls, notes, dict(_tests_in(notes))))
-        return -abs(edge) if cls is int and self._uses_range else edge
+        return value if cls is int and self._may_loop_in_c else edge
 
     def _mostly_recent(self, values: list[T]) -> T:
         return self._rng.choice(values[-ITEMS_MAX:] if self._rng.random() < 0.5 else values)

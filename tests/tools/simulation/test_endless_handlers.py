@@ -44,6 +44,9 @@ def count_down(count):
     while steps < count - 10**9:
         steps += 1
         assert steps < 10**5
+
+def total(count):
+    return sum(range(count))
 """,
     vars(helpers),
 )
@@ -58,3 +61,54 @@ class Delegating(Actor[str]):
 def test_the_lines_of_other_modules_count():
     with pytest.raises(SimulationFailed, match=r"Delegating\.run has run 10,000 lines"):
         simulated(Delegating)
+
+
+def small(number):
+    assert abs(number) < 1 << 62
+    return number % 100
+
+
+class Grid:
+    @staticmethod
+    def cells(count):
+        return len(set(range(count)))
+
+
+class Span(Actor[str]):
+    @command
+    def run(self, first: int) -> int:
+        return sum(range(small(first), 100))
+
+
+class Board(Actor[str]):
+    @command
+    def run(self, count: int) -> int:
+        return Grid.cells(small(count))
+
+
+class Total(Actor[str]):
+    @command
+    def run(self, count: int) -> int:
+        return helpers.total(small(count))
+
+
+class Backoff(Actor[str]):
+    @command
+    def run(self, attempts: int) -> int:
+        return 2 ** small(attempts)
+
+
+class Square(Actor[str]):
+    @command
+    def run(self, side: int) -> int:
+        return small(side) ** 2
+
+
+@pytest.mark.parametrize("cls", [Span, Board, Total, Backoff])
+def test_no_huge_integer_goes_where_nothing_could_stop_it(cls):
+    assert simulated(cls).commands
+
+
+def test_a_constant_exponent_does_not_keep_huge_integers_away():
+    with pytest.raises(SimulationFailed, match="AssertionError"):
+        simulated(Square)
