@@ -10,7 +10,7 @@ types needs a case for one only where it differs.
 """
 
 from collections import Counter, defaultdict, deque
-from typing import Any, ClassVar, cast
+from typing import Any, ClassVar, cast, get_origin
 
 from msgspec import inspect
 
@@ -120,7 +120,7 @@ def described(info: inspect.Type) -> inspect.Type:
         return NamedTupleType(tuple(field.type for field in info.fields), info.cls, info.fields)
     if isinstance(info, inspect.TypedDictType):
         # msgspec sorts them by name, and a page would send them in that order.
-        names = list(info.cls.__annotations__)
+        names = list((get_origin(info.cls) or info.cls).__annotations__)
         fields = sorted(info.fields, key=lambda field: names.index(field.name))
         return TypedDictType(info.cls, tuple(fields))
     if not (isinstance(info, inspect.CustomType) and is_collection(info.cls)):

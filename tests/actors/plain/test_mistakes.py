@@ -1,7 +1,7 @@
 """Mistakes that a new user makes fail their command, with the cause and the remedy."""
 
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypedDict, TypeVar
 
 import pytest
 
@@ -89,11 +89,21 @@ class Box(Generic[T]):
     item: T
 
 
+class Entry(TypedDict, Generic[T]):
+    item: T
+
+
+class Row(NamedTuple, Generic[T]):
+    item: T
+
+
 @pytest.mark.parametrize(
     ("hint", "remedy"),
     [
         (Box[int], "generic classes .* write one for each type"),
         (list[Box[int]], "generic classes .* write one for each type"),
+        (Entry[int], "generic classes .* write one for each type"),
+        (Row[int], "generic classes .* write one for each type"),
         (Json, "recursive aliases such as Json .* use a @state class that holds itself"),
         (Tree, "recursive aliases such as Tree .* use a @state class that holds itself"),
     ],
