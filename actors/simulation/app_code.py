@@ -192,6 +192,16 @@ def constants_of(route: Route) -> dict[type, list[Any]]:
     return {cls: sorted(value for value in found if type(value) is cls) for cls in (int, str)}
 
 
+def callers_named_by(route: Route) -> list[str]:
+    """The strings in a route's `allow` function and in the globals that it reads."""
+    allow = route.guard and route.guard.allow
+    if not isinstance(allow, FunctionType):
+        return []
+    values = _values_in(allow, allow.__globals__, route.actor.cls, set())
+    names = {value for value in values if type(value) is str and value != allow.__doc__}
+    return sorted(name for name in names if len(name) <= CONSTANT_LENGTH_MAX)
+
+
 def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -> Iterator[Any]:
     parts: list[Any] = []
     if isinstance(value, FunctionType) and value.__globals__ is names:
@@ -202,6 +212,8 @@ def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -
         parts = [*value.co_consts, *named]
     elif isinstance(value, tuple | frozenset):
         parts = list(cast(tuple[Any, ...], value))
+    elif isinstance(value, list | set):  # Only its words, since a list may hold itself.
+        parts = [item for item in cast(list[Any], value) if type(item) is str]
     else:
         yield value
     for part in parts:

@@ -39,7 +39,7 @@ from ..table import dict_hint
 from ..testing import START_NS
 from ..transaction.shapes import hint_of
 from . import edges, steps
-from .app_code import may_loop_in_c
+from .app_code import callers_named_by, may_loop_in_c
 from .guidance import Guide
 from .run import Run
 from .scenario import Scenario
@@ -200,6 +200,8 @@ class Generator:
         """A guard refuses anonymous clients, so its method would never run."""
         if route.guard is not None and route.guard.allow == OWNER and self._rng.random() < 0.9:
             return str(key)
+        if (named := callers_named_by(route)) and self._rng.random() < 0.5:
+            return self._rng.choice(named)
         needs_names = route.guard is not None and not any(self.callers)
         return self._rng.choice(NAMED_CALLERS if needs_names else self.callers)
 

@@ -13,6 +13,7 @@ from typing import Any
 from attrs import define, field
 
 from ..app import App
+from ..protocol.slot_layout import Status
 from ..schema.routes import Route
 from .app_code import Lines, constants_of
 from .run import Run
@@ -126,5 +127,7 @@ class Guide:
 def _summary(reasons: Counter[str]) -> str:
     if not reasons:
         return "never sent"
-    ((reason, count),) = reasons.most_common(1)
+    # Some callers are meant to be refused: what matters is what stopped the others.
+    ranked = reasons.most_common()
+    reason, count = min(ranked, key=lambda pair: pair[0].startswith(Status.FORBIDDEN.name))
     return f"refused {count:,} time{'s' * (count > 1)} with {reason}"

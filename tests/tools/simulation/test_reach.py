@@ -193,3 +193,27 @@ def test_the_hash_seed_does_not_change_the_histories():
     }
 
     assert len(outputs) == 1
+
+
+MECHANICS = {"root"}
+
+
+class Bike(Actor[str]):
+    @command(allow=lambda: ["admin"])
+    def add(self) -> None: ...
+
+    @command(allow=lambda: MECHANICS)
+    def repair(self) -> None: ...
+
+    @command(allow="users")
+    def reserve(self) -> None:
+        raise Rejected("closed")
+
+
+def test_guards_hide_neither_a_command_nor_the_reason_for_its_refusal():
+    with pytest.warns(UserWarning, match=r"Bike\.reserve: .* REJECTED: closed"):
+        result = simulate(
+            App(actors=[Bike]), histories=20, callers=["", "", "", "a"], determinism=False
+        )
+
+    assert [*result.never_succeeded] == ["Bike.reserve"]
