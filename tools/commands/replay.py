@@ -69,8 +69,9 @@ def replay(
         The last command to apply: INDEX or INDEX.ORDINAL. Default: the end of the log.
     until
         Stop at the first command after which this Python expression is true, for example
-        'Account["alice"].cents < 0'. It can use the app's actors and messages, and the command's
-        index, ordinal, time_ns, actor, key, message, status, reply and reason.
+        'Account["alice"].cents < 0'. It can use the app's actors and messages, the types of their
+        fields (such as enums, Decimal and datetime), and the command's index, ordinal, time_ns,
+        actor, key, message, status, reply and reason.
     invariants
         Stop after the first command that breaks an @invariant of the app.
     exact

@@ -14,6 +14,7 @@ steps.py             what each position of an entry ran, however it arrived, and
 later_work.py        the effects and timers that each position started or cancelled
 batches.py           the steps and events of many entries in columns
 condition.py         the expression of `replay --until`
+value_names.py       the types that it can name
 search.py            the first command after which it holds
 narrowing.py         checks a costly condition at intervals, and narrows down where it became true
 comparison.py        two replays side by side, each in a worker process

@@ -7,18 +7,20 @@
     isinstance(message, Account.deposit) and reply > 1000
 
 Names: every actor class of the app, which is a mapping from keys to live actors; every message
-class and plain method; and, for the command just applied, `index`, `ordinal`, `time_ns`, `actor`,
-`key`, `message`, `status`, `reply` and `reason`. Names that do not apply are None. An expression is
-false wherever it refers to a missing actor or field; one that can never be evaluated is refused. It
-may read the state but must not change it.
+class and plain method; the types of their fields (value_names.py); and, for the command just
+applied, `index`, `ordinal`, `time_ns`, `actor`, `key`, `message`, `status`, `reply` and `reason`.
+Names that do not apply are None. An expression is false wherever it refers to a missing actor or
+field; one that can never be evaluated is refused. It may read the state but must not change it.
 """
 
 import ast
 import builtins
 import difflib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from enum import Enum
 from types import CodeType
-from typing import Any
+from typing import Any, cast
+from uuid import UUID
 
 from attrs import define, field
 
@@ -28,6 +30,7 @@ from ...actors.machine_state.state import State
 from ...actors.message import message_class
 from ...actors.schema.routes import Key
 from ...runtime.errors import OperatorError
+from .value_names import STANDARD_NAMES, value_classes
 
 COMMAND_NAMES = (
     "index",
@@ -47,6 +50,11 @@ MESSAGE_NAMES = frozenset(("actor", "key", "message"))
 
 class ActorsAndMethods(Actors):
     """An actor class in an expression: `Account["alice"]`, and also `Account.deposit`."""
+
+    def __getitem__(self, key: Key) -> Any:
+        """A UUID may be given as the text that the other tools print."""
+        is_uuid = self.actor.key is UUID
+        return super().__getitem__(UUID(key) if is_uuid and isinstance(key, str) else key)
 
     def __getattr__(self, name: str) -> type:
         return message_class(getattr(self.actor.cls, name))
@@ -85,12 +93,12 @@ class Condition:
             if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)
         } | {node.arg for node in ast.walk(tree) if isinstance(node, ast.arg)}
         known = names_of(app)
-        wanted = read - bound - BUILTINS
+        wanted = read - bound - BUILTINS - STANDARD_NAMES.keys()
         more = iter(others)
         while wanted - known and (other := next(more, None)) is not None:
             known |= names_of(other)
         for name in sorted(wanted - known):
-            close = difflib.get_close_matches(name, known, 1)
+            close = difflib.get_close_matches(name, [*known, *STANDARD_NAMES], 1)
             remedy = f"did you mean {close[0]}?" if close else f"it has {_listed(known)}."
             raise OperatorError(
                 f"--until {text!r} uses {name}, which the app does not have: {remedy}"
@@ -112,6 +120,25 @@ class Condition:
                 self.first_failure = f"{type(error).__name__} at {at}: {error}"
             return False
 
+    def hint(self, app: App) -> str:
+        """A likely reason why it never holds, with a leading space; empty if there is none."""
+        enums = [cls for cls in value_classes(app).values() if issubclass(cls, Enum)]
+        for text in _strings_compared_with_fields(ast.parse(self.text.strip(), mode="eval")):
+            for member in (member for cls in enums for member in cls):
+                if text in (member.name, member.value) and text != cast(object, member):
+                    name = type(member).__name__
+                    return f" No {name} equals {text!r}: did you mean {name}.{member.name}?"
+        return ""
+
+
+def _strings_compared_with_fields(tree: ast.AST) -> Iterator[str]:
+    for node in ast.walk(tree):
+        sides = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
+        if {side.attr for side in sides if isinstance(side, ast.Attribute)} - {"name", "value"}:
+            for item in (item for side in sides for item in getattr(side, "elts", [side])):
+                if isinstance(item, ast.Constant) and isinstance(item.value, str):
+                    yield item.value
+
 
 def _walks(node: ast.AST) -> bool:
     is_view = isinstance(node, ast.Attribute) and node.attr in ("values", "items", "all")
@@ -119,10 +146,10 @@ def _walks(node: ast.AST) -> bool:
 
 
 def names_of(app: App) -> set[str]:
-    """The names that an expression can use."""
+    """The names that an expression can use, besides the standard ones."""
     messages = {cls.__name__ for cls in app.messages.values() if cls.__name__.isidentifier()}
     actors = {actor.name for actor in app.actor_types.values() if not actor.is_keyless}
-    return messages | actors | {"state", *COMMAND_NAMES}
+    return messages | actors | {"state", *COMMAND_NAMES, *value_classes(app)}
 
 
 def namespace(app: App, state: State) -> dict[str, Any]:
@@ -134,7 +161,8 @@ def namespace(app: App, state: State) -> dict[str, Any]:
         return (actors[actor] if isinstance(actor, str) else actor)[key]
 
     messages = {cls.__name__: cls for cls in app.messages.values()}
-    return messages | actors | {"state": find} | dict.fromkeys(COMMAND_NAMES)
+    types = STANDARD_NAMES | value_classes(app)
+    return types | messages | actors | {"state": find} | dict.fromkeys(COMMAND_NAMES)
 
 
 def _listed(known: set[str]) -> str:

@@ -68,6 +68,7 @@ def find_first(
     if search.found is None:
         raise OperatorError(
             _no_match_message(condition, max(first, (start_index + 1, 0)), index, ordinal)
+            + condition.hint(search.machine.app)
         )
     return search.found
 

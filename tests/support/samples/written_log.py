@@ -6,12 +6,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
 
+import msgspec
 from attrs import define, evolve, field
 from processes.fork_server import HASH_SEED
 
 from leftfold.actors import App, ledger
 from leftfold.actors.message import message_version
 from leftfold.actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType, padded
+from leftfold.actors.protocol.system_requests import NO_KEY, SYSTEM
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.snapshot_store import snapshot_name
@@ -63,9 +65,15 @@ class WrittenLog:
 
     def command(self, key: str, message: object) -> bytes:
         """The slot of the session's next command."""
-        self.requests += 1
         message_id, body = self.app.encode(message)
-        encoded = self.app.encode_key(type(message), key)
+        return self._slot(message, message_id, self.app.encode_key(type(message), key), body)
+
+    def system_request(self, request: object) -> bytes:
+        """The slot of a request to leftfold itself, as the session's next command."""
+        return self._slot(request, SYSTEM, NO_KEY, msgspec.msgpack.encode(request))
+
+    def _slot(self, message: object, message_id: int, encoded: bytes, body: bytes) -> bytes:
+        self.requests += 1
         length = COMMAND.size + len(encoded) + len(body)
         version = message_version(type(message))
         head = COMMAND.pack(
