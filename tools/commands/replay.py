@@ -35,14 +35,25 @@ from ..history.fold import (
 from ..history.log_position import parse_position
 from ..history.log_reader import History, open_history
 from ..history.moment import time_text
-from ..history.outputs import command_text
+from ..history.outputs import arguments, command_text, value_text
 from ..history.search import find_broken, find_first
+from ..history.steps import OK, Step, Steps, Via
 
 NOT_COMMANDS = {
     "open": "a session was opened",
     "close": "a session was closed",
-    "time": "log time advanced, which fires any timers that are due",
+    "time": "log time advanced",
 }
+CAUSES = {
+    Via.TIMER: "the timer",
+    Via.SCHEDULE: "the schedule",
+    Via.EFFECT: "the effect",
+    Via.RETURNED_POST: "the returned post",
+    Via.ON_LEAVE: "the onLeave command",
+    Via.POST: "the post",
+}
+"""The steps whose handler the log does not name."""
+LATER_STEPS_MAX = 5
 
 
 def replay(
@@ -60,6 +71,9 @@ def replay(
     logs: bool = False,
 ) -> None:
     """Replay a replica's log to a position, and show the state there.
+
+    Like grep, a search exits with code 0 if it finds a command, and 1 if it finds none. So with
+    --invariants, 0 means that an invariant is broken. An error also exits with 1.
 
     Parameters
     ----------
@@ -100,18 +114,18 @@ def replay(
             history, builds, to, from_, until, invariants=invariants, exact=exact
         )
         if pdb:
-            machine = _debug(history, builds, index, ordinal)
-            if machine is None:
+            if (finished := _debug(history, builds, index, ordinal)) is None:
                 return
+            machine, steps = finished
         else:
-            machine = fold(history, builds.app, index, ordinal, builds.load)
+            machine, steps = _replay_to(history, builds, index, ordinal)
             builds.warn_if_not_local(machine.build)
     machine.warn()
     if json:
         fields = state_of(machine, ordinal) | {"difference": machine.difference() or None}
         sys.stdout.buffer.write(json_for_terminals(msgspec.json.encode(fields)) + b"\n")
     else:
-        _print(machine, index, ordinal, history)
+        _print(machine, index, ordinal, history, steps)
 
 
 def _last_command(
@@ -149,6 +163,18 @@ def _last_command(
     return index, ordinal
 
 
+def _replay_to(
+    history: History, builds: Builds, index: int, ordinal: int | None
+) -> tuple[Replay, list[Step]]:
+    """The machine at a position, and, if that has an ordinal, the steps of its entry."""
+    if ordinal is None:
+        return fold(history, builds.app, index, load=builds.load), []
+    machine = fold(history, builds.app, index - 1, load=builds.load)
+    ((entry, body),) = entries_between(history, index, index, ordinal)
+    steps = Steps(machine)
+    return machine, steps.of(entry, body, machine.replay(entry, body))
+
+
 def state_of(machine: Machine, ordinal: int | None) -> Line:
     """The position, the digests and every actor, as plain values."""
     app, state = machine.app, machine.state
@@ -173,7 +199,9 @@ def _position(machine: Machine, ordinal: int | None) -> Line:
     }
 
 
-def _print(machine: Machine, index: int, ordinal: int | None, history: History) -> None:
+def _print(
+    machine: Machine, index: int, ordinal: int | None, history: History, steps: list[Step]
+) -> None:
     position = f"{index}" if ordinal is None else f"{index}.{ordinal}"
     fields = _position(machine, ordinal)
     state = machine.state
@@ -181,6 +209,7 @@ def _print(machine: Machine, index: int, ordinal: int | None, history: History) 
     print(f"position        {position} of {history.last}, log time {log_time}")
     if ordinal is not None:
         print(f"command         {_command_at(history, machine.app, index, ordinal)}")
+        _print_handlers(steps, ordinal, machine.app)
     print(f"state digest    {fields['state_digest']}")
     print(f"outputs digest  {fields['outputs_digest']}")
     counts = [
@@ -194,6 +223,30 @@ def _print(machine: Machine, index: int, ordinal: int | None, history: History) 
             print(
                 f"rolled back     {one_line(failure)}{machine.refused_line(failed_index, number)}"
             )
+
+
+def _print_handlers(steps: list[Step], ordinal: int, app: App) -> None:
+    """An entry that fires timers is applied whole, so the state includes its later steps too."""
+    for step in steps:
+        if step.ordinal == ordinal and step.via in (*CAUSES, Via.MIGRATION):
+            print(f"handler         {_step_text(step, app)}")
+    later = [step for step in steps if step.ordinal > ordinal]
+    for step in later[:LATER_STEPS_MAX]:
+        print(f"then            {_step_text(step, app)}")
+    if len(later) > LATER_STEPS_MAX:
+        print(f"then            {len(later) - LATER_STEPS_MAX:,} more in this entry")
+
+
+def _step_text(step: Step, app: App) -> str:
+    if step.via == Via.MIGRATION:
+        return f"the migration {step.name}"
+    handler = "none" if step.route is None else step.route.method.name
+    key = f" on {step.key_text}" if step.actor else ""
+    message = f"{step.name}({arguments(step.fields(app) or {})})"
+    text = f"{handler}{key}, for {CAUSES.get(step.via, 'the command')} {message}"
+    if step.result is not None:
+        text += f", with {value_text(step.result)}"
+    return one_line(text if step.status == OK else f"{text}: {step.status}")
 
 
 def _command_at(history: History, app: App, index: int, ordinal: int) -> str:
@@ -239,12 +292,15 @@ class Breakpoint:
         return self.debugger.trace_dispatch
 
 
-def _debug(history: History, builds: Builds, index: int, ordinal: int | None) -> Replay | None:
+def _debug(
+    history: History, builds: Builds, index: int, ordinal: int | None
+) -> tuple[Replay, list[Step]] | None:
     """Replay to the position, and open the debugger there. Returns None if the user quits it."""
     position = memoryview(bytearray(24)).cast("Q")
     machine = begin(history, builds.app, index - 1, position, load=builds.load)
     stop = Breakpoint(pdb.Pdb(nosigint=True), position, index, ordinal)
     outputs = Outputs()
+    steps: list[Step] = []
     for entry, body in entries_between(history, machine.state.index + 1, index, ordinal):
         outputs.egress.clear()
         if entry.index != index:
@@ -253,11 +309,13 @@ def _debug(history: History, builds: Builds, index: int, ordinal: int | None) ->
         builds.warn_if_not_local(machine.build)
         machine.warn()
         stop.codes = _codes_of(machine.app)
+        witness = Steps(machine)
         sys.settrace(stop.trace)
         try:
             apply(machine, entry, body, outputs)
         finally:
             sys.settrace(None)
+        steps = witness.of(entry, body, outputs.egress)
     if not stop.reached:
         label = f"{index}" if ordinal is None else f"{index}.{ordinal}"
         raise OperatorError(
@@ -266,7 +324,7 @@ def _debug(history: History, builds: Builds, index: int, ordinal: int | None) ->
     if stop.debugger.quitting:
         print("Left the debugger before the command had finished, so there is no state to show.")
         return None
-    return machine
+    return machine, steps
 
 
 def _codes_of(app: App) -> frozenset[CodeType]:

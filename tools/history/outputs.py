@@ -1,7 +1,10 @@
 """The outputs of applied commands as plain values: replies and events, by the command's ordinal."""
 
+from typing import cast
+
 from ...actors import App
 from ...actors.codec.json_values import STATE, to_plain
+from ...actors.codec.unions import TAG
 from ...actors.message import is_boxed
 from ...actors.post import POST, decode_post
 from ...actors.private_events import decode_audience
@@ -128,6 +131,13 @@ def command_text(line: Line) -> str:
         return str(line.get("message", f"message {line.get('message_id')}"))
     call = f"{line['message']}({arguments(line['fields'])})"
     return call if line.get("actor") == "" else f"{call} to {one_line(line['key'])}"
+
+
+def value_text(value: object) -> str:
+    """A plain value, written as a call if it names its class."""
+    fields = dict(cast(Line, value)) if isinstance(value, dict) else {}
+    name = fields.pop(TAG, None)
+    return f"{one_line(name)}({arguments(fields)})" if name else repr(cast(object, value))
 
 
 def arguments(fields: Line) -> str:

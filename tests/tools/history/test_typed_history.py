@@ -14,9 +14,11 @@ def directory(tmp_path_factory):
     return write_rentals(tmp_path_factory.mktemp("rentals"))
 
 
-def run(command, directory, *arguments, code=0, sources="second"):
+def run(command, directory, *arguments, code=0, sources="second", typed=""):
     cwd = directory.parent / sources
-    result = leftfold(command, "--dir", directory, *arguments, cwd=cwd, variables=NO_BYTECODE)
+    result = leftfold(
+        command, "--dir", directory, *arguments, cwd=cwd, typed=typed, variables=NO_BYTECODE
+    )
     assert result.returncode == code, result.stderr
     return result
 
@@ -51,3 +53,28 @@ def test_an_enum_compared_with_a_string_gets_a_hint(directory, test, has_hint):
     result = run("replay", directory, "--until", f"any({test} for r in Rental.all())", code=1)
 
     assert ("did you mean Status.DONE?" in result.stderr) == has_hint
+
+
+@pytest.mark.parametrize("options", [(), ("--pdb",)])
+def test_replay_names_the_timers_that_ran(directory, options):
+    until = "any(r.is_late for r in Rental.all())"
+    output = run("replay", directory, "--until", until, *options, typed="continue\n").stdout
+
+    assert f"handler         Rental.expire on {KEYS[1]}, for the timer Rental.expire()\n" in output
+    assert f"then            Rental.expire on {KEYS[2]}, " in output
+
+
+def test_replay_names_the_handler_of_an_effects_result(directory):
+    gave_up = run("replay", directory, "--invariants").stdout
+    paid = run("replay", directory, "--to", "5.0").stdout
+
+    assert (
+        f"Rental.charged on {KEYS[2]}, for the effect Charge(amount='3'), with GaveUp(" in gave_up
+    )
+    assert f"handler         Rental.charged on {KEYS[0]}, " in paid
+
+
+def test_a_search_for_broken_invariants_exits_with_1_if_it_finds_none(directory):
+    result = run("replay", directory, "--invariants", "--to", 6, code=1)
+
+    assert "No invariant is broken" in result.stderr
