@@ -8,6 +8,7 @@ omitted.
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import is_dataclass
 from typing import Any
 
 import attrs
@@ -15,13 +16,15 @@ import attrs
 from ...actors import App
 from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_values import STATE, to_plain
+from ...actors.codec.unions import TAG
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.requests.system import DECODERS, inner_command
+from ...actors.machine_state.pending_effects import Outcome
 from ...actors.message import message_names, message_version
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.plain_text import str_of
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
-from ...actors.protocol.system_requests import SYSTEM, ImportMessage
+from ...actors.protocol.system_requests import SYSTEM, FinishEffect, ImportMessage
 from ...actors.schema.routes import ActorType
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
@@ -126,7 +129,10 @@ def describe(
         with suppress(ValueError):
             request = DECODERS[version](body)
             name, fields = type(request).__name__, to_plain(request)
-            return {"message": name, "actor": "leftfold", "key": "", "fields": fields}
+            line = {"message": name, "actor": "leftfold", "key": "", "fields": fields}
+            if isinstance(request, FinishEffect) and app is not None:
+                line |= _result(request.outcome, app)
+            return line
     if app is None:
         return raw
     route = app.commands.get(message_id)
@@ -143,6 +149,17 @@ def describe(
         "key": to_plain(decoded_key, STATE),
         "fields": fields,
     }
+
+
+def _result(outcome: Outcome, app: App) -> Line:
+    """The result of an effect, with the name of its class if it is a record."""
+    try:
+        result = app.decode(outcome.message_id, outcome.body, outcome.version)
+    except Exception:  # noqa: BLE001 - a worker may send anything; `fields` has the bytes.
+        return {}
+    cls, plain = result.__class__, to_plain(result)
+    name, is_record = cls.__name__, is_dataclass(cls) or attrs.has(cls)
+    return {"result": {TAG: name, **plain} if is_record else plain}
 
 
 def plain_output(app: App, id: int, body: bytes, version: int | None) -> Any:

@@ -129,8 +129,12 @@ def command_text(line: Line) -> str:
         return str(line["kind"])
     if "fields" not in line:
         return str(line.get("message", f"message {line.get('message_id')}"))
+    if "result" in line:
+        key, result = line["fields"]["key"], value_text(line["result"])
+        return f"{line['message']}(key={key!r}, result={result})"
     call = f"{line['message']}({arguments(line['fields'])})"
-    return call if line.get("actor") == "" else f"{call} to {one_line(line['key'])}"
+    has_no_actor = line.get("actor") in ("", "leftfold")
+    return call if has_no_actor else f"{call} to {one_line(line['key'])}"
 
 
 def value_text(value: object) -> str:

@@ -4,7 +4,8 @@ import json
 
 import pytest
 from processes.command import NO_BYTECODE, leftfold
-from samples.rental_log import KEYS, write_rentals
+from samples.rental_log import KEYS, SECOND, write_rentals
+from samples.upgraded_shop import NAME, write_sources
 
 pytestmark = pytest.mark.campaign
 
@@ -78,3 +79,19 @@ def test_a_search_for_broken_invariants_exits_with_1_if_it_finds_none(directory)
     result = run("replay", directory, "--invariants", "--to", 6, code=1)
 
     assert "No invariant is broken" in result.stderr
+
+
+def test_the_log_shows_an_effects_result(directory):
+    line = json.loads(run("log", directory, "--type", "FinishEffect").stdout)
+
+    assert line["result"] == {"$type": "Paid", "receipt": "r-1"}
+    assert line["fields"]["outcome"].keys() == {"message_id", "version", "body"}
+
+
+def test_a_check_shows_an_effects_result(directory):
+    source = SECOND.replace("Billed(charge.amount)", "Billed(2 * charge.amount)")
+    write_sources(directory.parent / "third", source)
+
+    output = run("upgrade", directory, "--check", NAME, sources="third", code=1).stdout
+
+    assert "result=Paid(receipt='r-1')): was event Billed(amount='1')" in output
