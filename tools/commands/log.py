@@ -6,6 +6,7 @@ shown as numbers and hex.
 """
 
 import difflib
+import shlex
 import sys
 from math import inf
 from pathlib import Path
@@ -68,7 +69,7 @@ def log(
     ):
         raise OperatorError(f"--from {from_} is after --to {to}: swap them.")
     encode = msgspec.json.Encoder().encode
-    output = sys.stdout.buffer
+    output, is_empty = sys.stdout.buffer, True
     for entry, body in history.entries(first, last):
         decoder = None if decoders is None else decoders.at(entry.index)
         for line in lines_of(entry, body, decoder):
@@ -79,7 +80,55 @@ def log(
                 continue
             if type_filter.matches(line, decoder):
                 output.write(json_for_terminals(encode(line)) + b"\n")
+                is_empty = False
     output.flush()
+    if (
+        is_empty
+        and type
+        and decoders is not None
+        and (reason := _why_absent(type, decoders, directory))
+    ):
+        print(f"leftfold: {reason}", file=sys.stderr)
+
+
+def _why_absent(name: str, builds: Builds, directory: Path) -> str:
+    """Why the log holds no message of this name or number; empty if it could."""
+    if name not in KINDS:
+        for app in builds.apps():
+            for id, message in app.messages.items():
+                if name in (message.__name__, str(id)):
+                    return _why_not_logged(app, id, directory)
+    return ""
+
+
+def _why_not_logged(app: App, id: int, directory: Path) -> str:
+    name = app.messages[id].__name__
+
+    def sql(table: str) -> str:
+        statement = f"select * from {table} where message = '{name}'"
+        return f'`leftfold sql --dir {shlex.quote(str(directory))} "{statement}"`'
+
+    if id in app.commands:
+        if not app.commands[id].method.internal:
+            return ""
+        return f"{name} is internal, and calls between actors are not in the log."
+    if id in app.queries:
+        return f"{name} is a query, and queries are not in the log."
+    if id in app.timers:
+        return (
+            f"{name} is a timer, and the log holds only the time that fires it. To list its runs, "
+            f"use {sql('commands')}."
+        )
+    if any(
+        id == sent and route.method.kind == "on_result" for (_, sent), route in app.results.items()
+    ):
+        return (
+            f"{name} is an effect, and the log holds only the workers' answers (--type "
+            f"FinishEffect). To list it with its results, use {sql('commands')}."
+        )
+    if any(id in actor.emits.values() for actor in app.actor_types.values()):
+        return f"{name} is an event, and events are not in the log. Use {sql('events')}."
+    return f"{name} is not a command of the app, so it is not in the log. Use `leftfold sql`."
 
 
 @define

@@ -95,3 +95,27 @@ def test_a_check_shows_an_effects_result(directory):
     output = run("upgrade", directory, "--check", NAME, sources="third", code=1).stdout
 
     assert "result=Paid(receipt='r-1')): was event Billed(amount='1')" in output
+
+
+@pytest.mark.parametrize(
+    ("name", "kind", "rows"),
+    [
+        ("Charge", "an effect", 2),
+        ("Rental.expire", "a timer", 2),
+        ("Billed", "an event", 1),
+        ("Rental.cost", "a query", None),
+        ("Rental.close", "internal", None),
+    ],
+)
+def test_the_log_explains_a_type_that_it_never_holds(directory, name, kind, rows):
+    result = run("log", directory, "--type", name)
+
+    assert result.stdout == ""
+    assert f"{name} is {kind}," in result.stderr
+    if rows is not None:
+        statement = result.stderr.split('"')[1]
+        assert len(run("sql", directory, statement, "--format=csv").stdout.splitlines()) == 1 + rows
+
+
+def test_a_command_outside_the_range_needs_no_explanation(directory):
+    assert run("log", directory, "--type", "Rental.open", "--from", 4).stderr == ""
