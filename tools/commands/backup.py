@@ -42,6 +42,7 @@ from ..backups.series import Retention, StoredBackup, backups_among, describe_ba
 from ..backups.stores import Folder, Store, open_store
 from ..history.backup_manifest import NAME, Blocks, Manifest, Member
 from ..history.backup_targets import STDOUT, Target, open_target
+from ..history.cluster_log import choose_replica
 from ..history.digest_worker import ReplayStuck, digest_log
 from ..history.fold import check_index
 from ..history.log_reader import History, open_history
@@ -81,7 +82,8 @@ def backup(
     Parameters
     ----------
     directory
-        The replica's data directory. Nothing is written to it, except backup.json with --every.
+        The data directory of a replica, or of `leftfold up`. Nothing is written to it, except
+        backup.json with --every.
     target
         A new or empty directory, a file that ends in .tar, or - for a tar on stdout. For a series
         of backups: a directory, or s3://BUCKET/PREFIX.
@@ -112,6 +114,7 @@ def backup(
         die_with_parent(end_with)
     elif not encrypt_to:  # A replica passes its own keys to its sidecar.
         encrypt_to = tuple(configured_backup_keys())
+    directory = choose_replica(directory)
     recipients = parse_recipients(encrypt_to)
     if (every, keep, max_age) != (None, None, None) or "://" in target:
         if from_:

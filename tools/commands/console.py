@@ -16,6 +16,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import IDENTITY_NAME
 from ...shm import die_with_parent
 from ..console.server import ConsoleServer
+from ..history.cluster_log import choose_replica
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import sigterm_as_interrupt
@@ -39,7 +40,8 @@ def console(
     Parameters
     ----------
     directory
-        The data directory of a running or stopped replica; nothing is written to it.
+        The data directory of a running or stopped replica, or of `leftfold up`; nothing is written
+        to it.
     port
         The port to listen on, at 127.0.0.1; 0 picks a free one. Default: 7780 if it is free.
     app
@@ -54,6 +56,7 @@ def console(
         die_with_parent(end_with)
         while not (directory / IDENTITY_NAME).exists():  # The parent has just started the replica.
             time.sleep(POLL_S)
+    directory = choose_replica(directory)
     with (
         suppress(KeyboardInterrupt),
         sigterm_as_interrupt(),

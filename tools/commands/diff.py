@@ -22,6 +22,7 @@ from rich.table import Table
 
 from ...actors.protocol.plain_text import json_for_terminals
 from ...runtime.errors import OperatorError
+from ..history.cluster_log import choose_replica
 from ..history.comparison import Side, decode, pairs
 from ..history.decoding import Line
 from ..history.fold import check_index
@@ -59,7 +60,7 @@ def diff(
     Parameters
     ----------
     directory
-        A replica's data directory; nothing is written to it.
+        The data directory of a replica, or of `leftfold up`; nothing is written to it.
     other
         Another replica's data directory, from the same cluster or a different one.
     from_
@@ -103,8 +104,8 @@ def _sides(
     path_a: Path | None,
     path_b: Path | None,
 ) -> tuple[Side, Side]:
-    left = open_history(directory)
-    right = left if other is None else open_history(other)
+    left = open_history(choose_replica(directory))
+    right = left if other is None else open_history(choose_replica(other))
     for path in (path_a, path_b):
         if path is not None and not path.is_dir():
             raise OperatorError(f"{path} is not a directory with the sources of an app.")

@@ -22,6 +22,7 @@ from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.system_requests import REQUESTS
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds
+from ..history.cluster_log import choose_replica
 from ..history.decoding import KINDS, Line, decoders_of, lines_of
 from ..history.log_position import parse_position
 from ..history.log_reader import open_history
@@ -44,7 +45,7 @@ def log(
     Parameters
     ----------
     directory
-        The replica's data directory.
+        The data directory of a replica, or of `leftfold up`.
     from_
         The first position to print: INDEX or INDEX.ORDINAL.
     to
@@ -56,6 +57,7 @@ def log(
         Decode all commands with this app, as module:attribute. Default: the build that was active
         at each entry.
     """
+    directory = choose_replica(directory)
     history = open_history(directory)
     decoders = decoders_of(history, app)
     type_filter = TypeFilter(type)

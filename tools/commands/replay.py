@@ -22,6 +22,7 @@ from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
+from ..history.cluster_log import open_for_replay
 from ..history.condition import Condition
 from ..history.decoding import Line, lines_of
 from ..history.fold import (
@@ -30,10 +31,9 @@ from ..history.fold import (
     check_index,
     entries_between,
     fold,
-    restart_in_environment_of,
 )
 from ..history.log_position import parse_position
-from ..history.log_reader import History, open_history
+from ..history.log_reader import History
 from ..history.moment import time_text
 from ..history.outputs import arguments, command_text, value_text
 from ..history.search import find_broken, find_first
@@ -78,7 +78,7 @@ def replay(
     Parameters
     ----------
     directory
-        The replica's data directory; nothing is written to it.
+        The data directory of a replica, or of `leftfold up`; nothing is written to it.
     to
         The last command to apply: INDEX or INDEX.ORDINAL. Default: the end of the log.
     until
@@ -104,8 +104,7 @@ def replay(
     json
         Print the whole state as one JSON object.
     """
-    history = open_history(directory)
-    restart_in_environment_of(history.identity)
+    history = open_for_replay(directory)
     # What the app prints must not get into the JSON.
     Replay.shows_logs = logs
     with redirect_stdout(sys.stderr if json and not pdb else sys.stdout):

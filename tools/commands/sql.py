@@ -16,6 +16,7 @@ from rich.text import Text
 
 from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
+from ..history.cluster_log import choose_replica
 from ..history.moment import time_text
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..replicas.temporary_directory import sibling_file
@@ -61,7 +62,7 @@ def sql(
     statement
         One SELECT in DuckDB's dialect. Without it, the tables and their columns are listed.
     directory
-        The replica's data directory.
+        The data directory of a replica, or of `leftfold up`.
     at
         Query the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or '2026-12-23
         14:00'. Default: the end of the log.
@@ -87,6 +88,7 @@ def sql(
     if json and format not in (None, "json"):
         raise OperatorError(f"--json contradicts --format {format}: omit one of them.")
     chosen = "json" if json else format or (FORMATS.get(output.suffix.lower()) if output else None)
+    directory = choose_replica(directory)
     limits = SqlLimits(timeout_s, memory_mib * MIB)
     if chosen is None or chosen == "table":
         if output is not None:

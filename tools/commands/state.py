@@ -26,10 +26,10 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.replica.identity import load_identity
 from ..history.builds import builds_of
+from ..history.cluster_log import open_for_replay
 from ..history.decoding import Line
-from ..history.fold import check_index, fold, restart_in_environment_of
+from ..history.fold import check_index, fold
 from ..history.log_position import parse_position
-from ..history.log_reader import open_history
 from ..history.refused_builds import leave_out_refused
 from ..replicas.admin_client import Address, AdminClient, address_of
 from ..replicas.find_leader import candidates, find_leader, running_directory
@@ -124,8 +124,7 @@ def parse_key(actor: ActorType, text: str) -> Key:
 
 
 def _replay(directory: Path, actor: str, key: str, at: str | None, app: str | None) -> Line:
-    history = open_history(directory)
-    restart_in_environment_of(history.identity)
+    history = open_for_replay(directory)
     builds = builds_of(history, app)
     index, ordinal = parse_position(at) if at else (history.last, None)
     check_index(history, index)

@@ -20,10 +20,10 @@ from ...actors.protocol.rules import NEWEST
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
+from ..history.cluster_log import replica_in
 from ..history.log_reader import open_history
 from ..history.replay_check import ReplayCheck, Span
 from ..history.upgrade_check import UpgradeCheck, check_upgrade
-from ..replicas import local_cluster
 from ..replicas.admin_client import Address
 from ..replicas.find_leader import addresses_in, ask, default_directory, find_leader, statuses
 from ..terminal.console import stdout_console
@@ -78,7 +78,7 @@ def upgrade(
         raise OperatorError("Give one of --back, --now and --check.")
     path = directory or default_directory()
     if check is not None:
-        replica = _replica_in(path)
+        replica = replica_in(path)
         history = open_history(replica)
         if replica != directory and not json:
             print(f"leftfold: checking against the log in {replica}.", file=sys.stderr)
@@ -100,18 +100,6 @@ def upgrade(
     else:
         _print(report)
     return 0
-
-
-def _replica_in(directory: Path) -> Path:
-    """The directory itself if it is a replica's, or that of the cluster's leader or first replica."""
-    if not (directory / local_cluster.CLUSTER_NAME).exists():
-        return directory
-    layout = local_cluster.Layout.load(directory)
-    leader = local_cluster.leader_of(layout)
-    replicas = sorted(layout.replicas.values(), key=lambda replica: replica.id != leader)
-    return next(
-        (replica.directory for replica in replicas if replica.directory.exists()), directory
-    )
 
 
 # The active build

@@ -13,6 +13,7 @@ decoding.py          commands as plain values        outputs.py   replies and ev
 steps.py             what each position of an entry ran, however it arrived, and how that ended
 later_work.py        the effects and timers that each position started or cancelled
 batches.py           the steps and events of many entries in columns
+cluster_log.py       which replica's log to read in the directory of a local cluster
 condition.py         the expression of `replay --until`
 value_names.py       the types that it can name
 search.py            the first command after which it holds
