@@ -25,6 +25,7 @@ from ...runtime.protocol.slots import EntryHeader, slots_of
 from ..history.checked_replay import CONSEQUENCE
 from ..history.comparison import Side
 from ..history.decoding import Line, decoders_of, lines_of
+from ..history.log_position import POSITION, parse_position
 from ..history.log_reader import History, open_history
 from ..history.outputs import command_text, output_text
 from ..metrics.hops import Trails, by_duration, hops_of, read_trails, waterfall
@@ -54,8 +55,8 @@ def trace(
         A replica's data directory, or a directory that contains those of a whole cluster. The
         replicas may be running.
     session
-        The session's id, 32 hex digits, as `leftfold log` shows it. Without it, a typical recent
-        command and the slowest one are traced.
+        The session's id, 32 hex digits, as `leftfold log` shows it; or the command's position,
+        INDEX.ORDINAL. Without it, a typical recent command and the slowest one are traced.
     request
         The request's number within the session.
     app
@@ -68,15 +69,19 @@ def trace(
     if session is None:
         _show_recent(directory, trails, as_json=json)
         return
-    if request is None:
-        raise OperatorError("Give the number of the request after the session, or omit both.")
-    if not SESSION.fullmatch(session):
+    if request is None and not POSITION.fullmatch(session):
+        raise OperatorError(
+            "Give the number of the request after the session, or a position such as 1042.3."
+        )
+    if request is not None and not SESSION.fullmatch(session):
         raise OperatorError(
             f"{session!r} is not a session: give its id of 32 hex digits, as `leftfold log` shows "
             "it."
         )
     leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0), default=None)
     history = open_history(directories[0] if leader is None else leader.directory)
+    if request is None:
+        session, request = _request_at(history, session)
     report = describe_command(history, bytes.fromhex(session), request, app)
     if report["difference"]:
         print(f"leftfold: {report['difference']} {CONSEQUENCE}", file=sys.stderr)
@@ -90,6 +95,23 @@ def trace(
         stdout_console().print(_table(report))
         if hops:
             stdout_console().print("", waterfall(hops))
+
+
+def _request_at(history: History, position: str) -> tuple[str, int]:
+    """The session and number of the command at a position, or of an entry's first command."""
+    index, ordinal = parse_position(position)
+    if not history.first <= index <= history.last:
+        raise OperatorError(
+            f"Entry {index} is not in the log, which goes from {history.first} to {history.last}."
+        )
+    ((entry, body),) = history.entries(index, index)
+    for line in lines_of(entry, body, None):
+        if line["kind"] == "command" and ordinal in (None, line["ordinal"]):
+            return line["session"], line["request"]
+    raise OperatorError(
+        f"There is no client's command at {position}. For a timer, `leftfold replay "
+        f"{history.directory} --to {index}.{ordinal or 0}` shows what ran."
+    )
 
 
 def _replicas_in(directory: Path) -> list[Path]:

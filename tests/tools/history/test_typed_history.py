@@ -119,3 +119,16 @@ def test_the_log_explains_a_type_that_it_never_holds(directory, name, kind, rows
 
 def test_a_command_outside_the_range_needs_no_explanation(directory):
     assert run("log", directory, "--type", "Rental.open", "--from", 4).stderr == ""
+
+
+@pytest.mark.parametrize(("position", "number"), [("3.1", 2), ("3", 1)])
+def test_trace_takes_a_position(directory, position, number):
+    assert json.loads(run("trace", directory, position, "--json").stdout)["request"] == number
+
+
+@pytest.mark.parametrize(
+    ("position", "reason"),
+    [("6.0", "For a timer"), ("3.9", "no client's command"), ("99.0", "goes from 1 to 8")],
+)
+def test_trace_refuses_a_position_without_a_command(directory, position, reason):
+    assert reason in run("trace", directory, position, code=1).stderr
