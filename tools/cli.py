@@ -135,19 +135,32 @@ def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentColl
         from .replicas.run_settings import fill_in_local_replica
 
         fill_in_local_replica(arguments)
-    elif commands in (("deploy",), ("export",), ("import",), ("types",), ("work",)):
+    elif commands and commands[0] in ("deploy", "export", "import", "schema", "types", "work"):
         _fill_in_app(arguments)
 
 
-def _fill_in_app(arguments: ArgumentCollection) -> None:
-    """Default to the app of `[run]`. This is not in run_settings.py, which needs Linux."""
+def _configured_app() -> Token | None:
+    """The app of `[run]`. This is not in run_settings.py, which needs Linux."""
     from ..runtime.replica.settings_file import SettingsFile
 
-    (argument,) = (each for each in arguments if each.field_info.name == "app")
-    if not argument.tokens:
-        file = SettingsFile.find()
-        if isinstance(app := file.table("run").get("app"), str):
-            argument.append(Token(value=app, source=file.place("run", "app")))
+    file = SettingsFile.find()
+    app = file.table("run").get("app")
+    return Token(value=app, source=file.place("run", "app")) if isinstance(app, str) else None
+
+
+def _fill_in_app(arguments: ArgumentCollection) -> None:
+    for argument in arguments:
+        if argument.field_info.name == "app" and not argument.tokens and (app := _configured_app()):
+            argument.append(app)
+
+
+def _with_checked_app(arguments: list[str]) -> list[str]:
+    """Give a bare `upgrade --check` the configured app, since the parser requires a value."""
+    if arguments[:1] == ["upgrade"] and "--check" in arguments:
+        at = arguments.index("--check") + 1
+        if (at == len(arguments) or arguments[at].startswith("-")) and (app := _configured_app()):
+            return [*arguments[:at], app.value, *arguments[at:]]
+    return arguments
 
 
 cli = App(
@@ -215,7 +228,8 @@ def _dispatch(arguments: Sequence[str]) -> int:
     if arguments and arguments[0] in dict(COMMANDS) and not _runs_here(arguments[0]):
         return _report_error(_linux_message(arguments[0]), EXIT_OPERATOR)
     try:
-        outcome = cli(respell(cli, arguments), exit_on_error=False, print_error=False)
+        tokens = _with_checked_app(respell(cli, arguments))
+        outcome = cli(tokens, exit_on_error=False, print_error=False)
     except CycloptsError as error:
         return _report_error(_usage_message(error), EXIT_USAGE)
     except OperatorError as error:

@@ -44,7 +44,7 @@ def freeze(
     Parameters
     ----------
     app
-        The app as module:attribute.
+        The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     file
         The schema file to write.
     accept
@@ -90,7 +90,7 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     Parameters
     ----------
     app
-        The app as module:attribute.
+        The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     file
         The file that `leftfold schema freeze` wrote.
     json
@@ -120,7 +120,7 @@ def show(app: str, /, *, json: bool = False) -> None:
     Parameters
     ----------
     app
-        The app as module:attribute.
+        The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     json
         Print the schema as JSON, as `freeze` writes it.
     """

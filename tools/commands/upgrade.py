@@ -67,8 +67,9 @@ def upgrade(
         Undo --back: activate the build that all voters were started with.
     check
         Replay the last commands of the log with this app, as module:attribute in the current
-        directory, and show which replies, events, effects, timers and states would differ. Run it under a new Python, or
-        with new libraries, to check those too. Nothing is changed.
+        directory, and show which replies, events, effects, timers and states would differ. Run it
+        under a new Python, or with new libraries, to check those too. Nothing is changed. Without
+        a value, it checks `app` under `[run]` in leftfold.toml.
     last
         With --check: how many recent commands to replay.
     json
