@@ -9,7 +9,9 @@ from typing import Any
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import address_text
 from .sidecar import OnEvent, Sidecar
-from .web_sidecar import RESTART_S, certified_address, gateway_environment
+from .web_sidecar import RESTART_S, certified_address, gateway_environment, with_port_settings
+
+PORT_SETTINGS = {"--port": "`port` under [fix]"}
 
 
 def fix_sidecar(app: str, connect: str, directory: Path, report: OnEvent, *options: str) -> Sidecar:
@@ -27,7 +29,8 @@ def fix_sidecar(app: str, connect: str, directory: Path, report: OnEvent, *optio
             report("warning", {"sentence": f"The FIX acceptor {fields['reason']}. Restarting it."})
         elif event != "stopped":
             level = "warning" if event in ("warning", "output") else "notice"
-            report(level, {"sentence": f"FIX: {fields.get('sentence') or fields.get('line')}"})
+            line = with_port_settings(fields.get("line", ""), PORT_SETTINGS)
+            report(level, {"sentence": f"FIX: {fields.get('sentence') or line}"})
 
     sidecar = Sidecar(arguments, translate, restart_s=RESTART_S)
     return sidecar

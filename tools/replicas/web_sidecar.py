@@ -14,6 +14,14 @@ from ...runtime.replica.settings_file import SettingsFile
 from .sidecar import OnEvent, Sidecar
 
 RESTART_S = 0.5
+PORT_SETTINGS = {"--port": "--web, or with `port` under [web]", "--http": "`http` under [web]"}
+
+
+def with_port_settings(line: str, settings: dict[str, str]) -> str:
+    """A server that cannot listen suggests its own option. Suggest its parent's setting instead."""
+    for option, setting in settings.items():
+        line = line.replace(f"port with {option}.", f"port with {setting} in the config file.")
+    return line
 
 
 def has_web_section() -> bool:
@@ -48,7 +56,8 @@ def web_sidecar(
         elif event == "notice":
             report("notice", {"sentence": fields["sentence"]})
         elif event == "output":
-            report("warning", {"sentence": f"The web server: {fields['line']}"})
+            line = with_port_settings(fields["line"], PORT_SETTINGS)
+            report("warning", {"sentence": f"The web server: {line}"})
         elif event == "exited":
             report("warning", {"sentence": f"The web server {fields['reason']}. Restarting it."})
 

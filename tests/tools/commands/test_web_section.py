@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import urllib.request
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from paths import APPS
+from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.tools.commands.web import DEFAULT_WEB_PORT
@@ -78,3 +80,32 @@ def test_the_web_section_starts_and_configures_a_web_server(command: list[str], 
             process.wait(DEADLINE_S)
         finally:
             process.kill()
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("app", "setting", "remedy"),
+    [
+        ("whispers", "[web]\nport", "--web, or with `port` under [web]"),
+        ("whispers", "[web]\nport = 0\nhttp", "`http` under [web]"),
+        ("fix_desk", "[fix]\nport", "`port` under [fix]"),
+    ],
+    ids=["web", "http", "fix"],
+)
+def test_a_taken_port_names_the_setting_that_changes_it(app, setting, remedy, tmp_path: Path):
+    (tmp_path / f"{app}.py").write_text((APPS / f"{app}.py").read_text())
+    log = tmp_path / "log"
+    with (
+        socket.create_server(("127.0.0.1", 0)) as taken,
+        log.open("wb") as output,
+        open(os.devnull) as nothing,
+    ):
+        (tmp_path / "leftfold.toml").write_text(f"{setting} = {taken.getsockname()[1]}")
+        process = start(["run", f"{app}:app", "--port=0"], (nothing, output, output), tmp_path)
+        try:
+            wait_until(lambda: "Cannot listen" in log.read_text(), "the server fails")
+        finally:
+            process.send_signal(signal.SIGTERM)
+            process.wait(DEADLINE_S)
+
+    assert f"Choose another port with {remedy} in the config file." in log.read_text()
