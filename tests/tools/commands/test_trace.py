@@ -17,6 +17,7 @@ from leftfold.runtime.metrics.hop_times import Row
 from leftfold.runtime.replica.config import MIB
 from leftfold.shm import Counters, Schema
 from leftfold.tools.benchmarks.cluster import running as three_replicas
+from leftfold.tools.benchmarks.replica import Ledger
 from leftfold.tools.cli import call
 from leftfold.tools.history.decoding import lines_of
 from leftfold.tools.history.log_reader import open_history
@@ -125,7 +126,7 @@ def test_a_command_is_followed_through_a_cluster(tmp_path, capsys):
         assert "send a command first" in " ".join(capsys.readouterr().err.split())
         with BlockingClient.connect(cluster.layout.addresses) as client:
             for _ in range(150):  # From the hundredth on, followers apply several at a time.
-                client.ask("book", Deposit("a", 1))
+                client.ask("book", Ledger.deposit("a", 1))
             last = cluster.counter(cluster.leader(), "commit_index")
             wait_until(
                 lambda: all(cluster.counter(id, "applied_index") >= last for id in (1, 2, 3)),
