@@ -55,8 +55,10 @@ def _names(module: str) -> Iterator[tuple[str, dict[str, Any]]]:
             entry["is_enum"] = True
         if inspect.isclass(value):
             members = [member for member in dir(value) if not member.startswith("_")]
+            # Once an app has run, `dir` also lists dataclass fields that have no default.
             entry["members"] = {
-                member_name: _parameters(getattr(value, member_name)) for member_name in members
+                member_name: _parameters(getattr(value, member_name, None))
+                for member_name in members
             }
         yield name, entry
 
