@@ -8,6 +8,7 @@ classes and recursive aliases are refused here, since msgspec would fail on them
 field.
 """
 
+import builtins
 import re
 import sys
 import typing
@@ -159,9 +160,18 @@ def _evaluated(owner: type, name: str, written: Any) -> Any:
     members = {known: value for known, value in vars(owner).items() if known not in hiding}
     members |= type_parameters(owner)
     hint = evaluated(written, module, members)
+    if _mistakes_for_builtin(hint, owner.__name__):
+        raise NameError(f"name {owner.__name__!r} is not defined")
     if hiding and hint != written and not hiding.isdisjoint(re.findall(r"\w+", str(written))):
         owner.__annotations__ = {**own_annotations(owner), name: hint}
     return hint
+
+
+def _mistakes_for_builtin(hint: Any, name: str) -> bool:
+    """Until a class such as `Warning` is defined, its own name means the built-in exception."""
+    if isinstance(hint, type) and hint is vars(builtins).get(name):
+        return issubclass(hint, BaseException)
+    return any(_mistakes_for_builtin(part, name) for part in get_args(hint))
 
 
 def _rewrite(

@@ -123,3 +123,22 @@ def test_the_keys_of_a_typed_dict_are_described_in_their_declared_order():
         height: int
 
     assert [field.name for field in expanded(type_info(Box)).fields] == ["width", "height"]
+
+
+@state
+class Warning:
+    causes: tuple["Warning", ...] = ()
+
+
+def test_a_class_with_a_built_in_name_holds_itself():
+    class Alarm(Actor[str]):
+        last: Warning = Warning()
+
+        @command
+        def escalate(self) -> Warning:
+            self.last = Warning((self.last,))
+            return self.last
+
+    fold = Folded(App(actors=[Alarm]))
+    assert fold.at(Alarm, "a").escalate() == Warning((Warning(),))
+    fold.check_replay()
