@@ -10,7 +10,7 @@ import pytest
 from generated_apps import pasted
 from generated_apps.cases import ENDINGS, FIELD_CHANGES
 from generated_apps.drawing import ACTOR_KEYS, FIELD, KINDS, SIZES, TypeDrawer, draw_case
-from generated_apps.field_types import FLAVORS
+from generated_apps.field_types import FLAVORS, Itself
 from generated_apps.findings import Wrong
 from generated_apps.formats import Format
 from generated_apps.interruptions import INTERRUPTIONS
@@ -49,6 +49,7 @@ def test_every_supported_type_is_drawn():
     types = [type_ for actor in actors for field in actor.fields for type_ in field.type.walk()]
     assert {type_.kind for type_ in types} == {row.name for row in FIELD_TYPES} == KINDS.keys()
     assert {type_.flavor for type_ in types if type_.kind == "class"} == FLAVORS.keys()
+    assert Itself in map(type, types)
     keys = {row.name for row in FIELD_TYPES if row.can_be_actor_key}
     assert {actor.key.kind for actor in actors} == keys == set(ACTOR_KEYS)
     assert {actor.declared_key.kind for actor in actors} - keys == {"tuple", "NamedTuple", "enum"}
@@ -73,6 +74,7 @@ def test_every_entry_of_the_tables_is_drawn():
     assert {call.source for call in calls} == SOURCES.keys()
     assert {call.route for call in calls} == ROUTES.keys()
     assert {call.ending for call in calls} == ENDINGS.keys()
+    assert any(actor.has_audience for case in cases() for actor in case.actors)
     assert {change for field in fields for change in field.changes} == FIELD_CHANGES.keys()
     assert {name for case in cases() for name in case.readers} == READERS.keys()
     steps = {step for case in cases() for step in case.steps if isinstance(step, str)}

@@ -37,7 +37,7 @@ from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejec
 from leftfold import Index as CompoundIndex
 from leftfold import Cancelled, PermanentError, Unbounded, effect_cancelled, migration
 from leftfold import actor as actor_class
-from leftfold import command, effect, event, handler, index, invariant, message, on_result
+from leftfold import audience, command, effect, event, handler, index, invariant, message, on_result
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
 
 FAR = "far%d"
@@ -201,6 +201,8 @@ class _Actor:
         self.members.append(
             _function("@invariant", "holds", ["self"], "bool", "return self.is_sound")
         )
+        if actor.has_audience:
+            self._member("@audience", "who_may_see", [], "list[str]", f"return [{CONFIDANT!r}]")
         version = self._upcaster()
         if actor.is_plain:
             was = self.former.name * (self.former.name != actor.name)
@@ -295,7 +297,7 @@ class _Actor:
         else:
             stored = f"Table({value})" if field.type.kind == "Table" else value
             store = f"self.{field.name} = {stored}"
-        to = f", to=[{CONFIDANT!r}]" * field.is_private
+        to = f", to=[{CONFIDANT!r}]" * (field.is_private and not self.actor.has_audience)
         return f"{store}\ncontext.emit({field.event}({value}){to})\nfinish(self, {value}, {ending}, {refusal_type(field).name})"
 
     def _route(self, field, former, name):

@@ -88,6 +88,11 @@ class ActorType:
     def declared_key(self):
         return self.text_key or self.key
 
+    @property
+    def has_audience(self):
+        """Whether an `@audience` method makes its events private, in place of `to=`."""
+        return all(field.is_private for field in self.fields)
+
     def python_key(self, key):
         """A key as the app's own code has it."""
         return key if self.text_key is None else key_of_text(self.text_key, key)

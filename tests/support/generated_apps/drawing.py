@@ -14,8 +14,10 @@ from .field_types import (
     Class,
     Enumeration,
     Items,
+    Itself,
     Mapping,
     NamedTuple,
+    NoItems,
     Scalar,
     Tuple,
     TypedDict,
@@ -68,7 +70,17 @@ class TypeDrawer:
         flavor, scope = "frozen" if place == MEMBER else self.rng.choice(list(FLAVORS)), []
         types = [self.draw(place, depth) for _ in range(self.rng.randint(fields_min, 3))]
         fields = tuple((self.names.of_member(scope), type_) for type_ in types)
-        return Class(self.names.of_class(), fields, flavor)
+        record = Class(self.names.of_class(), fields, flavor)
+        is_tree = place != MEMBER and self.rng.random() < 0.25
+        return self.tree(record, self.names.of_member(scope)) if is_tree else record
+
+    def tree(self, record, name):
+        """The record with one more field, which holds up to two levels of its own class."""
+        branches = NoItems(self.rng.choice(["list", "sequence", "deque"]), NONE)
+        for _ in range(2):
+            inner = Itself(record.name, (*record.fields, (name, branches)), record.flavor)
+            branches = Items(branches.kind, inner)
+        return evolve(record, fields=(*record.fields, (name, branches)))
 
     def structure(self, cls, place, depth):
         scope, types = [], [self.draw(place, depth) for _ in range(self.rng.randint(1, 3))]

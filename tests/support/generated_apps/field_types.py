@@ -429,6 +429,23 @@ class Class(Type):
 
 
 @frozen
+class Itself(Class):
+    """A class where it occurs in its own fields. The model unrolls it down to `NoItems`."""
+
+    def annotation(self):
+        return repr(self.name)
+
+    def definition(self):
+        return ""
+
+
+@frozen
+class NoItems(Items):
+    def draw(self, rng):
+        return self.plainest()
+
+
+@frozen
 class NamedTuple(Class):
     """An array everywhere but in SQL, where it is like a class."""
 
