@@ -6,11 +6,13 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+SHARED_NAMES = {"app", "bank", "upgraded_shop_app"}
+
 
 @contextmanager
 def imports_undone() -> Iterator[None]:
     """Forget every module that was imported within the block."""
-    for name in {"bank", "app"} & sys.modules.keys():  # These belong to another test.
+    for name in SHARED_NAMES & sys.modules.keys():  # These belong to another test.
         del sys.modules[name]
     modules, path = dict(sys.modules), list(sys.path)
     writes, sys.dont_write_bytecode = sys.dont_write_bytecode, True
