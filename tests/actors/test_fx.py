@@ -208,14 +208,18 @@ def test_the_invariants_hold_in_histories_that_trade():
     def notices_full_credit() -> None:
         at_the_limit.extend(each.used() for each in Credit.all() if each.limit - each.used() < 2)
 
-    simulate(
-        app,
-        histories=rounds(100) + 60,
-        strategies=strategies,
-        keys=keys,
-        invariants=[notices_full_credit],
-        determinism=False,
-    )
+    for seed in range(10):  # Few histories use up a credit limit.
+        simulate(
+            app,
+            seed=seed,
+            histories=rounds(100) + 60,
+            strategies=strategies,
+            keys=keys,
+            invariants=[notices_full_credit],
+            determinism=False,
+        )
+        if any(at_the_limit):
+            break
 
     assert any(at_the_limit)
 
