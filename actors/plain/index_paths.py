@@ -4,7 +4,7 @@ An index serves equality on its first fields, and then a range or an order on th
 hold actors that do not meet the conditions, unless it `is_exact`.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Any, NamedTuple
 
@@ -154,6 +154,19 @@ def path_of(
         break
     is_exact = len(used) == len(conditions) and all(_is_exact(*pair) for pair in used)
     return Path(actor, declared, index, ranges, fixed_count, bool(used), is_exact)
+
+
+def exact_prefix(declared: DeclaredIndex, values: Iterable[Any]) -> bytes | None:
+    """How the entries with these first values begin; None if that takes a `Path`."""
+    prefix = b""
+    for field, value in zip(declared.fields, values, strict=False):
+        if type(comparable(value)) is not field.kind:
+            return None
+        try:
+            prefix += field.encode(value)
+        except TypeError:
+            return None
+    return prefix
 
 
 def _points(field: IndexedField, values: Sequence[Any]) -> list[tuple[bytes, bytes]]:

@@ -18,7 +18,7 @@ from ..schema.routes import ActorType
 from ..schema.text_keys import text_of_key
 from ..transaction.shapes import field_names
 from .criteria import IN, OPERATORS, Condition, Cursor, Order, check_has_order, comparable
-from .index_paths import Exhausted, Path, path_of
+from .index_paths import Exhausted, Path, exact_prefix, path_of
 from .indexes import END
 
 SCAN_MAX = 100_000
@@ -175,7 +175,8 @@ class Lookup:
     def _keys_without_plan(
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None
     ) -> list[bytes] | None:
-        """The most common lookups are one read of an index: of a value, or from either end."""
+        """The most common lookups are one read of an index: of a value, or from either end of
+        the entries whose first fields are given."""
         if limit is None:
             limit = (min(COUNT_MAX, self.scan_max)) + 1
         elif type(limit) is not int or not 0 < limit <= self.scan_max:
@@ -187,11 +188,15 @@ class Lookup:
             if not keys and (domain := self.actor.domains.get(name)):
                 domain.check(value)
             return keys
-        if type(order_by) is str and not filters:
-            name = order_by.removeprefix("-")
+        if type(order_by) is str and (last := order_by.removeprefix("-")) != "key":
+            name = ", ".join(names := (*filters, last))
             declared = self.actor.indexes.get(name)
-            if declared and declared.is_ordered and len(declared.names) == 1 and name != "key":
-                return self.indexes[name].keys(b"", END, name != order_by, limit)
+            if declared and declared.is_ordered and declared.names == names:
+                start = exact_prefix(declared, filters.values())
+                if start is not None:  # If there are none, the plan checks the values.
+                    return (
+                        self.indexes[name].keys(start, start + END, last != order_by, limit) or None
+                    )
         return None
 
     def _planned(self, search: Search) -> list[Any]:

@@ -91,9 +91,19 @@ def draw_order(rng):
     return fields, terms, ", ".join(f"{field} {'desc' * bool(sign)}" for sign, field in columns)
 
 
+def draw_one_read(rng):
+    """Conditions on an index's first fields, and the order of its last."""
+    *first, last = rng.choice(INDEXES).fields
+    conditions = {field: rng.choice(VALUES[field]) for field in first}
+    where = " and ".join(["1", *(f"{field} is ?" for field in first)])
+    sign, direction = rng.choice([("", "asc"), ("-", "desc")])
+    order = [last], [sign + last], f"{last} {direction}, key {direction}"
+    return (conditions, where, [*map(stored, conditions.values())]), order
+
+
 def check_lookup(rng):
-    conditions, where, parameters = draw_conditions(rng)
-    fields, terms, order = draw_order(rng)
+    drawn = draw_one_read(rng) if rng.random() < 0.2 else (draw_conditions(rng), draw_order(rng))
+    (conditions, where, parameters), (fields, terms, order) = drawn
     with closing(sqlite3.connect(":memory:")) as database:
         database.execute(f"create table bets (key, {', '.join(VALUES)})")
         rows = [[bet.key, *(stored(getattr(bet, name)) for name in VALUES)] for bet in Bet.all()]
