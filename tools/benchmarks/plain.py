@@ -19,6 +19,7 @@ from rich.table import Table
 
 from ...actors import Actor, App, Index, command, query
 from ...actors.protocol.slot_layout import EntryKind, pack_command, padded
+from ...actors.schema.routes import NO_KEY
 from ...actors.testing import SESSION, Folded
 from .load import bank_app as classic
 from .load import plain_bank_app as plain
@@ -131,12 +132,14 @@ def measure_large(actors: int, commands: int, rng: Random) -> dict[str, float]:
 
 
 def time_queries(driver: Driver, queries: dict[str, list[Any]]) -> dict[str, float]:
-    """The mean time of each list's queries, including that of `Folded`."""
-    results: dict[str, float] = {}
+    """The mean time of each list's queries, from the request's bytes to the answer's."""
+    fold, results = driver.fold, dict[str, float]()
     for name, messages in queries.items():
+        fold.query(messages[0])  # It raises if such a query fails.
+        slots = [fold.slot(NO_KEY, message) for message in messages]
         started_ns = time.thread_time_ns()
-        for message in messages:
-            driver.fold.query(message)
+        for slot in slots:
+            fold.machine.query(slot, fold.machine.state.index)
         results[name] = (time.thread_time_ns() - started_ns) / len(messages)
     return results
 
