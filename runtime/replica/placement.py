@@ -11,9 +11,9 @@ There are three profiles:
                 machines with many cores.
 
 The processes handle a single command one after another, so a second core does not make it faster,
-and waking a sleeping core takes longer than processing the command (docs/benchmarks.md). Under load
-the processes work in parallel and need the cores. `Placement` reads the replica's metrics, and
-tells the two cases apart by the size of the batches.
+and waking a sleeping core takes longer than processing the command. Under load the processes work
+in parallel and need the cores. `Placement` reads the replica's metrics, and tells the two cases
+apart by the size of the batches.
 
 A replica that listens only on loopback has its clients on the same cores, and a command costs its
 client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the
