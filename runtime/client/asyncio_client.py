@@ -108,9 +108,8 @@ class Client(ClusterClient):
         link = self._link
         if link is not None and link.transport is not None:
             if not self.keep and self.session.is_settled and not self._unresolved:
-                link.transport.write(frames.close_session(self.session.id))
+                link.write(frames.close_session(self.session.id))
             link.transport.close()
-            link.writable = False
         # Before the first await, which a cancelled task never gets past.
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
@@ -437,8 +436,8 @@ class Client(ClusterClient):
             if reason:
                 link.leave(failover.TryNext(reason, timed_out=True))
                 return
-            if ping and link.transport is not None and link.writable:
-                link.transport.write(frames.ping(0))
+            if ping and link.is_writable:
+                link.write(frames.ping(0))
             await asyncio.wait({link.lost}, timeout=check_s)
 
     def _received(self, connection: Connection, count: int) -> None:
@@ -491,10 +490,8 @@ class Client(ClusterClient):
             wake(woken, WAKE_CHUNK)
             self._begin_step()
             link = self._link
-            if link is not None and link.transport is not None and link.writable:
-                data = self.session.outgoing()
-                if data:
-                    link.transport.write(data)
+            if link is not None and link.is_writable and (data := self.session.outgoing()):
+                link.write(data)
             self._in_step = False
             if not woken:
                 break

@@ -20,16 +20,30 @@ class Connection(asyncio.BufferedProtocol):
         self.client = client
         self.link = Link()
         self.transport: asyncio.Transport | None = None
-        self.writable = True
+        self._is_paused = False
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.greeted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.departure: Departure | None = None
         """Why the connection ends; the first cause takes precedence."""
 
+    @property
+    def is_writable(self) -> bool:
+        """Whether the connection is open, and its peer keeps up."""
+        return self._is_open and not self._is_paused
+
+    @property
+    def _is_open(self) -> bool:
+        return self.transport is not None and not self.transport.is_closing()
+
+    def write(self, data: bytes) -> None:
+        """Drop the data if the connection is closing: uvloop would raise."""
+        if self.transport is not None and self._is_open:
+            self.transport.write(data)
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # Other event loops, such as uvloop's, have transports that do not inherit from asyncio's.
         self.transport = cast(asyncio.Transport, transport)
-        self.transport.write(frames.greeting(self.client.session.cluster_id, self.client.token))
+        self.write(frames.greeting(self.client.session.cluster_id, self.client.token))
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self.link.buffer
@@ -44,10 +58,10 @@ class Connection(asyncio.BufferedProtocol):
         set_done(self.greeted)
 
     def pause_writing(self) -> None:
-        self.writable = False
+        self._is_paused = True
 
     def resume_writing(self) -> None:
-        self.writable = True
+        self._is_paused = False
         self.client._flush_soon()  # pyright: ignore[reportPrivateUsage]
 
     def leave(self, departure: Departure) -> None:
@@ -56,7 +70,6 @@ class Connection(asyncio.BufferedProtocol):
         self.close()
 
     def close(self) -> None:
-        self.writable = False
         if self.transport is not None:
             self.transport.abort()
 

@@ -179,7 +179,8 @@ class Connection(asyncio.BufferedProtocol):
             await self._until(lambda: conversation.has_hung_up or self._is_lost, LINGER_S)
             conversation.has_hung_up = True
             self._flush()
-            if conversation.member and self._transport.can_write_eof() and not self._is_lost:
+            is_open = not self._transport.is_closing()
+            if conversation.member and is_open and self._transport.can_write_eof():
                 with contextlib.suppress(OSError):
                     self._transport.write_eof()
                 await self._until(lambda: self._has_eof, LINGER_S)

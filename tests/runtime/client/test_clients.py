@@ -584,6 +584,20 @@ def test_under_uvloop_commands_and_events_survive_cut_connections(cells: Running
     assert proxy.cuts
 
 
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+def test_a_client_asks_and_closes_quietly_on_a_connection_that_was_just_lost(served, run) -> None:
+    async def main() -> None:
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
+        async with Client(served.host, served.port) as client:
+            client._link.transport.abort()
+            assert (await client.ask("bank", Deposit("alice", 1))).cents == 1
+            client._link.transport.abort()
+
+    errors = []
+    run(main())
+    assert not errors
+
+
 def test_a_subscription_from_now_on_begins_with_its_call(cells: RunningGateway) -> None:
     async def run() -> None:
         async with Client(cells.host, cells.port) as client:
