@@ -9,6 +9,7 @@ by address. They run as child processes (`leftfold run --json`), and die with th
 
 import contextlib
 import errno
+import itertools
 import json
 import os
 import random
@@ -158,24 +159,37 @@ class Layout:
 
 
 def free_ports(host: str, count: int) -> list[int]:
-    """Free ports below the ephemeral range, so that no outgoing connection takes them first.
+    """Free ports below the ephemeral range, so that no outgoing connection takes them first. For a
+    minute, no other call returns them.
 
     Raises OSError if the host is not an address of this machine.
     """
     ephemeral_min = int(EPHEMERAL_PORTS.read_text().split()[0])
-    ports = random.SystemRandom().sample(
-        range(PORT_MIN, max(ephemeral_min, PORT_MIN + count)), count
-    )
-    with contextlib.ExitStack() as sockets:
-        for port in ports:
-            probe = sockets.enter_context(socket.socket())
-            try:
-                probe.bind((host, port))
-            except OSError as error:
-                if error.errno != errno.EADDRINUSE:
-                    raise
-                return free_ports(host, count)
-    return ports
+    candidates = range(PORT_MIN, max(ephemeral_min, PORT_MIN + count))
+    ports: list[int] = []
+    start = random.SystemRandom().randrange(len(candidates))
+    for port in itertools.chain(candidates[start:], candidates[:start]):
+        if _reserve(host, port):
+            ports.append(port)
+        if len(ports) == count:
+            return ports
+    raise OSError(errno.EADDRINUSE, f"{host} has fewer than {count} free ports")
+
+
+def _reserve(host: str, port: int) -> bool:
+    """Leave a free port in TIME_WAIT. Only a server, which sets SO_REUSEADDR, can bind it then."""
+    with socket.socket() as listener:
+        try:
+            listener.bind((host, port))
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            return False
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.listen()
+        with socket.create_connection((host, port)):
+            listener.accept()[0].close()
+    return True
 
 
 def pids_of(replica: LocalReplica) -> list[int]:

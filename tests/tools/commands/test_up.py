@@ -305,6 +305,14 @@ def test_a_sole_replica_that_lost_its_directory_is_not_recreated(tmp_path: Path)
         assert running.process.wait(DEADLINE_S) == 1
 
 
+def test_a_chosen_port_is_reserved_until_a_server_takes_it() -> None:
+    (port,) = free_ports("127.0.0.3", 1)
+
+    with socket.socket() as probe, pytest.raises(OSError, match="in use"):
+        probe.bind(("127.0.0.3", port))
+    socket.create_server(("127.0.0.3", port)).close()
+
+
 def test_a_port_in_use_is_an_error_and_creates_nothing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
