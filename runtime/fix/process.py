@@ -16,7 +16,6 @@ from typing import Any
 
 from ...actors.app import App
 from ...actors.fix.session import FixHangUp, FixOutgoing
-from ...actors.limits import SECOND_NS
 from ...actors.message import Command, message_names
 from ...actors.post import EncodedCommand
 from ...actors.protocol.system_requests import NO_KEY, ReadIds
@@ -35,7 +34,7 @@ from ..client.service_client import Outage
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
 from ..web.certificate import Certificate
-from ..web.presence import REPORTS_PER_GRACE
+from ..web.presence import keep_reporting, reported_grace_ns
 from ..web.quotas import Bucket
 from .config import FixConfig
 from .connection import LINGER_S, Connection
@@ -75,7 +74,7 @@ class Acceptor:
         self._changed = asyncio.Event()
         """Set and replaced when there is a client, and when a connection has ended."""
         self._warnings = Bucket(20, 1)
-        self._grace_ns = round(config.grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
+        self._grace_ns = reported_grace_ns(config.grace_s)
 
     def warn(self, sentence: str) -> None:
         """Tell the operator, but not so often that members could fill the log."""
@@ -194,7 +193,9 @@ class Acceptor:
         outage.end()
         self._client, self._ids = client, ids.assigned
         self._announce_change()
-        reports = asyncio.create_task(self._report_presence(client))
+        reports = asyncio.create_task(
+            keep_reporting(lambda: self._report_presence(client), self.config.grace_s)
+        )
         try:
             while True:
                 try:
@@ -219,13 +220,11 @@ class Acceptor:
                 connection.write(event.message, event.time_ns)
 
     async def _report_presence(self, client: Client) -> None:
-        while True:
-            await asyncio.sleep(self.config.grace_s / REPORTS_PER_GRACE)
-            owners = [_owner(connection.id) for connection in self.by_member.values()]
-            for at in range(0, len(owners), OWNERS_PER_REPORT):
-                present = KeepPresent(b"".join(owners[at : at + OWNERS_PER_REPORT]), self._grace_ns)
-                with contextlib.suppress(ClientError):  # The wills then hang up on the members.
-                    await client.ask(NO_KEY, present)
+        owners = [_owner(connection.id) for connection in self.by_member.values()]
+        starts = range(0, len(owners), OWNERS_PER_REPORT)
+        parts = (b"".join(owners[at : at + OWNERS_PER_REPORT]) for at in starts)
+        with contextlib.suppress(ClientError):  # The wills then hang up on the members.
+            await client.ask_many([(NO_KEY, KeepPresent(part, self._grace_ns)) for part in parts])
 
     # Running
 

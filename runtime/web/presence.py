@@ -5,9 +5,10 @@ grace period and one and a third later, unless any web server has seen them agai
 """
 
 import asyncio
-import contextlib
 from collections import Counter
+from collections.abc import Callable, Collection, Coroutine
 from hashlib import blake2b
+from typing import Any
 
 from attrs import define, field
 
@@ -16,9 +17,29 @@ from ...actors.protocol.web_requests import OWNER_BYTES, KeepPresent
 from .cluster_calls import ClusterCalls
 
 REPORTS_PER_GRACE = 3
+REPORTS_IN_FLIGHT_MAX = 8 * REPORTS_PER_GRACE
 BATCH_S = 0.05
 """Users who connect within this time are reported together."""
 WRAPPER_BYTES = 128
+
+
+def reported_grace_ns(grace_s: float) -> int:
+    """The grace period from a report, which may precede the disconnect by a whole interval."""
+    return round(grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
+
+
+async def keep_reporting(report: Callable[[], Coroutine[Any, Any, None]], grace_s: float) -> None:
+    """Call `report` at intervals until cancelled, without waiting for the previous reply.
+
+    Log time passes while a slow disk or handler delays that reply, so waiting would make everyone
+    who is connected leave.
+    """
+    room = asyncio.Semaphore(REPORTS_IN_FLIGHT_MAX)
+    async with asyncio.TaskGroup() as reports:
+        while True:
+            await asyncio.sleep(grace_s / REPORTS_PER_GRACE)
+            await room.acquire()
+            reports.create_task(report()).add_done_callback(lambda _: room.release())
 
 
 def owner_of(caller: bytes, session: bytes) -> bytes:
@@ -51,8 +72,8 @@ class Presence:
 
     @property
     def grace_ns(self) -> int:
-        """The grace period from a report, which may precede the disconnect by a whole interval."""
-        return round(self.grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
+        """How long a report postpones a will."""
+        return reported_grace_ns(self.grace_s)
 
     def connect(self, owner: bytes) -> None:
         """A page has connected."""
@@ -74,25 +95,25 @@ class Presence:
             self._has_new.set()
         self.has_wills = has_wills
 
-    async def run(self) -> None:
-        """Report until cancelled."""
-        loop = asyncio.get_running_loop()
-        due_s = loop.time()
+    async def report_connected(self) -> None:
+        """Report all owners at intervals, until cancelled."""
+        await keep_reporting(lambda: self._report(self._connected), self.grace_s)
+
+    async def report_new(self) -> None:
+        """Report owners as they connect, until cancelled."""
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(due_s):
-                    await self._has_new.wait()
-                    await asyncio.sleep(BATCH_S)
+            await self._has_new.wait()
+            await asyncio.sleep(BATCH_S)
             owners, self._new = self._new, set[bytes]()
             self._has_new.clear()
-            if loop.time() >= due_s:
-                owners, due_s = self._connected, loop.time() + self.grace_s / REPORTS_PER_GRACE
-            if self.has_wills:
-                await self._report(b"".join(owners))
+            await self._report(owners)
 
-    async def _report(self, owners: bytes) -> None:
+    async def _report(self, owners: Collection[bytes]) -> None:
+        if not self.has_wills:
+            return
+        joined = b"".join(owners)
         step = (self.calls.frame_bytes_max - WRAPPER_BYTES) // OWNER_BYTES * OWNER_BYTES
-        parts = (owners[at : at + step] for at in range(0, len(owners), step))
+        parts = (joined[at : at + step] for at in range(0, len(joined), step))
         await asyncio.gather(
             *(self.calls.system_command(KeepPresent(part, self.grace_ns)) for part in parts)
         )

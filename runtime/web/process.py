@@ -386,7 +386,8 @@ class WebServer:
         """Serve until cancelled; `ready` is called with the host, the port and the second port, or 0.
         Raises OperatorError."""
         config = self.config
-        work = [self.link.run, self._follow_changes, self.presence.run, self._drop_silent]
+        work = [self.link.run, self._follow_changes, self._drop_silent]
+        work += [self.presence.report_connected, self.presence.report_new]
         tls = None
         if config.tls_certificate:
             certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))

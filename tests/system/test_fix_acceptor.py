@@ -116,6 +116,28 @@ def test_a_dead_acceptor_disconnects_its_members_and_a_live_one_does_not(desk, t
         assert counts(desk, "STAYS")[3] == 1
 
 
+@pytest.mark.parametrize("process", ["journal", "logic"])
+def test_a_stalled_replica_disconnects_only_the_members_of_a_dead_acceptor(process, tmp_path):
+    with replica(tmp_path / "data", DESK) as running:
+        address, pid = f"127.0.0.1:{running.port}", running.status()["pids"][process]
+        with (
+            acceptor(tmp_path, address, "--grace-s", 3) as live,
+            acceptor(tmp_path, address, "--grace-s", 3) as dying,
+            SocketPeer(live.port, name="STAYS") as stays,
+            SocketPeer(dying.port, name="GOES") as goes,
+        ):
+            assert stays.log_on() and goes.log_on()
+
+            dying.kill()
+            os.kill(pid, signal.SIGSTOP)
+            time.sleep(6)  # The stall outlasts the grace period.
+            os.kill(pid, signal.SIGCONT)
+
+            wait_until(lambda: counts(address, "GOES")[3] == 1, "cancel on disconnect")
+            stays.send("D", "11=a|")
+            assert stays.next(35, 11) == ("8", "a")
+
+
 def test_orders_before_a_half_close_are_answered(desk, tmp_path):
     with acceptor(tmp_path, desk) as server, SocketPeer(server.port, name="BRIEF") as peer:
         peer.send("A", "98=0|108=30|")
@@ -185,7 +207,11 @@ def test_strangers_cannot_keep_a_member_out(desk, tmp_path):
 def test_a_change_of_leader_keeps_the_connection_and_every_order(tmp_path):
     with cluster(tmp_path, DESK) as running:
         addresses = ",".join(map(address_text, running.addresses))
-        with acceptor(tmp_path, addresses) as server, SocketPeer(server.port) as peer:
+        # On a busy machine, finding the new leader may take longer than the default grace period.
+        with (
+            acceptor(tmp_path, addresses, "--grace-s", 120) as server,
+            SocketPeer(server.port) as peer,
+        ):
             peer.log_on()
             peer.write(b"".join(peer.message("D", f"11={id}|") for id in range(1_000)))
             first = peer.next(34, 11)

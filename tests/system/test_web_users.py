@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import time
 from contextlib import ExitStack
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -322,6 +323,28 @@ def test_a_sleeping_browser_leaves_and_enters_again(directory, running, server):
 
             awake.send_json(type="sync", index=0)  # It has only answered pings.
             assert awake.text()["type"] == "synced"
+
+
+def test_a_stalled_replica_makes_only_disconnected_users_leave(chromium, directory, tmp_path):
+    options = ("--caller", "lounge:who", "--grace-s", "3")
+    with (
+        replica(tmp_path / "data", APP) as running,
+        serving(directory, running, *options) as web,
+    ):
+        page, journal = chromium.open(web.url), running.status()["pids"]["journal"]
+        run(
+            page,
+            """window.users = ["stays", "goes"].map(token => connect({ token }));
+            for (const user of users) await user.Lounge("stall").onLeave("leave");
+            users[1].close()""",
+        )
+
+        os.kill(journal, signal.SIGSTOP)
+        time.sleep(6)  # The stall outlasts the grace period.
+        os.kill(journal, signal.SIGCONT)
+
+        assert wait_until(lambda: history(web, "stall"), "one user leaves") == "-goes"
+        chromium.close(page)
 
 
 def test_guests_share_no_idempotency_keys(directory, running):

@@ -61,5 +61,8 @@ def acceptor(directory: Path, connect: str, *options, **named) -> Iterator[Runni
         yield running
         if running.process.poll() is None:
             running.stop()
+    except Exception as error:
+        error.add_note(f"The acceptor printed:\n{running.log.read_text()}")
+        raise
     finally:
         running.kill()
