@@ -7,6 +7,7 @@ by the declared type, and then validated in the same way.
 
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache, partial
 from itertools import chain, count, repeat
@@ -25,6 +26,8 @@ T = TypeVar("T")
 NON_FINITE = ("nan", "inf", "-inf")
 HEXADECIMAL = re.compile(r"-?0x[0-9a-f]+")
 FRACTIONAL = re.compile(r"-?\d+(\.\d+|(\.\d+)?[eE][-+]?\d{1,9})")
+NEGATIVE_ZERO = re.compile(b'"-0"')
+"""As a dict's key, msgspec reads it as the integer 0, even for a Decimal."""
 BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
 _TEXTS = tuple(row.info for row in FIELD_TYPES if row.group == "text")
 _FREE_TEXTS = (inspect.StrType, inspect.DecimalType)
@@ -37,21 +40,21 @@ _type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
 
 def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
     """The message in a JSON document. Raises msgspec's errors."""
-    try:
-        return _decoder(cls).decode(text)
-    except msgspec.ValidationError:
-        return from_plain(decode_exactly(text), cls)
+    if not NEGATIVE_ZERO.search(text):
+        with suppress(msgspec.ValidationError):
+            return _decoder(cls).decode(text)
+    return from_plain(decode_exactly(text), cls)
 
 
 @lru_cache(CLASSES_MAX)
 def _decoder(cls: type[T]) -> "msgspec.json.Decoder[T]":
-    return msgspec.json.Decoder(cls, dec_hook=_decode_union)
+    return msgspec.json.Decoder(cls, dec_hook=_refuse_custom)
 
 
-def _decode_union(hint: Any, value: object) -> object:
-    if is_collection(hint):  # Its numbers have been read as floats, which would round a Decimal.
-        raise ValueError("it is read in the exact way")
-    return decode_member(hint, value, _convert)
+def _refuse_custom(hint: Any, value: object) -> object:
+    """The numbers in a collection or a union of classes have been read as floats by now, which
+    would round a Decimal."""
+    raise ValueError("it is read in the exact way")
 
 
 def from_plain(data: object, cls: type[T], *, strict: bool = True) -> T:
@@ -68,7 +71,8 @@ def _decode_custom(hint: Any, value: object, strict: bool = True) -> object:
 
 def _convert(value: object, hint: Any, strict: bool = True) -> Any:
     hook = partial(_decode_custom, strict=strict)
-    return msgspec.convert(value, hint, strict=strict, str_keys=True, dec_hook=hook)
+    # With str_keys, msgspec would make a number of the text in a pair, too.
+    return msgspec.convert(value, hint, strict=strict, dec_hook=hook)
 
 
 def alternatives(info: inspect.Type) -> list[inspect.Type]:
@@ -108,7 +112,7 @@ def _translated(data: Any, info: inspect.Type, *, is_key: bool = False) -> Any:
         rivals = _FREE_TEXTS if data in NON_FINITE else _TEXTS
         return (
             data
-            if _find(members, rivals) or _is_constant(data, members)
+            if _find(members, rivals) or data in _constants(members)
             else _from_text(data, members)
         )
     if type(data) is list:
@@ -118,11 +122,11 @@ def _translated(data: Any, info: inspect.Type, *, is_key: bool = False) -> Any:
     return data
 
 
-def _is_constant(text: str, members: list[inspect.Type]) -> bool:
-    """Whether a Literal or an Enum among the members has this value."""
+def _constants(members: list[inspect.Type]) -> Iterable[object]:
+    """The values of the Literals and Enums among the members."""
     literals = (member.values for member in members if isinstance(member, inspect.LiteralType))
     enums = (member.cls for member in members if isinstance(member, inspect.EnumType))
-    return text in chain(*literals, (constant.value for constant in chain(*enums)))
+    return chain(*literals, (constant.value for constant in chain(*enums)))
 
 
 def _float(number: Decimal) -> float:
@@ -203,7 +207,15 @@ def _from_object(fields: dict[str, Any], members: list[inspect.Type], is_key: bo
 
 
 def _from_name(name: str, members: list[inspect.Type]) -> object:
-    """A dict's key. msgspec itself reads the numbers that are written as names."""
+    """A dict's key. As in msgspec, it is a number if it can be, unless it can be a `str`."""
+    if _find(members, inspect.StrType):
+        return name
+    if _find(members, inspect.IntType) or int in map(type, _constants(members)):
+        with suppress(msgspec.ValidationError):
+            return _number_of_name(name, int)
+    if _find(members, inspect.FloatType):
+        with suppress(msgspec.ValidationError):
+            return _number_of_name(name, float)
     if _find(members, _TEXTS):
         return name
     if name in BOOLEAN_KEYS:
@@ -211,6 +223,11 @@ def _from_name(name: str, members: list[inspect.Type]) -> object:
         if _find(members, inspect.BoolType) or (literal and name not in literal.values):
             return BOOLEAN_KEYS[name]
     return _from_text(name, members)
+
+
+def _number_of_name(name: str, cls: Any) -> object:
+    (number,) = msgspec.convert({name: None}, dict[cls, None], str_keys=True)
+    return number
 
 
 class Step(NamedTuple):

@@ -123,6 +123,46 @@ def test_a_decimal_beside_pairs_keeps_all_its_digits():
     assert read.value == {(1,): Decimal("1.10000000000000000001")}
 
 
+def test_a_decimal_in_a_union_of_classes_keeps_all_its_digits():
+    cls = message_of(Cash | attrs.make_class("Quote", {"price": attrs.field(type=Decimal)}))
+    read = decode_json(b'{"value": {"$type": "Quote", "price": 1.10000000000000000001}}', cls)
+    assert str(read.value.price) == "1.10000000000000000001"
+
+
+@pytest.mark.parametrize(
+    ("hint", "text", "key"),
+    [
+        (int | Decimal, "250", Decimal(250)),
+        (float | Decimal, "1.10", Decimal("1.10")),
+        (int | bytes, "1234", b"\xd7m\xf8"),
+        (int | Literal["5"], "5", "5"),
+    ],
+)
+def test_text_in_a_pair_is_never_read_as_a_number(hint, text, key):
+    read = decode_json(json.dumps({"value": [[text, 1]]}).encode(), message_of(dict[hint, int]))
+    assert repr(read.value) == repr({key: 1})
+
+
+@pytest.mark.parametrize(
+    ("hint", "name", "key"),
+    [
+        (Decimal, "-0", Decimal("-0")),
+        (int, "5", 5),
+        (float, "1e3", 1000.0),
+        (Literal[5], "5", 5),
+        (int | date, "5", 5),
+        (int | Decimal, "5", 5),
+        (int | Decimal, "1.0", Decimal("1.0")),
+        (int | str, "5", "5"),
+    ],
+)
+@pytest.mark.parametrize("beside", [{}, []], ids=["alone", "beside pairs"])
+def test_a_name_is_read_in_the_same_way_whatever_is_beside_it(hint, name, key, beside):
+    cls = message_of(tuple[dict[hint, int], dict[str, int]])
+    read = decode_json(json.dumps({"value": [{name: 1}, beside]}).encode(), cls)
+    assert repr(read.value[0]) == repr({key: 1})
+
+
 @pytest.mark.parametrize(
     ("hint", "text", "error"),
     [
