@@ -333,7 +333,9 @@ class Mapping(Type):
 
         def check(expected, pair):
             key, item = pair
-            self.key.check(expected[0], key, format.for_names() if is_object else format)
+            loses_sign = format.is_javascript and repr(expected[0]) == "-0.0"  # In any Map.
+            expected_key = 0.0 if loses_sign else expected[0]
+            self.key.check(expected_key, key, format.for_names() if is_object else format)
             self.item.check(expected[1], item, format)
 
         if format.is_jsonb:

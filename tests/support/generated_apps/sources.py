@@ -113,11 +113,13 @@ def call_expression(model, call, verb, app="app"):
 
 
 def _fits_javascript(call, field):
-    """It has one kind of number, so it cannot say that 1.0 is not the integer beside it."""
+    """It has one kind of number, so it cannot say that 1.0 is not the integer beside it. And a
+    Map makes 0 of the key -0."""
     unions = (type_ for type_ in field.type.walk() if type_.kind == "union")
     is_mixed = any({"int", "float"} <= {part.family for part in union.parts} for union in unions)
     is_ambiguous = is_mixed and re.search(r"\.0\b", source_of(call.value))
-    return not is_ambiguous and not may_be_refused(call, field)
+    loses_sign = "-0.0: " in source_of(call.value)
+    return not is_ambiguous and not loses_sign and not may_be_refused(call, field)
 
 
 @source("JavaScript", "client", USER, can_carry=_fits_javascript)
