@@ -42,7 +42,7 @@ class Type:
 
     def fits_json(self, value):
         """Whether a request can hold the value. By the manual, an array that could be a list or
-        the pairs of a dict is the list."""
+        the pairs of a dict is the list, and "inf" is text if it can be."""
         return all(type_.fits_json(item) for type_, item in self.children(value))
 
     def to_javascript(self, value):
@@ -517,7 +517,10 @@ class Union(Type):
         member = self.member(value)
         is_pairs = member.family == "object" and isinstance(member.to_json(value), list)
         has_list = any(part.family == "array" for part in self.parts)
-        return not (is_pairs and has_list) and member.fits_json(value)
+        is_spelled = member.family == "float" and isinstance(member.to_json(value), str)
+        has_text = any(part.kind in ("str", "Decimal") for part in self.parts)
+        is_ambiguous = (is_pairs and has_list) or (is_spelled and has_text)
+        return not is_ambiguous and member.fits_json(value)
 
     def _is_tagged(self, value):
         kinds = [part.kind for part in self.parts]

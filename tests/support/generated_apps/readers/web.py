@@ -5,6 +5,8 @@ import re
 from pathlib import Path
 from urllib.parse import urlencode
 
+from leftfold.actors.codec.json_input import decode_json
+
 from ..app_source import ECHOING_READER
 from ..cases import CONFIDANT
 from ..field_types import without_none
@@ -14,6 +16,7 @@ from ..model import Model
 from ..programs import leftfold
 from ..routes import reply_of, reply_type
 from ..sources import call_expression
+from ..values import source
 from ..web_clients import USER, actor_expression, fetch, key_text, may_be_refused
 from .registry import expected_events, reader
 
@@ -23,6 +26,17 @@ TYPESCRIPT = Path("typescript")
 
 def _web_method(actor, method):
     return actor.message_name(method).rpartition(".")[2]
+
+
+@reader("requests in JSON", in_process=1)
+def _json_requests(world):
+    """How HTTP and import read a command. Replicas are too costly to try as many types."""
+    for call in world.case.calls:
+        type_, message = world.model.message(call)
+        if type_.fits_json(message):
+            sent = world.request(call)[-1]
+            read = decode_json(json.dumps(type_.to_json(message)).encode(), type(sent))
+            expect("message", source(read), source(sent))
 
 
 @reader("HTTP queries", "web", replicas=1)
