@@ -18,6 +18,7 @@ from ..protocol.rules import Rules
 from ..schema.aliases import without_alias
 from ..schema.class_scope import evaluated, signature_of
 from ..schema.constraints import all_members, checker
+from ..schema.field_rules import MERGED_KEYS_REMEDY, merged_keys
 from ..schema.routes import decode_key
 
 
@@ -103,6 +104,10 @@ def _in_field(where: str, info: inspect.Type) -> Iterator[tuple[str, str, str]]:
                 f"{where}: a {name} arrives as a copy of its fields, without its key",
                 remedy,
             )
+        if isinstance(member.info, inspect.DictType) and (
+            problem := merged_keys(member.info.key_type)
+        ):
+            yield "W305", f"{where}: {problem}", MERGED_KEYS_REMEDY
         for name in (name for each in member.constraints for name in each.ignored):
             remedy = "Check or convert the value in the handler, or use a Predicate"
             yield "W302", f"{where}: leftfold does not apply {name}", remedy

@@ -14,7 +14,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 import attrs
 import msgspec.inspect
 
-from ..codec.containers import NamedTupleType, TypedDictType, described
+from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import FIELD_TYPES, SCALARS
 from ..codec.records import is_frozen
 from ..codec.unions import expanded
@@ -42,6 +42,7 @@ REMEDIES: dict[str, str] = {
 ANY_REMEDY = (
     "use numbers, text, bytes, datetime, list, tuple, dict, set, dataclasses or @state classes"
 )
+MERGED_KEYS_REMEDY = "Give the enum strings as values"
 SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
 NO_MEMBERS = tuple(
     row.info for row in FIELD_TYPES if not row.can_be_member and row.cls is not Table
@@ -198,6 +199,8 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         raise DefinitionError(
             f"{where}: a key cannot be a union of classes, a dataclass or a set; use a tuple"
         )
+    if isinstance(info, MappingType) and (problem := merged_keys(info.key_type)):
+        raise DefinitionError(f"{where}: {problem}. {MERGED_KEYS_REMEDY}")
     if is_custom and not table_hint(info):
         _check_plain_keys(info, where, set())
     if hint := table_hint(info):
@@ -272,6 +275,19 @@ def _is_key(info: msgspec.inspect.Type) -> bool:
         return attrs.has(info.cls)
     is_plain = not (is_custom and any(_parts(info))) and not isinstance(info, SETS)
     return is_plain and all(map(_is_key, _parts(info)))
+
+
+def merged_keys(key: msgspec.inspect.Type) -> str | None:
+    """Which two keys of this type, if any, become one when they are decoded without types."""
+    parts = [expanded(part) for part in _parts(expanded(key))]
+    kinds = {type(part) for part in parts if isinstance(expanded(key), msgspec.inspect.UnionType)}
+    for enum in (part.cls for part in parts if isinstance(part, msgspec.inspect.EnumType)):
+        for member in () if issubclass(enum, int) else enum:  # An IntEnum's are one key already.
+            if type(member.value) is int and msgspec.inspect.FloatType in kinds:
+                return f"the keys {member} and {member.value}.0 can become one"
+            if member.value in (0, 1) and msgspec.inspect.BoolType in kinds:
+                return f"the keys {member} and {bool(member.value)} can become one"
+    return next(filter(None, map(merged_keys, parts)), None)
 
 
 def _has_class(info: msgspec.inspect.Type) -> bool:
