@@ -77,7 +77,9 @@ def state(
         raise OperatorError(
             "--at needs the log of a directory: use --dir instead of --connect, or omit --at."
         )
-    directory = directory or (DEFAULT_DIRECTORY if at else running_directory())
+    if directory is None:
+        is_single = at is not None and DEFAULT_DIRECTORY.exists()  # A replay needs nothing running.
+        directory = DEFAULT_DIRECTORY if is_single else running_directory()
     if address or (at is None and (directory / CLUSTER_NAME).exists()):
         addresses = candidates(directory, address)
         target = addresses[0] if len(addresses) == 1 else find_leader(addresses)[0]

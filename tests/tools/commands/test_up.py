@@ -16,6 +16,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+import processes.command
 import pytest
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 from rich.console import Console
@@ -132,6 +133,8 @@ def test_an_operators_commands_find_the_cluster_in_the_current_directory(tmp_pat
         assert json.loads(leftfold("status", "--json"))["state"] == "ready"
         wait_until(lambda: "forgets after 14" in leftfold("status"), "the period is set")
         assert "entry" in leftfold("snapshot")
+        past = processes.command.leftfold("state", "Ledger", "main", "--at=1", cwd=tmp_path)
+        assert "Using leftfold-cluster/replica-" in past.stderr
     assert default_addresses() == DEFAULT_ADDRESS
 
 
