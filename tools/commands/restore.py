@@ -141,6 +141,7 @@ def restore(
     print(
         f"Restored to entry {index}, of {time_text(time_ns)}, as cluster "
         f"{restored.cluster_id.hex()}. Start it with: leftfold run {restored.app} --dir {directory}"
+        "\nTo inspect it beside a running cluster, add --alone and another --port."
     )
 
 

@@ -336,10 +336,10 @@ def _retention_line(log: dict[str, int]) -> str:
         if index
         else "no snapshot yet"
     )
-    retained = f"{snapshot}; log from entry {log['first_index']}, {log['disk_bytes'] / MIB:.1f} MiB on disk"
-    return f"retained: {retained}" + (
-        f"; {counted(log['refused'], 'command')} refused" if log["refused"] else ""
-    )
+    size = f"{log['disk_bytes'] / MIB:.1f} MiB on disk, with preallocated space"
+    refused = f"\nrefused: {counted(log['refused'], 'request')}, while not the leader or while full"
+    line = f"retained: {snapshot}; log from entry {log['first_index']}, {size}"
+    return line + refused * bool(log["refused"])
 
 
 def _hops(report: dict[str, Any]) -> Table:

@@ -208,7 +208,10 @@ def _print_check(result: UpgradeCheck) -> None:
     report = result.to_dict()
     print_effects_on_data(console, report)
     if result.refused:
-        console.print(f"error: {result.refused}")
+        reason = result.refused
+        for finding in report["findings"]:
+            reason = reason.replace(finding["sentence"], "see above.")
+        console.print(f"error: {reason}")
         return
     if result.raises_a_version:
         console.print("An actor's version rises, so `leftfold upgrade --back` cannot undo this.")

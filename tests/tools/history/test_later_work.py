@@ -99,6 +99,8 @@ def test_the_active_build_is_named_although_the_new_one_cannot_load_the_state(di
     result = check(directory, tmp_path, "    cents: int = 0", "    cents: str = ''")
 
     assert "cannot load the state" in result.stdout
+    first_error = next(line for line in result.stdout.splitlines() if line.startswith("error: "))
+    assert result.stdout.count(first_error.removeprefix("error: ")) == 1
     assert "unknown" not in result.stdout and "go ahead" not in result.stdout
 
 
