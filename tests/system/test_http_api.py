@@ -102,6 +102,7 @@ def test_bad_requests_get_an_error_status_and_a_message(server: RunningWebServer
     assert ask(server, "Nothing")[1]["detail"].startswith("OrderBook has no command Nothing")
     assert request(server, "GET", "/query/OrderBook/none/DepthOf")[0] == 404
     assert request(server, "GET", "/nowhere")[0] == 404
+    assert "/query/App/best" in request(server, "GET", "/query/best")[1]["detail"]
     assert [cross_origin[0], wrong_host[0]] == [403, 403]
 
 
