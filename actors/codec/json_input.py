@@ -11,7 +11,7 @@ from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache, partial
 from itertools import chain, count, repeat
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, NoReturn, TypeVar, cast
 
 import msgspec
 from msgspec import inspect
@@ -48,13 +48,19 @@ def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
 
 @lru_cache(CLASSES_MAX)
 def _decoder(cls: type[T]) -> "msgspec.json.Decoder[T]":
-    return msgspec.json.Decoder(cls, dec_hook=_refuse_custom)
+    return msgspec.json.Decoder(cls, dec_hook=_decode_union, float_hook=_refuse_untyped_float)
 
 
-def _refuse_custom(hint: Any, value: object) -> object:
-    """The numbers in a collection or a union of classes have been read as floats by now, which
-    would round a Decimal."""
-    raise ValueError("it is read in the exact way")
+def _decode_union(hint: Any, value: object) -> object:
+    if is_collection(hint):
+        raise ValueError("it is read in the exact way")
+    convert = partial(msgspec.convert, str_keys=True, dec_hook=_decode_union)
+    return decode_member(hint, value, convert)
+
+
+def _refuse_untyped_float(text: str) -> NoReturn:
+    """A union of classes is first read without types, where a float would round a Decimal."""
+    raise msgspec.ValidationError("it is read in the exact way")
 
 
 def from_plain(data: object, cls: type[T], *, strict: bool = True) -> T:
