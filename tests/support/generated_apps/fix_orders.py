@@ -18,7 +18,7 @@ BYTES_MAX = 10_000
 
 def fix_can_carry(call, field):
     """By the manual: FIX has no empty values, exponents or microseconds, and its text is Latin-1."""
-    if call.route != "put" or field.type.annotation().rpartition(".")[2] not in TYPES:
+    if call.route != "put" or field.type.kind not in TYPES:
         return False
     match value := call.value:
         case str():
