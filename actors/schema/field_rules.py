@@ -42,7 +42,7 @@ REMEDIES: dict[str, str] = {
 ANY_REMEDY = (
     "use numbers, text, bytes, datetime, list, tuple, dict, set, dataclasses or @state classes"
 )
-MERGED_KEYS_REMEDY = "Give the enum strings as values"
+MERGED_KEYS_REMEDY = "Use strings as the enum's values"
 SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
 NO_MEMBERS = tuple(
     row.info for row in FIELD_TYPES if not row.can_be_member and row.cls is not Table

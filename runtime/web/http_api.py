@@ -179,9 +179,7 @@ class HttpApi:
             what = "command" if verb == "ask" else "query"
             detail = f"{actor} has no {what} {message}: see /openapi.json."
             if len(names) == 1:
-                detail = (
-                    f"A {what} of the app itself is at /{verb}/App/{message}: see /openapi.json."
-                )
+                detail = f"Use /{verb}/ACTOR/KEY/NAME, or /{verb}/App/{message} for a function."
             raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
         return route
 

@@ -319,6 +319,9 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(fix_lines(report["fix"]))
     if report["log"]:
         lines.append(_retention_line(report["log"]))
+        if refused := report["log"]["refused"]:
+            reason = "this replica was not the leader, not ready, or full"
+            lines.append(f"refused: {counted(refused, 'request')}, because {reason}")
     if memory := memory_line(report["counters"].get("consensus", {})):
         lines.append(memory)
     if report["rates_per_s"]:
@@ -337,9 +340,7 @@ def _retention_line(log: dict[str, int]) -> str:
         else "no snapshot yet"
     )
     size = f"{log['disk_bytes'] / MIB:.1f} MiB on disk, with preallocated space"
-    refused = f"\nrefused: {counted(log['refused'], 'request')}, while not the leader or while full"
-    line = f"retained: {snapshot}; log from entry {log['first_index']}, {size}"
-    return line + refused * bool(log["refused"])
+    return f"retained: {snapshot}; log from entry {log['first_index']}, {size}"
 
 
 def _hops(report: dict[str, Any]) -> Table:

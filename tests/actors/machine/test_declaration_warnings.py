@@ -81,7 +81,7 @@ def holding(hint, empty):
 def test_keys_that_untyped_decoding_would_merge(key, problem):
     with pytest.warns(AppWarning, match=f"W305 Tally.counts: {problem}"):
         Folded(holding(dict[key, int], {}))
-    with pytest.raises(DefinitionError, match=f"Tally.counts: {problem}. Give the enum strings"):
+    with pytest.raises(DefinitionError, match=f"Tally.counts: {problem}. Use strings as the enum"):
         holding(Counter[key], Counter())
 
 
