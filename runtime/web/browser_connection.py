@@ -357,6 +357,8 @@ class BrowserConnection:
         if kind != SlotType.COMMAND:
             command = EncodedCommand(cast(Any, route.actor.key.__name__), key, id, version, body)
             will = self._will(kind, command)
+            if kind in (WILL, PRESENT):
+                self.server.presence.expect_will(will.owner)
             id, version, key, body = SYSTEM, message_version(SetWill), NO_KEY, encode_body(will)
             if COMMAND.size + len(body) > self.server.calls.frame_bytes_max:
                 return self._fail_command(frame, Status.BAD_REQUEST, TOO_LARGE)

@@ -1,7 +1,8 @@
 """Tells the cluster who is connected, so that their wills wait (actors/machine_state/wills.py).
 
-Nothing is reported while the cluster holds no wills. A user who disconnects has left between one
-grace period and one and a third later, unless any web server has seen them again.
+While the cluster holds no wills, only owners who have set one here are reported. A user who
+disconnects has left between one grace period and one and a third later, unless any web server has
+seen them again.
 """
 
 import asyncio
@@ -65,8 +66,9 @@ class Presence:
     calls: ClusterCalls
     grace_s: float
     has_wills: bool = False
-    """Whether the cluster has any."""
+    """Whether the cluster had any when it last answered."""
     _connected: Counter[bytes] = field(factory=Counter[bytes], init=False)
+    _testators: set[bytes] = field(factory=set[bytes], init=False)
     _new: set[bytes] = field(factory=set[bytes], init=False)
     _has_new: asyncio.Event = field(factory=asyncio.Event, init=False)
 
@@ -87,6 +89,12 @@ class Presence:
         if not self._connected[owner]:
             del self._connected[owner]
             self._new.discard(owner)
+            self._testators.discard(owner)
+
+    def expect_will(self, owner: bytes) -> None:
+        """A connected owner is setting a will. The cluster may stall before it says that it has
+        one, so this owner is reported regardless."""
+        self._testators.add(owner)
 
     def cluster_has_wills(self, has_wills: bool) -> None:
         """A web server that has just started reports at once."""
@@ -109,9 +117,7 @@ class Presence:
             await self._report(owners)
 
     async def _report(self, owners: Collection[bytes]) -> None:
-        if not self.has_wills:
-            return
-        joined = b"".join(owners)
+        joined = b"".join(owners if self.has_wills else self._testators.intersection(owners))
         step = (self.calls.frame_bytes_max - WRAPPER_BYTES) // OWNER_BYTES * OWNER_BYTES
         parts = (joined[at : at + step] for at in range(0, len(joined), step))
         await asyncio.gather(
