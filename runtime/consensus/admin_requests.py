@@ -97,6 +97,7 @@ class AdminRequests:
             "build": str(Build.read(active.names) or offered),
             "digest": digest,
             "offers": str(offered),
+            "build_refusal": active.refusal,
             "rules": active.rules,
             "needs_earlier_build": active.since > self.snapshots.taken,
             "clock": self.log_clock.status(),

@@ -24,6 +24,7 @@ def active_build_of(machine: Machine) -> ActiveBuild:
         previous is not None and bool(previous.sources),
         state.withdrawn_build,
         machine.refused_name,
+        refusal=machine.refused_build,
         has_sources=bool(build.sources),
         frees=[id for id, route in routes if route.method.frees],
         cache_id=cache_id,

@@ -4,6 +4,7 @@ replica was started with, and the active one.
 
 import json
 from collections.abc import Iterable
+from itertools import accumulate
 
 from attrs import asdict, evolve, field, frozen
 
@@ -47,6 +48,8 @@ class ActiveBuild:
     """The first name of the build that an operator rolled back."""
     refused: str = ""
     """The first name of the build that failed to load the state."""
+    refusal: str = field(default="", kw_only=True)
+    """Why it failed."""
     no_way_back: str = ""
     """Why the previous build can no longer be imported here; empty if it can."""
     is_first: bool = False
@@ -66,8 +69,18 @@ class ActiveBuild:
 
 def pack_active_build(build: ActiveBuild) -> bytes:
     """Logic tells consensus which build is active, whenever that changes."""
-    short = evolve(build, no_way_back=build.no_way_back[:TEXT_MAX])
+    short = evolve(
+        build,
+        refusal=_shortened(build.refusal, TEXT_MAX // 2),
+        no_way_back=_shortened(build.no_way_back, TEXT_MAX),
+    )
     return pack_build(json.dumps(asdict(short)), BUILD_ACTIVE)
+
+
+def _shortened(text: str, bytes_max: int) -> str:
+    """The start of a text that fits, measured as JSON, where a character takes up to 12 bytes."""
+    sizes = accumulate(len(json.dumps(character)) - 2 for character in text[:bytes_max])
+    return text[: sum(size <= bytes_max for size in sizes)]
 
 
 def unpack_active_build(slot: memoryview) -> ActiveBuild:

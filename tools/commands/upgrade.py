@@ -121,9 +121,11 @@ def _switch(
         time.sleep(POLL_S)
     _, members = find_leader(addresses)
     if members["build"] == before["build"]:
+        # A leader of an earlier release does not send the reason.
+        reason = ask(leader, CONTROL_STATUS).get("build_refusal") or "the replicas' output says why"
         raise OperatorError(
-            f"Build {before['build']} stays active: the other one cannot load the state. The "
-            "replicas' output says why, and so does `leftfold upgrade --check` with that build's code."
+            f"Build {before['build']} stays active, since the other one cannot load the state: "
+            f"{reason.removesuffix('.')}. `leftfold upgrade --check` with its code shows more."
         )
     return members
 

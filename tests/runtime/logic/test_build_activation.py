@@ -126,6 +126,7 @@ def test_a_refused_build_is_reported_with_the_reason(started, monkeypatch) -> No
     (report,) = rings.reports
     assert report["warning"].startswith("Build unfit of the app is not used: ")
     assert report["warning"].endswith(". Build first stays active.")
+    assert active.refusal and active.refusal in report["warning"]
 
 
 def test_a_build_without_sources_cannot_be_rolled_back_to(started) -> None:
@@ -167,8 +168,8 @@ def test_a_very_long_reason_does_not_crash_the_replica(started, monkeypatch) -> 
     active = unpack_active_build(build_slots(rings)[-1][1])
 
     assert active.refused == "second" and len(rings.reports[0]["warning"]) < 5_000
-    slot = pack_active_build(evolve(active, no_way_back="long " * 50_000))
-    assert len(slot) < 2_000
+    for text in ("long " * 50_000, "\N{BANKNOTE WITH EURO SIGN}" * 50_000):
+        assert len(pack_active_build(evolve(active, refusal=text, no_way_back=text))) < 2_000
 
 
 def test_a_refused_build_is_not_reported_again_in_each_new_term(started, monkeypatch) -> None:

@@ -23,6 +23,14 @@ from leftfold.tools.commands import upgrade as command
 from leftfold.tools.commands.upgrade import next_step
 from leftfold.tools.history.upgrade_check import UpgradeCheck
 
+UPCASTER = """\
+    @upcast(from_version=0)
+    @staticmethod
+    def unchanged(fields):
+        return fields
+
+"""
+
 
 def upgrade(cwd: Path, *arguments: object, code: int = 0) -> "subprocess.CompletedProcess[str]":
     process = leftfold("upgrade", *arguments, cwd=cwd, variables=NO_BYTECODE)
@@ -41,6 +49,9 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
             "same": FIRST.replace("command.cents", "command.cents  # euros later"),
             "unused": FIRST.replace("cents: int = 0", "cents: int = 0\n    never: int = 0"),
             "renamed": FIRST.replace("    cents: int = 0", "    cents: str = ''"),
+            "raised": FIRST.replace("key=str", "key=str, version=1")
+            .replace("handler, message", "handler, message, upcast")
+            .replace("    @handler", UPCASTER + "    @handler"),
             "broken": "def broken(:\n",
         }.items()
     }
@@ -215,6 +226,21 @@ def test_an_operator_rolls_a_build_back_and_forward(
     gone = upgrade(tmp_path, "--dir", directory, code=1)
     assert "is not running" in gone.stderr
     assert shm_leftovers(directory) == []
+
+
+@pytest.mark.campaign
+def test_a_refused_rollback_names_its_cause(sources: dict[str, Path], tmp_path: Path) -> None:
+    directory = tmp_path / "data"
+    sell = load_app(NAME, sources["first"]).messages[2]
+    for name in ("first", "raised"):
+        with (
+            replica(directory, NAME, app_directory=str(sources[name])) as running,
+            BlockingClient("127.0.0.1", running.port) as client,
+        ):
+            client.ask("a", sell(10))
+            refused = upgrade(tmp_path, "--dir", directory, "--back", code=1)
+
+    assert re.search(r"cannot load the state: .*Till.*version", refused.stderr)
 
 
 @pytest.mark.parametrize(
