@@ -41,8 +41,15 @@ class Difference:
 
 
 def outputs_text(outputs: list[Line]) -> str:
-    """A short summary of a command's outputs."""
-    return "; ".join(map(output_text, outputs)) or "nothing"
+    """A short summary of a command's outputs. Next to others, a reply has a label."""
+    if len(outputs) < 2:
+        return output_text(outputs[0] if outputs else None)
+    return "; ".join(
+        f"reply {output_text(output)}"
+        if "value" in output or "reply" in output
+        else output_text(output)
+        for output in outputs
+    )
 
 
 def read_answers(lines: Iterable[bytes]) -> Iterator[Answer]:
