@@ -16,8 +16,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import IDENTITY_NAME
 from ...shm import die_with_parent
 from ..console.server import ConsoleServer
-from ..history.cluster_log import choose_replica
-from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..history.cluster_log import choose_replica, stored_directory
 from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import sigterm_as_interrupt
 
@@ -26,7 +25,7 @@ POLL_S = 0.1
 
 
 def console(
-    directory: Path = DEFAULT_DIRECTORY,
+    directory: Path | None = None,
     /,
     *,
     port: Port | None = None,
@@ -41,7 +40,7 @@ def console(
     ----------
     directory
         The data directory of a running or stopped replica, or of `leftfold up`; nothing is written
-        to it.
+        to it. Default: leftfold-data, otherwise leftfold-cluster.
     port
         The port to listen on, at 127.0.0.1; 0 picks a free one. Default: 7780 if it is free.
     app
@@ -52,6 +51,7 @@ def console(
     json
         Print the event "ready" as a JSON line on stdout, and "progress" events on stderr.
     """
+    directory = directory or stored_directory()
     if end_with is not None:
         die_with_parent(end_with)
         while not (directory / IDENTITY_NAME).exists():  # The parent has just started the replica.

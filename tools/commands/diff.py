@@ -22,7 +22,7 @@ from rich.table import Table
 
 from ...actors.protocol.plain_text import json_for_terminals
 from ...runtime.errors import OperatorError
-from ..history.cluster_log import choose_replica
+from ..history.cluster_log import choose_replica, stored_directory
 from ..history.comparison import Side, decode, pairs
 from ..history.decoding import Line
 from ..history.fold import check_index
@@ -41,7 +41,7 @@ Position = tuple[int, int | None]
 
 
 def diff(
-    directory: Path,
+    directory: Path | None = None,
     other: Path | None = None,
     /,
     *,
@@ -61,6 +61,7 @@ def diff(
     ----------
     directory
         The data directory of a replica, or of `leftfold up`; nothing is written to it.
+        Default: leftfold-data, otherwise leftfold-cluster.
     other
         Another replica's data directory, from the same cluster or a different one.
     from_
@@ -81,7 +82,7 @@ def diff(
     json
         Print one JSON object.
     """
-    a, b = _sides(directory, other, app_a, app_b, path_a, path_b)
+    a, b = _sides(directory or stored_directory(), other, app_a, app_b, path_a, path_b)
     if other is None and (a.app, a.sources, a.is_from_log) == (b.app, b.sources, b.is_from_log):
         report = _between_positions(a, from_, to)
     else:

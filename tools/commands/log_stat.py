@@ -23,7 +23,7 @@ from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...actors.protocol.system_requests import SYSTEM
 from ...runtime.journal.records import RECORD_HEADER_BYTES
 from ...runtime.protocol.slots import ENTRY_HEADER_BYTES, padded, slots_of
-from ..history.cluster_log import choose_replica
+from ..history.cluster_log import choose_replica, stored_directory
 from ..history.decoding import NAMES, SESSION_KINDS, actor_name, decoders_of
 from ..history.log_position import parse_position
 from ..history.log_reader import History, open_history
@@ -34,7 +34,7 @@ ROWS_SHOWN = 20
 
 
 def stat(
-    directory: Path,
+    directory: Path | None = None,
     /,
     *,
     from_: Annotated[str | None, Parameter(name="--from")] = None,
@@ -50,6 +50,7 @@ def stat(
     ----------
     directory
         The data directory of a replica, or of `leftfold up`.
+        Default: leftfold-data, otherwise leftfold-cluster.
     from_
         The INDEX of the first entry to count. Default: the oldest retained entry.
     to
@@ -60,7 +61,7 @@ def stat(
     json
         Print one JSON object, with every session.
     """
-    directory = choose_replica(directory)
+    directory = choose_replica(directory or stored_directory())
     history = open_history(directory)
     first = parse_position(from_)[0] if from_ else history.first
     last = parse_position(to)[0] if to else history.last

@@ -22,7 +22,7 @@ from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
-from ..history.cluster_log import open_for_replay
+from ..history.cluster_log import open_for_replay, stored_directory
 from ..history.condition import Condition
 from ..history.decoding import Line, lines_of
 from ..history.fold import (
@@ -57,7 +57,7 @@ LATER_STEPS_MAX = 5
 
 
 def replay(
-    directory: Path,
+    directory: Path | None = None,
     /,
     *,
     to: str | None = None,
@@ -79,6 +79,7 @@ def replay(
     ----------
     directory
         The data directory of a replica, or of `leftfold up`; nothing is written to it.
+        Default: leftfold-data, otherwise leftfold-cluster.
     to
         The last command to apply: INDEX or INDEX.ORDINAL. Default: the end of the log.
     until
@@ -104,7 +105,7 @@ def replay(
     json
         Print the whole state as one JSON object.
     """
-    history = open_for_replay(directory)
+    history = open_for_replay(directory or stored_directory())
     # What the app prints must not get into the JSON.
     Replay.shows_logs = logs
     with redirect_stdout(sys.stderr if json and not pdb else sys.stdout):

@@ -26,7 +26,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.replica.identity import load_identity
 from ..history.builds import builds_of
-from ..history.cluster_log import open_for_replay
+from ..history.cluster_log import open_for_replay, stored_directory
 from ..history.decoding import Line
 from ..history.fold import check_index, fold
 from ..history.log_position import parse_position
@@ -34,7 +34,6 @@ from ..history.refused_builds import leave_out_refused
 from ..replicas.admin_client import Address, AdminClient, address_of
 from ..replicas.find_leader import candidates, find_leader, running_directory
 from ..replicas.local_cluster import CLUSTER_NAME
-from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.spellings import Connect
 
 KEYS_COMPARED_MAX = 100_000
@@ -77,9 +76,7 @@ def state(
         raise OperatorError(
             "--at needs the log of a directory: use --dir instead of --connect, or omit --at."
         )
-    if directory is None:
-        is_single = at is not None and DEFAULT_DIRECTORY.exists()  # A replay needs nothing running.
-        directory = DEFAULT_DIRECTORY if is_single else running_directory()
+    directory = directory or (running_directory() if at is None else stored_directory())
     if address or (at is None and (directory / CLUSTER_NAME).exists()):
         addresses = candidates(directory, address)
         target = addresses[0] if len(addresses) == 1 else find_leader(addresses)[0]

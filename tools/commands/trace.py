@@ -23,6 +23,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ..history.checked_replay import CONSEQUENCE
+from ..history.cluster_log import stored_directory
 from ..history.comparison import Side
 from ..history.decoding import Line, decoders_of, lines_of
 from ..history.log_position import POSITION, parse_position
@@ -39,7 +40,7 @@ SESSION = re.compile(r"[0-9a-fA-F]{32}")
 
 
 def trace(
-    directory: Path,
+    directory: Path | None = None,
     session: str | None = None,
     request: Annotated[int | None, between(1, REQUEST_MAX)] = None,
     /,
@@ -53,7 +54,7 @@ def trace(
     ----------
     directory
         A replica's data directory, or a directory that contains those of a whole cluster. The
-        replicas may be running.
+        replicas may be running. Default: leftfold-data, otherwise leftfold-cluster.
     session
         The session's id, 32 hex digits, as `leftfold log` shows it; or the command's position,
         INDEX.ORDINAL. Without it, a typical recent command and the slowest one are traced.
@@ -64,6 +65,7 @@ def trace(
     json
         Print one JSON object.
     """
+    directory = directory or stored_directory()
     directories = _replicas_in(directory)
     trails = read_trails(directories)  # First, since a busy replica soon overwrites them.
     if session is None:

@@ -1,12 +1,19 @@
-"""Which replica's log a tool reads when it is given the directory of `leftfold up`."""
+"""Which replica's log a tool reads when it is given no directory, or that of `leftfold up`."""
 
 import sys
 from pathlib import Path
 
 from ...runtime.errors import OperatorError
+from ..replicas import local_cluster, status_file
 from ..replicas.local_cluster import CLUSTER_NAME, Layout, leader_of
 from .fold import restart_in_environment_of
 from .log_reader import History, open_history
+
+
+def stored_directory() -> Path:
+    """The default directory of a single replica, unless only that of a local cluster exists."""
+    paths = status_file.DEFAULT_DIRECTORY, local_cluster.DEFAULT_DIRECTORY
+    return next((path for path in paths if path.exists()), paths[0])
 
 
 def replica_in(directory: Path) -> Path:

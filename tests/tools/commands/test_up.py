@@ -133,9 +133,13 @@ def test_an_operators_commands_find_the_cluster_in_the_current_directory(tmp_pat
         assert json.loads(leftfold("status", "--json"))["state"] == "ready"
         wait_until(lambda: "forgets after 14" in leftfold("status"), "the period is set")
         assert "entry" in leftfold("snapshot")
-        past = processes.command.leftfold("state", "Ledger", "main", "--at=1", cwd=tmp_path)
-        assert "Using leftfold-cluster/replica-" in past.stderr
     assert default_addresses() == DEFAULT_ADDRESS
+    readers = ["state Ledger main --at=1", "log", "log stat", "replay", "diff --from=1"]
+    for arguments in [*map(str.split, readers), ["sql", "select 1"]]:
+        past = processes.command.leftfold(*arguments, cwd=tmp_path)
+        assert "Using leftfold-cluster/replica-" in past.stderr, arguments
+    traced = processes.command.leftfold("trace", cwd=tmp_path)  # It may have no timings to show.
+    assert "replica-" in traced.stdout or "leftfold-cluster has no command" in traced.stderr
 
 
 @pytest.mark.campaign
