@@ -4,9 +4,10 @@ A request is held to the same rules as a WebSocket frame: a field that its class
 """
 
 from collections.abc import Callable, Iterable
-from functools import lru_cache
+from contextlib import suppress
+from functools import lru_cache, partial
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar, get_type_hints
 from urllib.parse import unquote
 
 import msgspec
@@ -15,6 +16,7 @@ from msgspec import inspect
 
 from ...actors.codec.containers import described
 from ...actors.codec.json_input import (
+    NESTING,
     alternatives,
     decode_exactly,
     decode_json,
@@ -109,7 +111,28 @@ def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str
             plain.setdefault(name, None if _is_optional(form.type) else [])
     message = _validated(lambda: from_plain(plain, cls, strict=False))
     _check_fields(plain, cls)
+    for name, form in forms.items():
+        values = [plain.get(name)] if form.items is None else plain.get(name, ())
+        if any(type(value) in NESTING for value in values or ()):
+            _validated(partial(_read_as_in_a_body, message, name, plain[name]))
     return message
+
+
+def _read_as_in_a_body(message: object, name: str, document: object) -> None:
+    """A parameter's text may be a number, but a string inside JSON is text wherever it can be."""
+    if (hint := _hints(type(message)).get(name)) is not None:
+        with suppress(msgspec.ValidationError, TypeError):  # An Annotated may not be hashable.
+            object.__setattr__(message, name, from_plain(document, hint))
+
+
+@lru_cache(maxsize=1024)
+def _hints(cls: type) -> dict[str, Any]:
+    """By field. Those with type variables have their meaning only within the class."""
+    return {
+        name: hint
+        for name, hint in get_type_hints(cls, include_extras=True).items()
+        if not isinstance(hint, TypeVar) and not getattr(hint, "__parameters__", ())
+    }
 
 
 def _parsed(text: str, kind: inspect.Type) -> object:

@@ -316,3 +316,21 @@ def test_typescript_renames_a_class_whose_name_it_needs(name):
     schema = web_schema.web_schema(app)
     del schema["messages"]["1"]["kind"], schema["messages"]["1"]["actor"]  # Only an event now.
     assert f"export interface {name}_ {{" in Declarations(schema, False).text()
+
+
+@pytest.mark.parametrize(
+    ("hint", "texts", "expected"),
+    [
+        (dict[int | Decimal, int], ['[["1", 7]]'], {Decimal(1): 7}),
+        (dict[float | Decimal, int], ['[["1.10", 7]]'], {Decimal("1.10"): 7}),
+        (dict[int | Literal["5"], int], ['[["5", 7]]'], {"5": 7}),
+        (dict[str, int | bytes], ['{"a": "1234"}'], {"a": b"\xd7m\xf8"}),
+        (list[tuple[int | Decimal]], ['["1"]', "[2]"], [(Decimal(1),), (2,)]),
+        (dict[str, int], ['{"a": "7"}'], {"a": 7}),
+        (list[int | Decimal], ["1"], [1]),
+    ],
+)
+def test_a_string_in_a_parameters_json_is_text_where_it_can_be(hint, texts, expected):
+    cls = message(id=1)(type("Carrier", (), {"__annotations__": {"value": hint}}))
+    read = message_of_parameters(cls, [("value", text) for text in texts])
+    assert repr(read.value) == repr(expected)
