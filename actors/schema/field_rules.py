@@ -280,12 +280,16 @@ def _is_key(info: msgspec.inspect.Type) -> bool:
 def merged_keys(key: msgspec.inspect.Type) -> str | None:
     """Which two keys of this type, if any, become one when they are decoded without types."""
     parts = [expanded(part) for part in _parts(expanded(key))]
-    kinds = {type(part) for part in parts if isinstance(expanded(key), msgspec.inspect.UnionType)}
+    members = parts if isinstance(expanded(key), msgspec.inspect.UnionType) else []
+    kinds = set(map(type, members))
+    literals = (part.values for part in members if isinstance(part, msgspec.inspect.LiteralType))
+    truths = [value for values in literals for value in values if type(value) is bool]
+    truths += [False, True] if msgspec.inspect.BoolType in kinds else []
     for enum in (part.cls for part in parts if isinstance(part, msgspec.inspect.EnumType)):
         for member in () if issubclass(enum, int) else enum:  # An IntEnum's are one key already.
             if type(member.value) is int and msgspec.inspect.FloatType in kinds:
                 return f"the keys {member} and {member.value}.0 can become one"
-            if member.value in (0, 1) and msgspec.inspect.BoolType in kinds:
+            if member.value in truths:
                 return f"the keys {member} and {bool(member.value)} can become one"
     return next(filter(None, map(merged_keys, parts)), None)
 

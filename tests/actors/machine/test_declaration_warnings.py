@@ -4,7 +4,7 @@ import types
 import warnings
 from collections import Counter
 from enum import Enum
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import pytest
 
@@ -75,6 +75,7 @@ def holding(hint, empty):
     ("key", "problem"),
     [
         (Level | bool, "the keys Level.LOW and False can become one"),
+        (Level | Literal[False], "the keys Level.LOW and False can become one"),
         (tuple[int, Grade | float], "the keys Grade.PASS and 2.0 can become one"),
     ],
 )
@@ -85,7 +86,9 @@ def test_keys_that_untyped_decoding_would_merge(key, problem):
         holding(Counter[key], Counter())
 
 
-@pytest.mark.parametrize("key", [Grade | bool, tuple[Level, bool], Level | str])
+@pytest.mark.parametrize(
+    "key", [Grade | bool, tuple[Level, bool], Level | str, Level | Literal[True]]
+)
 def test_keys_that_stay_apart_are_accepted(key):
     with warnings.catch_warnings(record=True, action="always") as warned:
         Folded(holding(Counter[key], Counter()))
