@@ -216,9 +216,12 @@ def _from_name(name: str, members: list[inspect.Type]) -> object:
     """A dict's key. As in msgspec, it is a number if it can be, unless it can be a `str`."""
     if _find(members, inspect.StrType):
         return name
-    if _find(members, inspect.IntType) or int in map(type, _constants(members)):
+    has_integers = _find(members, inspect.IntType)
+    if has_integers or int in map(type, _constants(members)):
         with suppress(msgspec.ValidationError):
-            return _number_of_name(name, int)
+            number = _number_of_name(name, int)
+            if has_integers or number in _constants(members):
+                return number
     if _find(members, inspect.FloatType):
         with suppress(msgspec.ValidationError):
             return _number_of_name(name, float)

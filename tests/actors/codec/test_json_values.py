@@ -151,6 +151,7 @@ def test_text_in_a_pair_is_never_read_as_a_number(hint, text, key):
         (float, "1e3", 1000.0),
         (Literal[5], "5", 5),
         (int | date, "5", 5),
+        (Literal[5] | Decimal, str(2**70), Decimal(2**70)),
         (int | Decimal, "5", 5),
         (int | Decimal, "1.0", Decimal("1.0")),
         (int | str, "5", "5"),
