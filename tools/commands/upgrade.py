@@ -6,6 +6,7 @@ activates it again. Before a rollout, it checks the new code, Python and librari
 """
 
 import json as json_module
+import re
 import sys
 import time
 from contextlib import redirect_stdout
@@ -212,8 +213,8 @@ def _print_check(result: UpgradeCheck) -> None:
     if result.refused:
         reason = result.refused
         for finding in report["findings"]:
-            reason = reason.replace(finding["sentence"], "see above.")
-        console.print(f"error: {reason}")
+            reason = reason.replace(finding["sentence"].removesuffix("."), "see above")
+        console.print("error:", re.sub("(see above; )+see above", "see above", reason))
         return
     if result.raises_a_version:
         console.print("An actor's version rises, so `leftfold upgrade --back` cannot undo this.")

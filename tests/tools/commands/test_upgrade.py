@@ -130,6 +130,23 @@ def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
 
 
 @pytest.mark.campaign
+def test_each_breaking_change_is_printed_once(tmp_path: Path) -> None:
+    old = FIRST.replace("    cents: int = 0\n", "    cents: int = 0\n    sales: int = 0\n")
+    first = write_sources(tmp_path / "old", old)
+    changed = write_sources(tmp_path / "new", old.replace("int = 0", "str = ''"))
+    with (
+        replica(tmp_path / "data", NAME, app_directory=str(first)) as running,
+        BlockingClient("127.0.0.1", running.port) as client,
+    ):
+        client.ask("a", load_app(NAME, first).messages[2](10))
+
+    output = upgrade(changed, "--check", NAME, "--dir", tmp_path / "data", code=1).stdout
+
+    assert "Till.cents" in output and "Till.sales" in output
+    assert re.search(r"cannot load the state of entry \d+: see above\.$", output, re.MULTILINE)
+
+
+@pytest.mark.campaign
 def test_a_refused_build_is_not_reported_as_active(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
