@@ -169,7 +169,9 @@ class TimeTravel:
             self.machine.observe(reads=used, changed=used)
 
         self._strict = True
-        self._run(entry, position[1], before, lambda: self.machine.observe())
+        step = self._run(entry, position[1], before, lambda: self.machine.observe()).step
+        if step is not None and step.route is not None:
+            used.add((step.route.actor.id, step.key))  # A guard reads it without touching it.
         types = self.machine.app.actor_types
         used = {actor for actor in used if not types[actor[0]].is_keyless}
         return {

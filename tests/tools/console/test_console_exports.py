@@ -13,7 +13,7 @@ from samples.wrong_values import write_wrong_values
 from leftfold import BlockingClient
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
-from leftfold.testing import Folded, carry
+from leftfold.testing import CommandFailed, Folded, carry
 from leftfold.tools.console.trial_run import HANDLER_RAISED, failure_in_directory
 
 pytestmark = pytest.mark.campaign
@@ -67,6 +67,18 @@ def no_reading_is_one_and_a_half() -> bool:
     return all(meter.last.get("value") != 1.5 for meter in Meter.all())
 
 app = App(actors=[Meter])
+"""
+CLUB = """
+from leftfold import Actor, App, command
+
+class Club(Actor[str]):
+    host: str = "ann"
+
+    @command(allow=lambda club: club.host)
+    def hand_over(self, to: str) -> None:
+        self.host = to
+
+app = App(actors=[Club])
 """
 
 
@@ -162,3 +174,21 @@ def test_a_step_whose_timer_has_a_wrong_value_is_exported(tmp_path):
         timer = running.api("pytest", **running.api("locate", position="3.0"))["source"]
 
     assert "Meter.wrong_timer()" in timer and "scenario.timers" not in timer
+
+
+def test_a_forbidden_command_is_given_the_actor_that_its_guard_read(tmp_path, monkeypatch):
+    monkeypatch.chdir(write_sources(tmp_path / "code", CLUB))
+    with imports_undone():
+        app = load_app(NAME)
+        (club,) = (actor.cls for actor in app.actor_types.values())
+        fold = Folded(app)
+        fold.ask("a", club.hand_over("bob"), caller="ann")
+        with pytest.raises(CommandFailed):
+            fold.ask("a", club.hand_over("cy"), caller="ann")
+        directory = save_log(fold, NAME, tmp_path / "data")
+
+    with console(directory, tmp_path / "code") as running:
+        _, forbidden = exports(running)
+
+    assert 'scenario.given("a", Club(host="bob"))' in forbidden
+    assert failure(forbidden) == ""
