@@ -9,7 +9,7 @@ from leftfold.actors.codec.json_input import decode_json
 
 from ..app_source import ECHOING_READER
 from ..cases import CONFIDANT
-from ..field_types import without_none
+from ..field_types import Mapping, without_none
 from ..findings import expect
 from ..formats import JAVASCRIPT, MESSAGES, parse_json
 from ..model import Model
@@ -118,6 +118,19 @@ def _javascript(world):
             _check_events(events, [(key, fields) for fields, _, key in calls], JAVASCRIPT)
 
 
+def _needs_inferred_union(type_):
+    """The compiler infers no union from the items of a Map or a Set. That includes a union of
+    literals that are spread over the Maps or Sets inside a Map."""
+    if not isinstance(type_, Mapping):
+        return type_.kind == "union"
+    return any(
+        leaf.kind in ("literal", "enum")
+        for inner in type_.walk()
+        if inner is not type_ and (isinstance(inner, Mapping) or getattr(inner, "is_set", False))
+        for leaf in inner.walk()
+    )
+
+
 @reader("TypeScript", "types", in_process=0.15, replicas=1)
 def _typescript(world):
     """Write the app's declarations, and a page that sends the history's commands."""
@@ -129,8 +142,7 @@ def _typescript(world):
         expression, name = call_expression(model, call, "ask"), model.actors[call.actor].name
         if name[0].isupper():  # Only these are properties of the app.
             expression = expression.replace(f"app.actor({json.dumps(name)})", f"app.{name}", 1)
-        if any(type_.kind == "union" for type_ in model.message(call)[0].walk()):
-            # The compiler infers no union from the items of a Map or a Set.
+        if any(map(_needs_inferred_union, model.message(call)[0].walk())):
             expression = expression.replace("new Map(", "new Map<any, any>(").replace(
                 "new Set(", "new Set<any>("
             )
