@@ -118,15 +118,19 @@ def _javascript(world):
             _check_events(events, [(key, fields) for fields, _, key in calls], JAVASCRIPT)
 
 
+def _is_map_or_set(type_):
+    return isinstance(type_, Mapping) or getattr(type_, "is_set", False)
+
+
 def _needs_inferred_union(type_):
-    """The compiler infers no union from the items of a Map or a Set. That includes a union of
-    literals that are spread over the Maps or Sets inside a Map."""
-    if not isinstance(type_, Mapping):
+    """The compiler infers no union from the items of a Map or a Set. That includes literals
+    that are spread over nested Maps or Sets, and to the compiler `true` and `false` are such."""
+    if not _is_map_or_set(type_):
         return type_.kind == "union"
     return any(
-        leaf.kind in ("literal", "enum")
+        leaf.kind in ("literal", "enum", "bool")
         for inner in type_.walk()
-        if inner is not type_ and (isinstance(inner, Mapping) or getattr(inner, "is_set", False))
+        if inner is not type_ and _is_map_or_set(inner)
         for leaf in inner.walk()
     )
 
