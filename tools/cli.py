@@ -123,15 +123,7 @@ def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentColl
         from .replicas.run_settings import fill_in_server
 
         fill_in_server(commands[0], arguments)
-    elif commands and commands[0] in (
-        "console",
-        "profile",
-        "snapshot",
-        "sql",
-        "stat",
-        "status",
-        "top",
-    ):
+    elif commands and commands[0] in ("profile", "snapshot", "stat", "status", "top"):
         from .replicas.run_settings import fill_in_local_replica
 
         fill_in_local_replica(arguments)

@@ -60,3 +60,14 @@ def test_the_console_takes_a_cluster(cluster, monkeypatch, capsys):
     console.console(cluster, port=0)
 
     assert f"Using {cluster}/replica-3." in capsys.readouterr().err
+
+
+@pytest.mark.campaign
+def test_the_console_finds_a_stopped_cluster_by_default(cluster, monkeypatch, capsys):
+    monkeypatch.setattr(console.ConsoleServer, "serve_forever", lambda server: None)
+    monkeypatch.setattr(cluster_log.status_file, "DEFAULT_DIRECTORY", cluster / "absent")
+    monkeypatch.setattr(cluster_log.local_cluster, "DEFAULT_DIRECTORY", cluster)
+
+    console.console(port=0)
+
+    assert f"Using {cluster}/replica-3." in capsys.readouterr().err
