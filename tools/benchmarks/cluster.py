@@ -23,6 +23,7 @@ import multiprocessing
 import os
 import signal
 import statistics
+import sys
 import tempfile
 import threading
 import time
@@ -42,6 +43,7 @@ from ...runtime.replica.shared_memory import remove_leftovers
 from ..metrics.hops import read_trails
 from ..replicas.local_cluster import Layout, Members, consensus_counters, leader_of
 from ..replicas.local_cluster import kill as kill_replica
+from ..terminal.progress_bar import progress
 from .load import frames_load as load
 from .load.open_loop import OpenLoop
 from .measure.report import Directory, Flag, machine, program
@@ -59,6 +61,7 @@ WARM_UP = 200
 LEADER_S = 60.0
 CAUGHT_UP_S = 600.0
 POLL_S = 0.02
+PROGRESS_S = 1.0
 LAG_MAX_S = 0.1
 """A follower counts as caught up once it lags the leader by no more than this."""
 SETTLE_S = 1.0
@@ -299,7 +302,7 @@ class ClientTasks:
 def kills(directory: Path, sizes: Sizes) -> dict[str, Any]:
     """Kill the leader repeatedly under load."""
     gaps: list[float] = []
-    with running(directory) as cluster:
+    with running(directory) as cluster, progress("killing leaders", sizes.kills, "kills") as done:
         load.prepare(*cluster.address())
         clients = ClientTasks(cluster.layout.addresses)
         clients.start()
@@ -313,6 +316,7 @@ def kills(directory: Path, sizes: Sizes) -> dict[str, Any]:
                 gaps.append(clients.gap_ms(killed_ns))
                 cluster.members.start(leader)
                 cluster.catch_up(leader)
+                done(len(gaps))
                 time.sleep(SETTLE_S)
         finally:
             clients.stop()
@@ -361,8 +365,11 @@ def calm(directory: Path, sizes: Sizes) -> dict[str, Any]:
         ]
         for process in loads:
             process.start()
-        for process in loads:
-            process.join()
+        with progress("full load", round(sizes.calm_s), "seconds") as done:
+            for process in loads:
+                while process.is_alive():
+                    process.join(PROGRESS_S)
+                    done(round(min(time.monotonic() - began_s, sizes.calm_s)))
         took_s = time.monotonic() - began_s
         after, successor = cluster.term(), leader_of(cluster.layout)
     return {
@@ -483,7 +490,9 @@ def run(
     }
     for part in parts:
         measured: list[dict[str, Any]] = []
-        for _ in range(runs if part in ("latency", "throughput", "restart") else 1):
+        count = runs if part in ("latency", "throughput", "restart") else 1
+        for number in range(1, count + 1):
+            print(f"{part}: run {number} of {count}", file=sys.stderr, flush=True)
             with tempfile.TemporaryDirectory(dir=parent, prefix="leftfold-bench-") as directory:
                 measured.append(MEASURE[part](Path(directory), sizes))
         results[part] = measured
