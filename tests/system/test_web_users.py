@@ -84,7 +84,12 @@ def call(server, token, path, body=None, **headers):
 
 
 def history(server, key):
-    return call(server, "guest", f"/query/Lounge/{key}/seen")[1]
+    """Who entered and left a lounge. It is empty until the first command creates that lounge."""
+    status, answer = call(server, "guest", f"/query/Lounge/{key}/seen")
+    if (status, answer) == (404, f"there is no Lounge {key!r}"):
+        return ""
+    assert status == 200, answer
+    return answer
 
 
 # Logging in and out
@@ -332,6 +337,7 @@ def test_a_stalled_replica_makes_only_disconnected_users_leave(chromium, directo
         serving(directory, running, *options) as web,
     ):
         page, journal = chromium.open(web.url), running.status()["pids"]["journal"]
+        assert history(web, "stall") == ""
         run(
             page,
             """window.users = ["stays", "goes"].map(token => connect({ token }));
