@@ -15,4 +15,5 @@ set_order.py       sets in sorted order
 unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON
 json_input.py      messages from JSON
+coercion.py        the lenient reading of scalars in a query string
 """

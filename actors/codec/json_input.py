@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, NoReturn, TypeVar, cast
 import msgspec
 from msgspec import inspect
 
+from .coercion import coerced
 from .containers import is_collection
 from .field_types import FIELD_TYPES
 from .message_codec import CLASSES_MAX
@@ -64,21 +65,28 @@ def _refuse_untyped_float(text: str) -> NoReturn:
 
 
 def from_plain(data: object, cls: type[T], *, strict: bool = True) -> T:
-    """The message in parsed JSON. Unless `strict`, numbers and the like may be strings, as in a
-    query string. Raises msgspec's errors."""
-    return _convert(_translated(data, _type_info(cls)), cls, strict)
+    """The message in parsed JSON. Unless `strict`, a scalar that fits none of its types is coerced,
+    so numbers and the like may be strings. Raises msgspec's errors."""
+    return _convert(_translated(data, _type_info(cls), strict), cls)
 
 
-def _decode_custom(hint: Any, value: object, strict: bool = True) -> object:
+def from_bare_text(text: str, info: inspect.Type) -> object:
+    """The plain value of text without quotes, as in a query string: a number wherever it can be
+    one, unless it can be a `str`. Raises msgspec's errors."""
+    members = alternatives(info)
+    is_translated = _from_scalar(text, members) is not text
+    return text if is_translated else coerced(text, members, prefers_text=False)
+
+
+def _decode_custom(hint: Any, value: object) -> object:
     if is_collection(hint):
-        return hint.build(_convert(value, hint.plain, strict))
+        return hint.build(_convert(value, hint.plain))
     return decode_member(hint, value, _convert)
 
 
-def _convert(value: object, hint: Any, strict: bool = True) -> Any:
-    hook = partial(_decode_custom, strict=strict)
+def _convert(value: object, hint: Any) -> Any:
     # With str_keys, msgspec would make a number of the text in a pair, too.
-    return msgspec.convert(value, hint, strict=strict, dec_hook=hook)
+    return msgspec.convert(value, hint, dec_hook=_decode_custom)
 
 
 def alternatives(info: inspect.Type) -> list[inspect.Type]:
@@ -105,14 +113,23 @@ def _find(members: list[inspect.Type], kind: type[T] | tuple[type[T], ...]) -> T
     return next((member for member in members if isinstance(member, kind)), None)
 
 
-def _translated(data: Any, info: inspect.Type, *, is_key: bool = False) -> Any:
+def _translated(data: Any, info: inspect.Type, strict: bool, *, is_key: bool = False) -> Any:
     """What msgspec accepts for this data. Data that does not fit is left for it to refuse."""
     members = alternatives(info)
+    if type(data) is list:
+        return _from_array(cast(list[Any], data), members, strict, is_key)
+    if type(data) is dict:
+        return _from_object(cast(dict[str, Any], data), members, strict, is_key)
+    scalar = _from_scalar(data, members)
+    return scalar if strict else coerced(scalar, members)
+
+
+def _from_scalar(data: object, members: list[inspect.Type]) -> object:
     if type(data) is Decimal:
         is_exact = _find(members, inspect.DecimalType) and not _find(members, inspect.FloatType)
         return data if is_exact else _float(_not_rounded(data, members))
     if data == "-0" and _find(members, inspect.DecimalType):
-        return Decimal(data)  # Unless it is strict, msgspec would read the integer 0.
+        return Decimal("-0")  # Coercion would make it the integer 0.
     if type(data) is str:
         # No bytes, date or UUID is written as "inf", so beside those it is the float.
         rivals = _FREE_TEXTS if data in NON_FINITE else _TEXTS
@@ -121,10 +138,6 @@ def _translated(data: Any, info: inspect.Type, *, is_key: bool = False) -> Any:
             if _find(members, rivals) or data in _constants(members)
             else _from_text(data, members)
         )
-    if type(data) is list:
-        return _from_array(cast(list[Any], data), members, is_key)
-    if type(data) is dict:
-        return _from_object(cast(dict[str, Any], data), members, is_key)
     return data
 
 
@@ -150,7 +163,7 @@ def _from_text(text: str, members: list[inspect.Type]) -> object:
 
 
 def _not_rounded(number: Decimal, members: list[inspect.Type]) -> Decimal:
-    """Unless it is strict, msgspec makes an integer of 1.5e1, by way of a float."""
+    """Coercion makes an integer of 1.5e1, by way of a float."""
     is_integer = _find(members, inspect.IntType) and not _find(members, inspect.FloatType)
     if is_integer and (rounded := float(number)).is_integer() and rounded != number:
         raise msgspec.ValidationError(f"Expected `int`, got {number!s:.40}, which would be rounded")
@@ -173,15 +186,20 @@ def _record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassT
     return records[0] if records else None
 
 
-def _from_array(items: list[Any], members: list[inspect.Type], is_key: bool) -> object:
+def _from_array(
+    items: list[Any], members: list[inspect.Type], strict: bool, is_key: bool
+) -> object:
     if types := _item_types(members):
         typed = zip(items, types, strict=False)
-        return tuple(_translated(item, info, is_key=is_key) for item, info in typed)
+        return tuple(_translated(item, info, strict, is_key=is_key) for item, info in typed)
     mapping = _find(members, inspect.DictType)
     if mapping is None or not all(map(_is_pair, items)):
         return items
     pairs = [
-        (_translated(key, mapping.key_type, is_key=True), _translated(item, mapping.value_type))
+        (
+            _translated(key, mapping.key_type, strict, is_key=True),
+            _translated(item, mapping.value_type, strict),
+        )
         for key, item in items
     ]
     try:
@@ -194,18 +212,21 @@ def _is_pair(item: Any) -> bool:
     return item.__class__ is list and len(item) == 2
 
 
-def _from_object(fields: dict[str, Any], members: list[inspect.Type], is_key: bool) -> object:
+def _from_object(
+    fields: dict[str, Any], members: list[inspect.Type], strict: bool, is_key: bool
+) -> object:
     if mapping := _find(members, inspect.DictType):
         keys = alternatives(mapping.key_type)
+        pairs = ((_from_name(name, keys), item) for name, item in fields.items())
         return {
-            _from_name(name, keys): _translated(item, mapping.value_type)
-            for name, item in fields.items()
+            key if strict else coerced(key, keys): _translated(item, mapping.value_type, strict)
+            for key, item in pairs
         }
     record = _record_type(fields, members)
     if record is None:
         return fields
     translated = fields | {
-        field.name: _translated(fields[field.name], field.type)
+        field.name: _translated(fields[field.name], field.type, strict)
         for field in record.fields
         if field.name in fields
     }

@@ -4,10 +4,9 @@ A request is held to the same rules as a WebSocket frame: a field that its class
 """
 
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from functools import lru_cache, partial
+from functools import lru_cache
 from http import HTTPStatus
-from typing import Any, NamedTuple, TypeVar, get_type_hints
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import msgspec
@@ -16,10 +15,10 @@ from msgspec import inspect
 
 from ...actors.codec.containers import described
 from ...actors.codec.json_input import (
-    NESTING,
     alternatives,
     decode_exactly,
     decode_json,
+    from_bare_text,
     from_plain,
     unknown_field,
 )
@@ -111,28 +110,7 @@ def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str
             plain.setdefault(name, None if _is_optional(form.type) else [])
     message = _validated(lambda: from_plain(plain, cls, strict=False))
     _check_fields(plain, cls)
-    for name, form in forms.items():
-        values = [plain.get(name)] if form.items is None else plain.get(name, ())
-        if any(type(value) in NESTING for value in values or ()):
-            _validated(partial(_read_as_in_a_body, message, name, plain[name]))
     return message
-
-
-def _read_as_in_a_body(message: object, name: str, document: object) -> None:
-    """A parameter's text may be a number, but a string inside JSON is text wherever it can be."""
-    if (hint := _hints(type(message)).get(name)) is not None:
-        with suppress(msgspec.ValidationError, TypeError):  # An Annotated may not be hashable.
-            object.__setattr__(message, name, from_plain(document, hint))
-
-
-@lru_cache(maxsize=1024)
-def _hints(cls: type) -> dict[str, Any]:
-    """By field. Those with type variables have their meaning only within the class."""
-    return {
-        name: hint
-        for name, hint in get_type_hints(cls, include_extras=True).items()
-        if not isinstance(hint, TypeVar) and not getattr(hint, "__parameters__", ())
-    }
 
 
 def _parsed(text: str, kind: inspect.Type) -> object:
@@ -142,8 +120,10 @@ def _parsed(text: str, kind: inspect.Type) -> object:
         return _validated(lambda: decode_exactly(text))
     for member in () if _takes_text(members) else members:
         if isinstance(member, inspect.LiteralType) and text not in member.values:
-            return next((value for value in member.values if str(value) == text), text)
-    return text
+            for value in member.values:
+                if str(value) == text:
+                    return value
+    return _validated(lambda: from_bare_text(text, kind))
 
 
 def _takes_text(members: list[inspect.Type]) -> bool:

@@ -328,9 +328,34 @@ def test_typescript_renames_a_class_whose_name_it_needs(name):
         (list[tuple[int | Decimal]], ['["1"]', "[2]"], [(Decimal(1),), (2,)]),
         (dict[str, int], ['{"a": "7"}'], {"a": 7}),
         (list[int | Decimal], ["1"], [1]),
+        (list[dict[Decimal | Literal[1], bool]], ['[["0", false]]'], [{Decimal(0): False}]),
+        (dict[str, Decimal | Literal[1]], ['{"a": "0", "b": 1}'], {"a": Decimal(0), "b": 1}),
+        (list[Decimal | Literal[1]], ["0", "1"], [Decimal(0), 1]),
+        (list[tuple[int | Decimal, int]], ['["1", "2"]'], [(Decimal(1), 2)]),
+        (dict[bool, bool], ['{"1": 0}'], {True: False}),
     ],
 )
 def test_a_string_in_a_parameters_json_is_text_where_it_can_be(hint, texts, expected):
     cls = message(id=1)(type("Carrier", (), {"__annotations__": {"value": hint}}))
     read = message_of_parameters(cls, [("value", text) for text in texts])
     assert repr(read.value) == repr(expected)
+
+
+def test_a_query_string_is_converted_once():
+    @message(id=1)
+    class Search:
+        counts: dict[str, int]
+
+        def __attrs_post_init__(self):
+            object.__setattr__(self, "counts", {"all": 0} | self.counts)
+
+    read = message_of_parameters(Search, [("counts", '{"a": 1}')])
+    assert read.counts == {"all": 0, "a": 1}
+
+
+def test_a_wrong_constant_in_a_query_string_is_named():
+    Get = app_of({"size": Literal[1, 2]})[2]
+    with pytest.raises(Problem, match=r"Invalid enum value 3 - at `\$.size`"):
+        message_of_parameters(Get, [("size", "3")])
+    with pytest.raises(Problem, match="Expected `int`"):
+        message_of_parameters(Get, [("size", "1.0000000000000000001")])

@@ -1,0 +1,68 @@
+"""Reads one scalar leniently, as a query string needs: "7" for an int, or 1 for a bool.
+
+msgspec can do that for a whole message, but then makes a number of every string that looks like one,
+even if the field also takes a Decimal and cannot hold that number. So each scalar is coerced alone,
+and the message is then converted strictly, which checks its constraints.
+"""
+
+from enum import Enum
+from functools import lru_cache
+from typing import Annotated, Any, Literal, Union, cast
+
+import msgspec
+from msgspec import inspect
+
+from .field_types import scalar_class
+
+_REFUSED = object()
+
+
+def coerced(value: object, members: list[inspect.Type], *, prefers_text: bool = True) -> object:
+    """What a scalar stands for, given the types that it may have. Unless `prefers_text`, a string
+    is a number wherever it can be, too. A value that fits no type is left for msgspec to refuse."""
+    hints = tuple(hint for member in members if (hint := _scalar_hint(member)) is not None)
+    if not hints or type(value) in hints:
+        return value
+    exact = _converted(value, _union(hints), strict=True)
+    if exact is not _REFUSED and prefers_text:
+        return value
+    lenient = _converted(value, _union(hints), strict=False)
+    if lenient is _REFUSED and exact is _REFUSED and _is_wrong_constant(value, members):
+        lenient = _converted(value, int, strict=False)  # The error then names the wrong constant.
+    if lenient is _REFUSED or type(lenient) is type(exact):
+        return value
+    return lenient.value if isinstance(lenient, Enum) else lenient
+
+
+def _scalar_hint(info: inspect.Type) -> Any:
+    """A scalar type as a hint; None for any other type. Only bytes keep their constraints, since
+    short numbers and "true" are valid base64."""
+    if isinstance(info, inspect.BytesType):
+        lengths = msgspec.Meta(min_length=info.min_length, max_length=info.max_length)
+        return Annotated[bytes, lengths]
+    if isinstance(info, inspect.LiteralType):
+        return cast(Any, Literal)[info.values]
+    return info.cls if isinstance(info, inspect.EnumType) else scalar_class(info)
+
+
+def _is_wrong_constant(value: object, members: list[inspect.Type]) -> bool:
+    is_integer = type(value) is str and value.removeprefix("-").isdigit()
+    return is_integer and any(map(_has_integer_constants, members))
+
+
+def _has_integer_constants(info: inspect.Type) -> bool:
+    if isinstance(info, inspect.EnumType):
+        return any(type(constant.value) is int for constant in info.cls)
+    return isinstance(info, inspect.LiteralType) and int in map(type, info.values)
+
+
+@lru_cache(maxsize=1024)
+def _union(hints: tuple[Any, ...]) -> Any:
+    return cast(Any, Union)[hints]
+
+
+def _converted(value: object, hint: Any, strict: bool) -> object:
+    try:
+        return msgspec.convert(value, hint, strict=strict)
+    except msgspec.ValidationError:
+        return _REFUSED
