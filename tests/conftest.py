@@ -13,6 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from leftfold.actors._native import PYTHON_MINOR_MIN
+from leftfold.actors.codec import set_order
 from leftfold.actors.codec.containers import Collection
 from leftfold.actors.codec.object_keys import ObjectKeys
 from leftfold.runtime.start_time import shorten_start
@@ -130,6 +131,7 @@ def restored_decimal_context() -> Generator[None]:
 def newest_rules() -> None:
     """A machine leaves its rules behind, and a client in the same process would encode by them."""
     Collection.are_deques_encoded = ObjectKeys.are_supported = True
+    set_order.SetOrder.is_encoded_sorted = set_order.install.cache_info().currsize > 0
 
 
 @pytest.hookimpl(wrapper=True)

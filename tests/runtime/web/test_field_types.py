@@ -23,7 +23,6 @@ from samples.edge_values import SAMPLES, Cash, nestings
 from leftfold import App, Command, Context, Unbounded, actor, handler, message, query
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json
-from leftfold.actors.codec.set_order import SetOrder
 from leftfold.actors.protocol.slot_layout import RawEvent
 from leftfold.runtime.streams.records import EventRecords, MessageReader
 from leftfold.runtime.web import web_schema
@@ -36,12 +35,6 @@ from leftfold.tools.commands.types import Declarations
 from leftfold.tools.console import values
 
 each_sample = pytest.mark.parametrize("at", range(len(SAMPLES)), ids=lambda at: SAMPLES[at].name)
-
-
-@pytest.fixture(autouse=True)
-def sorted_sets(monkeypatch):
-    """An earlier test's machine may have turned this off for the process."""
-    monkeypatch.setattr(SetOrder, "is_encoded_sorted", True)
 
 
 def app_of(hints: dict[str, Any], **defaults: Any) -> tuple[App, Any, Any]:
