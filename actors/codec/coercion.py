@@ -6,27 +6,28 @@ and the message is then converted strictly, which checks its constraints.
 """
 
 from enum import Enum
-from functools import lru_cache
 from typing import Annotated, Any, Literal, Union, cast
 
 import msgspec
 from msgspec import inspect
 
-from .field_types import scalar_class
+from .field_types import constants, scalar_class
 
 _REFUSED = object()
 
 
 def coerced(value: object, members: list[inspect.Type], *, prefers_text: bool = True) -> object:
-    """What a scalar stands for, given the types that it may have. Unless `prefers_text`, a string
-    is a number wherever it can be, too. A value that fits no type is left for msgspec to refuse."""
+    """What a scalar stands for, given the types that it may have. A string that is valid both as
+    text and as a number stays text if `prefers_text`. A value that fits no type is left for msgspec
+    to refuse."""
     hints = tuple(hint for member in members if (hint := _scalar_hint(member)) is not None)
     if not hints or type(value) in hints:
         return value
-    exact = _converted(value, _union(hints), strict=True)
+    union = cast(Any, Union)[hints]
+    exact = _converted(value, union, strict=True)
     if exact is not _REFUSED and prefers_text:
         return value
-    lenient = _converted(value, _union(hints), strict=False)
+    lenient = _converted(value, union, strict=False)
     if lenient is _REFUSED and exact is _REFUSED and _is_wrong_constant(value, members):
         lenient = _converted(value, int, strict=False)  # The error then names the wrong constant.
     if lenient is _REFUSED or type(lenient) is type(exact):
@@ -47,18 +48,7 @@ def _scalar_hint(info: inspect.Type) -> Any:
 
 def _is_wrong_constant(value: object, members: list[inspect.Type]) -> bool:
     is_integer = type(value) is str and value.removeprefix("-").isdigit()
-    return is_integer and any(map(_has_integer_constants, members))
-
-
-def _has_integer_constants(info: inspect.Type) -> bool:
-    if isinstance(info, inspect.EnumType):
-        return any(type(constant.value) is int for constant in info.cls)
-    return isinstance(info, inspect.LiteralType) and int in map(type, info.values)
-
-
-@lru_cache(maxsize=1024)
-def _union(hints: tuple[Any, ...]) -> Any:
-    return cast(Any, Union)[hints]
+    return is_integer and int in map(type, constants(members))
 
 
 def _converted(value: object, hint: Any, strict: bool) -> object:

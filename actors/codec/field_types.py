@@ -4,8 +4,10 @@ How a value is written as JSON is in json_values.py, and docs/reference/field-ty
 """
 
 from collections import Counter, defaultdict, deque
+from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from itertools import chain
 from types import NoneType
 from typing import Any, Final, Literal, cast
 from uuid import UUID
@@ -80,6 +82,13 @@ def scalar_class(info: inspect.Type) -> type | None:
     """The class of a scalar type's values; None for any other type."""
     row = SCALARS.get(type(info))
     return None if row is None else row.cls
+
+
+def constants(members: list[inspect.Type]) -> Iterable[object]:
+    """The values of the Literals and Enums among the members."""
+    literals = (member.values for member in members if isinstance(member, inspect.LiteralType))
+    enums = (member.cls for member in members if isinstance(member, inspect.EnumType))
+    return chain(*literals, (constant.value for constant in chain(*enums)))
 
 
 def class_of_values(info: inspect.Type) -> Any:

@@ -18,7 +18,7 @@ from msgspec import inspect
 
 from .coercion import coerced
 from .containers import is_collection
-from .field_types import FIELD_TYPES
+from .field_types import FIELD_TYPES, constants
 from .message_codec import CLASSES_MAX
 from .unions import TAG, decode_member, expanded, tag_of
 
@@ -135,17 +135,10 @@ def _from_scalar(data: object, members: list[inspect.Type]) -> object:
         rivals = _FREE_TEXTS if data in NON_FINITE else _TEXTS
         return (
             data
-            if _find(members, rivals) or data in _constants(members)
+            if _find(members, rivals) or data in constants(members)
             else _from_text(data, members)
         )
     return data
-
-
-def _constants(members: list[inspect.Type]) -> Iterable[object]:
-    """The values of the Literals and Enums among the members."""
-    literals = (member.values for member in members if isinstance(member, inspect.LiteralType))
-    enums = (member.cls for member in members if isinstance(member, inspect.EnumType))
-    return chain(*literals, (constant.value for constant in chain(*enums)))
 
 
 def _float(number: Decimal) -> float:
@@ -238,10 +231,10 @@ def _from_name(name: str, members: list[inspect.Type]) -> object:
     if _find(members, inspect.StrType):
         return name
     has_integers = _find(members, inspect.IntType)
-    if has_integers or int in map(type, _constants(members)):
+    if has_integers or int in map(type, constants(members)):
         with suppress(msgspec.ValidationError):
             number = _number_of_name(name, int)
-            if has_integers or number in _constants(members):
+            if has_integers or number in constants(members):
                 return number
     if _find(members, inspect.FloatType):
         with suppress(msgspec.ValidationError):
