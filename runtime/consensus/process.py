@@ -28,7 +28,7 @@ from ..metrics.definitions import publish_fill
 from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_slots import unpack_active_build
-from ..protocol.digests import unpack_digests, unpack_state_digest
+from ..protocol.digests import unpack_digests
 from ..protocol.forgetting_slots import unpack_forgetting
 from ..protocol.memory_slots import unpack_memory
 from ..protocol.replay_verdict import Finding, ReplayVerdict
@@ -42,7 +42,6 @@ from .admin_requests import AdminRequests
 from .disk_handover import DiskHandover
 from .divergence.monitor import HAND_OVER_NS, DivergenceMonitor
 from .divergence.outputs import OutputChecks
-from .divergence.state import StateChecks
 from .forgetting_schedule import ForgettingSchedule
 from .idle_digest import IdleDigest
 from .ingress import Ingress
@@ -117,7 +116,6 @@ class Consensus:
     peers: PeerMessages
     member_addresses: MemberAddresses
     output_checks: OutputChecks
-    state_checks: StateChecks
     divergence: DivergenceMonitor
     standstill: Standstill
     upgrades: Upgrades
@@ -377,7 +375,7 @@ class Consensus:
             elif kind == slots.DIGESTS:
                 self.output_checks.applied(*unpack_digests(slot))
             elif kind == slots.STATE_DIGEST:
-                self.state_checks.digested(*unpack_state_digest(slot))
+                self.divergence.take_state_digest(slot, now_ns)
             elif kind == slots.ORDINALS:
                 self.divergence.take_ordinals(slot)
             elif kind == slots.MEMORY:
@@ -520,7 +518,7 @@ class Consensus:
         if settlement.entries and self._may_propose_time():
             kind, body = settlement.entries[0]
             if self._has_room_for(len(body)):
-                settlement.proposed(self.propose(kind, body, now_ns))
+                settlement.proposed(self.propose(kind, body, now_ns), now_ns)
 
     def _propose_skip(self, body: bytes, now_ns: int) -> int | None:
         may_propose = self.leader and self._has_room_for(len(body))
@@ -746,7 +744,7 @@ class Consensus:
             may_propose = self._may_propose_time() and self._has_room_for(0)
             check = (lambda: self.propose(EntryKind.CHECK, b"", now_ns)) if may_propose else None
             last = self.raft.log.last
-            if not self.divergence.checked(check, self.feed.fed):
+            if not self.divergence.checked(check, self.feed.fed, now_ns):
                 return self.raft.log.last - last  # The next iteration sends any CHECK.
         return self.compaction.take_snapshot(now_ns)
 

@@ -228,7 +228,6 @@ class Startup:
             peers=peers,
             member_addresses=member_addresses,
             output_checks=output_checks,
-            state_checks=state_checks,
             divergence=DivergenceMonitor(
                 raft, output_checks, state_checks, first_difference, peers, snapshots, apply
             ),

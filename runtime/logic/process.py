@@ -41,6 +41,7 @@ from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_slots import ActiveBuild, pack_active_build, pack_offered_build
 from ..protocol.digests import (
+    NO_STATE_DIGEST,
     PART,
     AskCulprit,
     pack_culprit,
@@ -309,6 +310,8 @@ class Logic:
             if entry.kind == EntryKind.CHECK:
                 group = Group.read(bytes(body))
                 self.digest_child.begin(self.machine, group)
+                if not self.digest_child.pid:
+                    self._write(self.applied, NO_STATE_DIGEST)
         egress = self.outputs.egress
         if egress and not tag & (slots.REPLAY | slots.SILENT):
             has_failures = self.machine.has_failed_reply
@@ -488,9 +491,12 @@ class Logic:
                 self.child.invariants.collect(self.child.index, broken, self.report)
             if status == EXIT_NOT_ENCODABLE and self.machine.active_rules.differences_settled:
                 self._propose_repair(*self.child.refused)
+        was_running = self.digest_child.pid != 0
         digested = self.digest_child.ended()
         if digested is not None:
             self._write(self.applied, pack_state_digest(*digested))
+        elif was_running and not self.digest_child.pid:
+            self._write(self.applied, NO_STATE_DIGEST)
 
     def _propose_repair(self, actor_type: int, key: bytes, value: str) -> None:
         """Propose an entry that repairs, on all replicas, an actor that no snapshot can hold."""

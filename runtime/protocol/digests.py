@@ -7,7 +7,8 @@ between two replicas:
 
     applied  DIGESTS         logic → consensus   u64 first index, then u32 for each entry from there
     links    Digests         follower → leader   the same, as a RAFT_MESSAGE (raft_messages.py)
-    applied  STATE_DIGEST    logic → consensus   u64 index, u64 digest of the state
+    applied  STATE_DIGEST    logic → consensus   u64 index, u64 digest of the state; zeros if
+                                                 there is none
     links    StateDigest     follower → leader   the same
     links    Diverged        leader → follower   your digest at this index is not the majority's
     links    AskOrdinals     leader → follower   send the digest after each command of this entry
@@ -86,6 +87,10 @@ class Digests:
 def pack_state_digest(index: int, digest: int) -> bytes:
     """A STATE_DIGEST slot with the digest of the state after entry `index`."""
     return _STATE_DIGEST.pack(_STATE_DIGEST.size, slots.STATE_DIGEST, 0, index, digest)
+
+
+NO_STATE_DIGEST = pack_state_digest(0, 0)
+"""The STATE_DIGEST slot which says that the fork or the child has failed."""
 
 
 def unpack_state_digest(slot: memoryview) -> tuple[int, int]:

@@ -415,7 +415,7 @@ def test_a_difference_in_an_actor_becomes_an_entry_and_stops_no_replica() -> Non
         divergence.settlement.take(memoryview(part)[:length])
     assert list(divergence.settlement.entries) == [(EntryKind.QUARANTINE, body)]
 
-    divergence.settlement.proposed(3)
+    divergence.settlement.proposed(3, now_ns=1)
     divergence.settlement.settled(memoryview(pack_settled(3)))
     divergence.output_checks.applied(3, packed(77))
     for peer in (2, 3):
@@ -467,13 +467,13 @@ def test_states_are_compared_again_before_a_failed_snapshot_is_repeated() -> Non
         assert index is not None
         return index
 
-    assert not divergence.checked(propose, fed=1) and state_checks.proposed == 2
-    assert divergence.checked(propose, fed=2) and state_checks.proposed == 2
+    assert not divergence.checked(propose, fed=1, now_ns=0) and state_checks.proposed == 2
+    assert divergence.checked(propose, fed=2, now_ns=0) and state_checks.proposed == 2
     snapshots.begun(TakeSnapshot(2, 1, BY_SCHEDULE), now_ns=0)
     snapshots.ended(SnapshotState(2, 0, 0, "the disk is full", NOT_TAKEN))
 
-    assert not divergence.checked(propose, fed=2) and state_checks.proposed == 3
-    assert divergence.checked(propose, fed=3) and state_checks.proposed == 3
+    assert not divergence.checked(propose, fed=2, now_ns=0) and state_checks.proposed == 3
+    assert divergence.checked(propose, fed=3, now_ns=0) and state_checks.proposed == 3
 
 
 def state_checks_at(index: int, own: int, **peer_digests: int) -> StateChecks:

@@ -27,6 +27,7 @@ from ...protocol.digests import (
     Diverged,
     pack_ask_ordinals,
     unpack_ordinals,
+    unpack_state_digest,
 )
 from ...replica.config import NS_PER_S
 from ..peer_messages import PeerMessages
@@ -89,7 +90,7 @@ class DivergenceMonitor:
             self.urgent = self.peers.ordinals_wanted != 0
             return
         if Rules(self.rules).differences_settled:
-            verdict = self._settle()
+            verdict = self._settle(now_ns)
         else:
             verdict = self.output_checks.poll() or self.state_checks.poll()
         self.urgent = verdict is not None or self.settlement.is_busy
@@ -108,10 +109,10 @@ class DivergenceMonitor:
         if self.raft.id in verdict.divergent:
             self._stop(verdict, now_ns)
 
-    def _settle(self) -> Verdict | None:
+    def _settle(self, now_ns: int) -> Verdict | None:
         """Resolve divergences caused by actors, and return any other. That stops one replica, but
         never at the cost of the quorum."""
-        verdict = self.settlement.poll()
+        verdict = self.settlement.poll(now_ns)
         if self.settlement.asks_ordinals:
             self._ask_for_ordinals()
         if verdict is None or verdict.expected is not None:
@@ -132,6 +133,13 @@ class DivergenceMonitor:
         self.first_difference.forget()
         self.peers.ordinals_wanted = 0
 
+    def take_state_digest(self, slot: memoryview, now_ns: int) -> None:
+        """Take the outcome of a CHECK entry from this replica's logic."""
+        index, digest = unpack_state_digest(slot)
+        if index:
+            self.state_checks.digested(index, digest)
+        self.settlement.timer.ended(now_ns)
+
     def take_ordinals(self, slot: memoryview) -> None:
         """Take the digests after each ordinal of an entry from this replica's logic."""
         raft = self.raft
@@ -147,7 +155,7 @@ class DivergenceMonitor:
             raise self._divergence_error(notice_for(self.raft, self.divergent, self.raft.id))
         self.hand_over_until_ns = 0
 
-    def checked(self, propose_check: Callable[[], int] | None, fed: int) -> bool:
+    def checked(self, propose_check: Callable[[], int] | None, fed: int, now_ns: int) -> bool:
         """Whether a snapshot may be taken now. A leader first has the states compared, if it can
         propose a CHECK entry.
 
@@ -160,6 +168,7 @@ class DivergenceMonitor:
             if propose_check is None:
                 return True
             self.state_checks.proposed = propose_check()
+            self.settlement.check_proposed(self.state_checks.proposed, now_ns)
         return fed >= self.state_checks.proposed
 
     def _stop(self, verdict: Verdict, now_ns: int) -> None:

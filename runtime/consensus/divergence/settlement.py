@@ -11,7 +11,9 @@ the leader's results, so those take precedence:
 
 One more CHECK then shows whether the actor sent wrong messages to others. Divergences that no actor
 caused, such as differing sessions, are left to monitor.py. Nothing here needs prompt or reliable
-delivery: if a step is lost, or undone by a new leader, the divergence is detected again.
+delivery: if a step is lost, or undone by a new leader, the divergence is detected again. A CHECK
+that a serving replica has skipped is repeated (check_timer.py), or a difference would stay hidden
+until the next snapshot.
 """
 
 from collections import deque
@@ -31,6 +33,7 @@ from ...protocol.digests import (
     unpack_culprit,
     unpack_settled,
 )
+from .check_timer import CheckTimer
 from .first_difference import TIMEOUT_TICKS, FirstDifference
 from .outputs import Mismatch, OutputChecks, Verdict
 from .state import StateChecks
@@ -51,6 +54,9 @@ class Settlement:
     """(kind, body) of the entries that have to be proposed next."""
     asks_ordinals: bool = field(default=False, init=False)
     """Whether the digests of an entry's ordinals are still missing."""
+    timer: CheckTimer = field(factory=CheckTimer, init=False)
+    _awaited: int = field(default=0, init=False)
+    """The states must be compared at this entry or a later one; 0 if no comparison is due."""
     _proposed: int = field(default=0, init=False)
     """The last entry proposed for this settlement."""
     _tables: set[int] = field(factory=set[int], init=False)
@@ -59,7 +65,7 @@ class Settlement:
     """The pending question to logic."""
     _parts: bytearray = field(factory=bytearray, init=False)
     _ticks: int = field(default=0, init=False)
-    """How long the next step has been awaited."""
+    """How long the answer to that question has been awaited."""
     _check_again: bool = field(default=False, init=False)
 
     @property
@@ -68,7 +74,7 @@ class Settlement:
         is_waiting = bool(self.entries) or self._pending is not None
         return is_waiting or self._proposed > self.raft.applied_index
 
-    def poll(self) -> Verdict | None:
+    def poll(self, now_ns: int) -> Verdict | None:
         """Take the next step. Returns a divergence that no actor caused."""
         self.asks_ordinals = False
         if self.entries or self._proposed > self.raft.applied_index:
@@ -78,24 +84,40 @@ class Settlement:
             if self._check_again:
                 self._check_again = False
                 self._propose(EntryKind.CHECK, b"")
+            elif self.timer.has_expired(now_ns) and self._lacks_digests():
+                self.timer.repetitions += 1
+                self._propose(EntryKind.CHECK, b"")
             return None
         self._ticks += 1
-        if self._ticks < TIMEOUT_TICKS and (
-            self._pending is not None or (verdict.of_state and self._proposed > verdict.index)
-        ):
+        if self._pending is not None and self._ticks < TIMEOUT_TICKS:
             return None
         self._pending = None
-        if verdict.of_state and verdict.index not in self._tables:
+        needs_table = verdict.of_state and verdict.index not in self._tables
+        if needs_table and self.state_checks.agree_since(verdict.index, verdict.digests.keys()):
+            self.state_checks.settle(verdict.index + 1)  # A later command overwrote the difference.
+            return None
+        is_table_missing = verdict.of_state and self._proposed > verdict.index
+        if is_table_missing and not self.timer.has_expired(now_ns):
+            return None
+        if needs_table:
+            self.timer.repetitions += is_table_missing
             self._propose(EntryKind.CHECK, Group().encode())
             return None
         return self._locate(verdict)
 
-    def proposed(self, index: int) -> None:
+    def proposed(self, index: int, now_ns: int) -> None:
         """The first of the wanted entries is in the log."""
         kind, body = self.entries.popleft()
-        if kind == EntryKind.CHECK and body:
-            self._tables.add(index)
+        if kind == EntryKind.CHECK:
+            self.timer.began(now_ns)
+            if body:
+                self._tables.add(index)
         self._proposed = index
+
+    def check_proposed(self, index: int, now_ns: int) -> None:
+        """The CHECK before a snapshot is in the log."""
+        self._awaited, self.timer.repetitions = index, 0
+        self.timer.began(now_ns)
 
     def take(self, slot: memoryview) -> None:
         """Receive one part of the next entry to propose from logic."""
@@ -113,14 +135,20 @@ class Settlement:
         self.output_checks.settle(index)
         self.state_checks.settle(index)
         self.first_difference.forget()
-        self._pending, self._check_again = None, True
+        self._pending, self._check_again, self._awaited = None, True, index
 
     def forget(self) -> None:
         """The role of this replica has changed."""
         self.entries.clear()
         self._pending, self._proposed = None, 0
         self._tables.clear()
-        self._check_again = False
+        self._check_again, self._awaited, self.timer = False, 0, CheckTimer()
+
+    def _lacks_digests(self) -> bool:
+        """Whether a replica has applied the awaited entry, but was not compared since."""
+        first, applied = self._awaited, self.output_checks.peers_applied
+        peers = {peer for peer, index in applied.items() if index >= first}
+        return bool(first and peers) and not self.state_checks.has_digests_since(first, peers)
 
     def _propose(self, kind: int, body: bytes) -> None:
         if self.raft.role is Role.LEADER and len(self.entries) < ENTRIES_MAX:

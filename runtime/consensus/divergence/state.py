@@ -3,10 +3,12 @@
 Corrupt state goes unnoticed until an output depends on it. So the leader proposes a CHECK
 before each of its snapshots. Every replica that applies it forks a child that computes a digest of
 the state after that entry (runtime/logic/digest_child.py). Followers send the digest to the leader,
-and the majority decides as it does over outputs (outputs.py). A replica without a digest (its fork
-failed, or it replayed the entry, or received a snapshot that covers it) sends nothing, and takes
-part in the next CHECK.
+and the majority decides as it does over outputs (outputs.py). A replica without a digest (it was still
+computing an earlier one, or its fork failed, or it replayed the entry, or received a snapshot that
+covers it) sends nothing, and the leader repeats the CHECK (settlement.py).
 """
+
+from collections.abc import Set as AbstractSet
 
 from attrs import define, field
 
@@ -29,9 +31,13 @@ class StateChecks:
     """The digests of peers, by entry and peer."""
     unsent: list[int] = field(factory=list[int], init=False)
     """The entries whose digests were not sent to the leader yet."""
+    _settled: int = field(default=0, init=False)
+    """Digests of entries before this one no longer matter, even if they arrive only now."""
 
     def digested(self, index: int, digest: int) -> None:
         """Add a digest of this replica's own state."""
+        if index < self._settled:
+            return
         self.own[index] = digest
         self.unsent.append(index)
         _trim(self.own)
@@ -64,8 +70,24 @@ class StateChecks:
                     return verdict
         return None
 
+    def agree_since(self, first: int, replicas: AbstractSet[int]) -> bool:
+        """Whether this replica and these had the same state at a CHECK from entry `first` on."""
+        peers = replicas - {self.raft.id}
+        return any(
+            all(self.peers.get(index, {}).get(peer) == digest for peer in peers)
+            for index, digest in self.own.items()
+            if index >= first
+        )
+
+    def has_digests_since(self, first: int, peers: AbstractSet[int]) -> bool:
+        """Whether this replica and these all have a digest of one CHECK from entry `first` on."""
+        return any(
+            index >= first and peers <= self.peers.get(index, {}).keys() for index in self.own
+        )
+
     def settle(self, index: int) -> None:
         """Forget the comparisons before this entry."""
+        self._settled = index
         for digests in (self.own, self.peers):
             for older in [at for at in digests if at < index]:
                 del digests[older]

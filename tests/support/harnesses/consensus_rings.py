@@ -162,8 +162,9 @@ def full_state(rings: ConsensusRings) -> dict[str, Any]:
         *("journal", "feed", "snapshots", "output_checks", "state_checks", "peers", "proposals"),
         *("queries", "admin_replies", "compaction", "divergence", "upgrades"),
     ):
-        for field in attrs.fields(type(getattr(shell, part))):
-            value = getattr(getattr(shell, part), field.name)
+        owner = getattr(shell.divergence if part == "state_checks" else shell, part)
+        for field in attrs.fields(type(owner)):
+            value = getattr(owner, field.name)
             if field.name.startswith("_packed"):
                 continue  # A cache, not state.
             if compares_by_value(value):

@@ -1,0 +1,39 @@
+"""Tells a leader when the digests that are missing for a CHECK entry are overdue.
+
+A digest takes milliseconds for a small state and minutes for a large one, and a replica skips every
+CHECK that it applies in the meantime. A fixed timeout would therefore repeat the entry while some
+replicas are still busy, and they might never digest the same one. So the timer starts when the
+leader's own digest has ended, and runs for a multiple of the time that this took. Each repetition
+doubles it, in case a follower is much slower.
+"""
+
+from attrs import define, field
+
+PATIENCE_NS_MIN = 3_000_000_000
+PATIENCE_FACTOR = 2
+
+
+@define(eq=False)
+class CheckTimer:
+    """See the module docstring."""
+
+    repetitions: int = field(default=0, init=False)
+    """How many CHECK entries were repeated since the last snapshot."""
+    _began_ns: int | None = field(default=None, init=False)
+    """None unless the leader is waiting for its own digest."""
+    _due_ns: int = field(default=0, init=False)
+
+    def began(self, now_ns: int) -> None:
+        """The leader has proposed a CHECK."""
+        if self._began_ns is None:
+            self._began_ns = now_ns
+
+    def ended(self, now_ns: int) -> None:
+        """The leader has a digest, of that entry or of an earlier one, or its child has failed."""
+        took_ns = 0 if self._began_ns is None else now_ns - self._began_ns
+        patience_ns = max(PATIENCE_NS_MIN, PATIENCE_FACTOR * took_ns)
+        self._began_ns, self._due_ns = None, now_ns + (patience_ns << self.repetitions)
+
+    def has_expired(self, now_ns: int) -> bool:
+        """Whether all replicas have had time for the last CHECK."""
+        return self._began_ns is None and now_ns >= self._due_ns

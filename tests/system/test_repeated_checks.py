@@ -1,0 +1,200 @@
+"""A difference of states is found even if a replica skips a CHECK entry, or takes long for one."""
+
+from pathlib import Path
+
+import pytest
+from apps.diverging import Seen, Step
+from processes.cluster import STEADY, Cluster, cluster
+from processes.replica import wait_until
+from test_cluster import ask
+from test_divergence import leader_monitor, new_leader, packed, quarantine_of
+
+from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.snapshot.comparison import Group
+from leftfold.runtime.client import Client
+from leftfold.runtime.consensus.divergence.check_timer import PATIENCE_NS_MIN
+from leftfold.runtime.protocol.digests import (
+    NO_STATE_DIGEST,
+    Digests,
+    StateDigest,
+    pack_settled,
+    pack_state_digest,
+)
+from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT
+
+SECOND_NS = 1_000_000_000
+PATIENCE_S = PATIENCE_NS_MIN // SECOND_NS
+PLAIN, TABLE = b"", Group().encode()
+
+
+class Leader:
+    """The monitor of replica 1, leader of three, whose replicas apply each entry at once."""
+
+    def __init__(self) -> None:
+        self.monitor = leader_monitor(new_leader(2, 3), [])
+        self.monitor.rules = DIFFERENCES_SETTLED
+        self.serving = {2, 3}
+        self.now_s = 0
+        self.last = 1
+
+    def append(self) -> int:
+        raft, outputs = self.monitor.raft, self.monitor.output_checks
+        self.last = raft._applied = raft.propose(EntryKind.CHECK, b"", 0)
+        outputs.applied(self.last, packed(0))
+        for peer in self.serving:
+            outputs.received(Digests(peer, 1, 1, self.last, packed(0)))
+        return self.last
+
+    def snapshot(self) -> int:
+        """Begin a snapshot, and return the index of its CHECK."""
+        self.monitor.checked(self.append, self.last, self.now_s * SECOND_NS)
+        self.monitor.snapshots.last_requested = self.last
+        return self.last
+
+    def digests(self, index: int, digests: dict[int, int]) -> None:
+        for id, digest in digests.items():
+            if id == 1:
+                slot = memoryview(pack_state_digest(index, digest))
+                self.monitor.take_state_digest(slot, self.now_s * SECOND_NS)
+            else:
+                self.monitor.state_checks.received(StateDigest(id, 1, 1, index, digest))
+
+    def wait(self, seconds: int) -> list[bytes]:
+        """Let time pass, and return the bodies of the CHECK entries that were proposed."""
+        settlement, bodies = self.monitor.settlement, []
+        for _ in range(seconds):
+            self.now_s += 1
+            self.monitor.compare(self.now_s * SECOND_NS)
+            if settlement.entries:
+                kind, body = settlement.entries[0]
+                assert kind == EntryKind.CHECK
+                bodies.append(body)
+                settlement.proposed(self.append(), self.now_s * SECOND_NS)
+        return bodies
+
+
+@pytest.mark.parametrize("busy", [{1}, {2}, {2, 3}, {1, 2, 3}])
+def test_a_check_that_a_busy_replica_skipped_is_repeated_once(busy) -> None:
+    leader = Leader()
+    first, second = leader.snapshot(), leader.snapshot()
+    leader.digests(first, {1: 5, 2: 5, 3: 5})
+    leader.digests(second, dict.fromkeys({1, 2, 3} - busy, 6))
+
+    assert leader.wait(PATIENCE_S) == [PLAIN]
+    leader.digests(leader.last, {1: 7, 2: 7, 3: 7})
+    assert leader.wait(1_000) == []
+
+
+def test_a_check_is_repeated_if_the_leaders_own_fork_fails() -> None:
+    leader = Leader()
+    leader.digests(leader.snapshot(), {2: 5, 3: 5})
+    leader.monitor.take_state_digest(memoryview(NO_STATE_DIGEST), 0)
+
+    assert leader.wait(PATIENCE_S) == [PLAIN]
+
+
+def test_a_check_is_not_repeated_for_a_replica_that_is_down() -> None:
+    leader = Leader()
+    leader.serving = {2}
+    leader.digests(leader.snapshot(), {1: 5, 2: 5})
+
+    assert leader.wait(1_000) == []
+
+
+def test_a_replica_that_never_has_a_digest_is_asked_less_and_less_often() -> None:
+    leader = Leader()
+    leader.snapshot()
+    for repetition in range(5):
+        leader.digests(leader.last, {1: 5, 2: 5})
+        assert leader.wait((PATIENCE_S << repetition) - 1) == []
+        assert leader.wait(1) == [PLAIN]
+
+
+def test_the_replicas_get_the_time_that_a_large_state_needs() -> None:
+    leader = Leader()
+    leader.snapshot()
+    for expected in ([TABLE], []):
+        assert leader.wait(60) == []
+        leader.digests(leader.last, {1: 5})
+        assert leader.wait(60) == []
+        leader.digests(leader.last, {2: 6, 3: 6})
+        assert leader.wait(1) == expected
+    assert leader.monitor.settlement.asks_ordinals
+
+
+def test_a_table_that_a_replica_skipped_is_asked_for_again() -> None:
+    leader = Leader()
+    leader.digests(leader.snapshot(), {1: 5, 2: 6, 3: 6})
+    assert leader.wait(1) == [TABLE]
+    leader.digests(leader.last, {1: 5, 2: 6})
+
+    assert leader.wait(PATIENCE_S) == [TABLE]
+
+
+def test_the_search_ends_if_a_later_command_has_overwritten_the_difference() -> None:
+    leader = Leader()
+    leader.digests(leader.snapshot(), {1: 5, 2: 6, 3: 6})
+    assert leader.wait(1) == [TABLE]
+    leader.digests(leader.last, {1: 7, 2: 7, 3: 7})
+
+    assert leader.wait(1_000) == [] and not leader.monitor.urgent
+
+
+def test_digests_from_before_a_quarantine_are_ignored_even_if_they_arrive_after_it() -> None:
+    leader = Leader()
+    stale = leader.snapshot()
+    leader.monitor.settlement.settled(memoryview(pack_settled(leader.append())))
+    assert leader.wait(1) == [PLAIN]
+    leader.digests(stale, {1: 5, 2: 6, 3: 7})
+
+    assert leader.wait(PATIENCE_S) == [PLAIN], "all replicas were busy, and skipped the first"
+
+
+async def step(client: Client) -> Seen:
+    return await client.ask("a", Step())
+
+
+def snapshot(running: Cluster, id: int) -> None:
+    index = running.control(id, CONTROL_SNAPSHOT)["index"]
+    wait_until(lambda: running.counters(id)["snapshot_index"] >= index, "a snapshot")
+
+
+@pytest.mark.campaign
+def test_a_wrong_state_is_found_although_a_follower_was_busy_at_the_snapshot(
+    tmp_path: Path,
+) -> None:
+    with cluster(tmp_path, "slow_digests:app", **STEADY) as running:
+        ask(running, step)
+        leader = running.leader()
+        busy = running.path(next(id for id in running.replicas if id != leader))
+        running.agree()
+        (busy / "hold").touch()
+        snapshot(running, leader)
+        wait_until((busy / "held").exists, "the follower computes its digest")
+
+        (busy / "drift").touch()
+        ask(running, step)
+        snapshot(running, leader)
+        running.agree()
+        (busy / "hold").unlink()
+
+        assert "its state differed between the replicas" in quarantine_of(running, "a")
+
+
+@pytest.mark.campaign
+def test_the_actor_is_found_although_each_replica_takes_another_time_for_a_digest(
+    tmp_path: Path,
+) -> None:
+    with cluster(tmp_path, "slow_digests:app", **STEADY) as running:
+        ask(running, step)
+        leader = running.leader()
+        first, second = (id for id in running.replicas if id != leader)
+        running.agree()
+        for id, delay_s in ((leader, 4), (first, 7), (second, 8)):
+            (running.path(id) / "delay").write_text(str(delay_s))
+        (running.path(second) / "drift").touch()
+        ask(running, step)
+        running.control(leader, CONTROL_SNAPSHOT)
+
+        assert "its state differed between the replicas" in quarantine_of(running, "a")
