@@ -229,7 +229,7 @@ class Startup:
             member_addresses=member_addresses,
             output_checks=output_checks,
             divergence=DivergenceMonitor(
-                raft, output_checks, state_checks, first_difference, peers, snapshots, apply
+                raft, output_checks, state_checks, first_difference, peers, snapshots, apply, report
             ),
             standstill=Standstill(raft, report),
             compaction=compaction,

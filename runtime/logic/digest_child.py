@@ -1,8 +1,8 @@
 """Computes a digest of the whole state in a child process, while logic continues (forked_child.py).
 
 The child has no open files. It writes the digest into a piece of shared memory that only it writes
-(I1), and logic reads it when the child has exited. If the fork or the child fails, or an earlier child
-is still working, this replica has no digest, and the leader asks again.
+(I1), and logic reads it when the child has exited. If the fork or the child fails, or an earlier
+child is still working, this replica has no digest of that entry.
 
 Where the states of replicas differed, the child writes a table, by which they find the actor
 (actors/snapshot/comparison.py).

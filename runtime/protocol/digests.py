@@ -8,7 +8,7 @@ between two replicas:
     applied  DIGESTS         logic → consensus   u64 first index, then u32 for each entry from there
     links    Digests         follower → leader   the same, as a RAFT_MESSAGE (raft_messages.py)
     applied  STATE_DIGEST    logic → consensus   u64 index, u64 digest of the state; zeros if
-                                                 there is none
+                                                 the fork or the child has failed
     links    StateDigest     follower → leader   the same
     links    Diverged        leader → follower   your digest at this index is not the majority's
     links    AskOrdinals     leader → follower   send the digest after each command of this entry

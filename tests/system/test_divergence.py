@@ -312,10 +312,12 @@ def test_invalid_runs_of_digests_are_ignored() -> None:
 
 
 def leader_monitor(raft: Raft, sent: list[object]) -> DivergenceMonitor:
-    """The monitor of a leader whose term has begun. The messages that it sends are appended to
+    """The monitor of a leader whose term has begun. Its messages and reports are appended to
     `sent`."""
     assert raft.start_term(0) == 1
-    peers = SimpleNamespace(divergence_notice=None, send_own=sent.append, ordinals_wanted=0)
+    peers = SimpleNamespace(
+        divergence_notice=None, send_own=sent.append, ordinals_wanted=0, disk_low=False
+    )
     return DivergenceMonitor(
         raft,
         OutputChecks(raft),
@@ -324,6 +326,7 @@ def leader_monitor(raft: Raft, sent: list[object]) -> DivergenceMonitor:
         cast("PeerMessages", peers),
         SnapshotSchedule(1000),
         cast("Producer", SimpleNamespace(write=lambda slot: True)),
+        sent.append,
     )
 
 
@@ -460,6 +463,7 @@ def test_states_are_compared_again_before_a_failed_snapshot_is_repeated() -> Non
         cast("PeerMessages", None),
         snapshots,
         cast("Producer", None),
+        print,
     )
 
     def propose() -> int:

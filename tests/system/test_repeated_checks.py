@@ -1,6 +1,7 @@
 """A difference of states is found even if a replica skips a CHECK entry, or takes long for one."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from apps.diverging import Seen, Step
@@ -11,13 +12,18 @@ from test_divergence import leader_monitor, new_leader, packed, quarantine_of
 
 from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.snapshot.comparison import Group
+from leftfold.actors.snapshot.comparison import GROUPS, Group
 from leftfold.runtime.client import Client
 from leftfold.runtime.consensus.divergence.check_timer import PATIENCE_NS_MIN
 from leftfold.runtime.protocol.digests import (
     NO_STATE_DIGEST,
+    AskCulprit,
+    Difference,
     Digests,
+    Diverged,
+    OrdinalDigests,
     StateDigest,
+    pack_ask_culprit,
     pack_settled,
     pack_state_digest,
 )
@@ -32,7 +38,8 @@ class Leader:
     """The monitor of replica 1, leader of three, whose replicas apply each entry at once."""
 
     def __init__(self) -> None:
-        self.monitor = leader_monitor(new_leader(2, 3), [])
+        self.sent = []
+        self.monitor = leader_monitor(new_leader(2, 3), self.sent)
         self.monitor.rules = DIFFERENCES_SETTLED
         self.serving = {2, 3}
         self.now_s = 0
@@ -96,10 +103,21 @@ def test_a_check_is_repeated_if_the_leaders_own_fork_fails() -> None:
 
 def test_a_check_is_not_repeated_for_a_replica_that_is_down() -> None:
     leader = Leader()
+    leader.append()
     leader.serving = {2}
     leader.digests(leader.snapshot(), {1: 5, 2: 5})
 
     assert leader.wait(1_000) == []
+
+
+def test_a_check_is_not_repeated_while_the_disk_is_full() -> None:
+    leader = Leader()
+    leader.digests(leader.snapshot(), {1: 5, 2: 5})
+    leader.monitor.peers.disk_low = True
+    assert leader.wait(1_000) == []
+
+    leader.monitor.peers.disk_low = False
+    assert leader.wait(1) == [PLAIN]
 
 
 def test_a_replica_that_never_has_a_digest_is_asked_less_and_less_often() -> None:
@@ -127,18 +145,43 @@ def test_a_table_that_a_replica_skipped_is_asked_for_again() -> None:
     leader = Leader()
     leader.digests(leader.snapshot(), {1: 5, 2: 6, 3: 6})
     assert leader.wait(1) == [TABLE]
-    leader.digests(leader.last, {1: 5, 2: 6})
-
+    late = leader.last
+    leader.digests(late, {1: 5, 2: 6})
     assert leader.wait(PATIENCE_S) == [TABLE]
 
+    leader.digests(leader.last, {1: 5, 2: 6})
+    leader.digests(late, {3: 6})
+    assert leader.wait(2 * PATIENCE_S) == [TABLE], "replicas 1 and 2 have replaced that table"
 
-def test_the_search_ends_if_a_later_command_has_overwritten_the_difference() -> None:
+
+def test_a_table_that_a_snapshots_check_has_replaced_stops_no_replica() -> None:
+    leader = Leader()
+    to_logic = []
+    leader.monitor.settlement.apply = SimpleNamespace(write=lambda slot: not to_logic.append(slot))
+    leader.digests(leader.snapshot(), {1: 5, 2: 5, 3: 6})
+    assert leader.wait(1) == [TABLE]
+    index = leader.last
+    leader.digests(index, {1: 5, 2: 5, 3: 6})
+    leader.snapshot()
+    leader.wait(1)
+    for id, values in ((1, b""), (3, packed(*range(1, GROUPS + 2)))):
+        answer = OrdinalDigests(id, 1, 1, index, 0, True, True, values)
+        leader.monitor.first_difference.received(answer)
+    leader.wait(1)
+
+    assert not any(isinstance(message, Diverged) for message in leader.sent)
+    assert to_logic == [pack_ask_culprit(AskCulprit(Difference.UNKNOWN, index, 0))]
+
+
+def test_the_search_ends_with_a_warning_if_no_actor_differs_any_longer() -> None:
     leader = Leader()
     leader.digests(leader.snapshot(), {1: 5, 2: 6, 3: 6})
     assert leader.wait(1) == [TABLE]
     leader.digests(leader.last, {1: 7, 2: 7, 3: 7})
 
     assert leader.wait(1_000) == [] and not leader.monitor.urgent
+    [report] = leader.sent
+    assert "differed at entry 2, but a later comparison found no actor" in report["warning"]
 
 
 def test_digests_from_before_a_quarantine_are_ignored_even_if_they_arrive_after_it() -> None:
@@ -183,18 +226,16 @@ def test_a_wrong_state_is_found_although_a_follower_was_busy_at_the_snapshot(
 
 
 @pytest.mark.campaign
-def test_the_actor_is_found_although_each_replica_takes_another_time_for_a_digest(
-    tmp_path: Path,
-) -> None:
+def test_the_actor_is_found_although_a_followers_table_is_late(tmp_path: Path) -> None:
     with cluster(tmp_path, "slow_digests:app", **STEADY) as running:
         ask(running, step)
         leader = running.leader()
-        first, second = (id for id in running.replicas if id != leader)
+        slow = running.path(next(id for id in running.replicas if id != leader))
         running.agree()
-        for id, delay_s in ((leader, 4), (first, 7), (second, 8)):
-            (running.path(id) / "delay").write_text(str(delay_s))
-        (running.path(second) / "drift").touch()
+        (slow / "delays").write_text(f"0 {PATIENCE_S + 2}")
+        (slow / "drift").touch()
         ask(running, step)
         running.control(leader, CONTROL_SNAPSHOT)
 
         assert "its state differed between the replicas" in quarantine_of(running, "a")
+        assert all(running.alive(id) for id in running.replicas)

@@ -18,7 +18,7 @@ class CheckTimer:
     """See the module docstring."""
 
     repetitions: int = field(default=0, init=False)
-    """How many CHECK entries were repeated since the last snapshot."""
+    """How many CHECK entries this leader has repeated since its last snapshot."""
     _began_ns: int | None = field(default=None, init=False)
     """None unless the leader is waiting for its own digest."""
     _due_ns: int = field(default=0, init=False)

@@ -15,6 +15,7 @@ from struct import Struct
 
 from attrs import define, evolve, field
 
+from ....actors.snapshot.comparison import GROUPS
 from ....raft import Raft
 from ...protocol.digests import OrdinalDigests
 from .outputs import Mismatch, Verdict, may_answer
@@ -35,6 +36,12 @@ class _Ordinals:
     digests: bytearray = field(factory=bytearray)
     ended: bool = False
     knows: bool = True
+
+    def is_usable(self, verdict: Verdict) -> bool:
+        """Whether these are the digests that were asked for. Logic keeps only its newest table, and
+        answers for an older CHECK as for any entry without outputs."""
+        is_table = len(self.digests) == _VALUE.size * (GROUPS + 1)
+        return self.knows and (is_table or not verdict.of_state)
 
     def at(self, ordinal: int) -> int:
         """The digest after this ordinal; beyond the last ordinal with an output, the last
@@ -113,7 +120,7 @@ class FirstDifference:
                 self._received[id],
                 [self._received[other] for other in reference or verdict.divergent],
             )
-            if not all(ordinals.knows for ordinals in (own, *others)):
+            if not all(ordinals.is_usable(verdict) for ordinals in (own, *others)):
                 continue
             longest = max(len(ordinals.digests) for ordinals in (own, *others)) // _VALUE.size
             for ordinal in range(longest):

@@ -14,6 +14,7 @@ without a majority all replicas stop. The leader goes last, because its notices 
 """
 
 from collections.abc import Callable
+from typing import Any
 
 from attrs import define, evolve, field
 
@@ -51,6 +52,7 @@ class DivergenceMonitor:
     peers: PeerMessages
     snapshots: SnapshotSchedule
     apply: Producer
+    report: Callable[[dict[str, Any]], None]
     rules: int = field(default=0, init=False)
     """The active cluster version."""
     settlement: Settlement = field(init=False)
@@ -72,6 +74,7 @@ class DivergenceMonitor:
             self.output_checks,
             self.state_checks,
             self.first_difference,
+            self.report,
         )
 
     def compare(self, now_ns: int) -> None:
@@ -112,7 +115,7 @@ class DivergenceMonitor:
     def _settle(self, now_ns: int) -> Verdict | None:
         """Resolve divergences caused by actors, and return any other. That stops one replica, but
         never at the cost of the quorum."""
-        verdict = self.settlement.poll(now_ns)
+        verdict = self.settlement.poll(now_ns, has_room=not self.peers.disk_low)
         if self.settlement.asks_ordinals:
             self._ask_for_ordinals()
         if verdict is None or verdict.expected is not None:

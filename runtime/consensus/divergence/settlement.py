@@ -11,12 +11,14 @@ the leader's results, so those take precedence:
 
 One more CHECK then shows whether the actor sent wrong messages to others. Divergences that no actor
 caused, such as differing sessions, are left to monitor.py. Nothing here needs prompt or reliable
-delivery: if a step is lost, or undone by a new leader, the divergence is detected again. A CHECK
-that a serving replica has skipped is repeated (check_timer.py), or a difference would stay hidden
-until the next snapshot.
+delivery: if a step is lost, or undone by a new leader, the divergence is detected again. A leader
+repeats a CHECK that a serving replica has skipped (check_timer.py), or a difference would stay
+hidden until the next snapshot. It does not repeat those of earlier leaders.
 """
 
 from collections import deque
+from collections.abc import Callable
+from typing import Any
 
 from attrs import define, evolve, field
 
@@ -39,6 +41,11 @@ from .outputs import Mismatch, OutputChecks, Verdict
 from .state import StateChecks
 
 ENTRIES_MAX = 1_000
+NO_ACTOR_FOUND = (
+    "The digests of the replicas' states differed at entry {index}, but a later comparison found no "
+    "actor that differs. A command may have overwritten the difference since. Check that the "
+    "handlers are deterministic; the states are compared again at the leader's next snapshot."
+)
 
 
 @define(eq=False)
@@ -50,6 +57,7 @@ class Settlement:
     output_checks: OutputChecks
     state_checks: StateChecks
     first_difference: FirstDifference
+    report: Callable[[dict[str, Any]], None]
     entries: deque[tuple[int, bytes]] = field(factory=deque[tuple[int, bytes]], init=False)
     """(kind, body) of the entries that have to be proposed next."""
     asks_ordinals: bool = field(default=False, init=False)
@@ -74,8 +82,9 @@ class Settlement:
         is_waiting = bool(self.entries) or self._pending is not None
         return is_waiting or self._proposed > self.raft.applied_index
 
-    def poll(self, now_ns: int) -> Verdict | None:
-        """Take the next step. Returns a divergence that no actor caused."""
+    def poll(self, now_ns: int, *, has_room: bool) -> Verdict | None:
+        """Take the next step. Returns a divergence that no actor caused. `has_room`: whether the
+        disk has room for further entries."""
         self.asks_ordinals = False
         if self.entries or self._proposed > self.raft.applied_index:
             return None
@@ -84,24 +93,14 @@ class Settlement:
             if self._check_again:
                 self._check_again = False
                 self._propose(EntryKind.CHECK, b"")
-            elif self.timer.has_expired(now_ns) and self._lacks_digests():
-                self.timer.repetitions += 1
-                self._propose(EntryKind.CHECK, b"")
+            elif has_room and self._lacks_digests():
+                self._repeat(b"", now_ns)
             return None
         self._ticks += 1
         if self._pending is not None and self._ticks < TIMEOUT_TICKS:
             return None
         self._pending = None
-        needs_table = verdict.of_state and verdict.index not in self._tables
-        if needs_table and self.state_checks.agree_since(verdict.index, verdict.digests.keys()):
-            self.state_checks.settle(verdict.index + 1)  # A later command overwrote the difference.
-            return None
-        is_table_missing = verdict.of_state and self._proposed > verdict.index
-        if is_table_missing and not self.timer.has_expired(now_ns):
-            return None
-        if needs_table:
-            self.timer.repetitions += is_table_missing
-            self._propose(EntryKind.CHECK, Group().encode())
+        if verdict.of_state and not self._has_table(verdict, now_ns):
             return None
         return self._locate(verdict)
 
@@ -143,6 +142,28 @@ class Settlement:
         self._pending, self._proposed = None, 0
         self._tables.clear()
         self._check_again, self._awaited, self.timer = False, 0, CheckTimer()
+
+    def _has_table(self, verdict: Verdict, now_ns: int) -> bool:
+        """Whether these states differ in the newest table, which is the only one that logic keeps.
+        If they do not, take the next step towards such a table."""
+        is_table = verdict.index in self._tables
+        if self.state_checks.is_outdated(verdict):
+            self.state_checks.settle(verdict.index + 1)
+            self._check_again |= is_table  # Other groups may still differ.
+            self.report({"warning": NO_ACTOR_FOUND.format(index=verdict.index)})
+        elif self._proposed > verdict.index:
+            self._repeat(Group().encode(), now_ns)
+        elif is_table:
+            return True
+        else:
+            self._propose(EntryKind.CHECK, Group().encode())
+        return False
+
+    def _repeat(self, body: bytes, now_ns: int) -> None:
+        """Propose another CHECK, once all replicas have had time for the last one."""
+        if self.timer.has_expired(now_ns):
+            self.timer.repetitions += 1
+            self._propose(EntryKind.CHECK, body)
 
     def _lacks_digests(self) -> bool:
         """Whether a replica has applied the awaited entry, but was not compared since."""

@@ -3,9 +3,10 @@
 Corrupt state goes unnoticed until an output depends on it. So the leader proposes a CHECK
 before each of its snapshots. Every replica that applies it forks a child that computes a digest of
 the state after that entry (runtime/logic/digest_child.py). Followers send the digest to the leader,
-and the majority decides as it does over outputs (outputs.py). A replica without a digest (it was still
-computing an earlier one, or its fork failed, or it replayed the entry, or received a snapshot that
-covers it) sends nothing, and the leader repeats the CHECK (settlement.py).
+and the majority decides as it does over outputs (outputs.py). A replica has no digest if it was
+still computing an earlier one, if its fork failed, or if it replayed the entry or received a
+snapshot that covers it. It then sends nothing, and takes part in the next CHECK, which
+settlement.py may bring forward.
 """
 
 from collections.abc import Set as AbstractSet
@@ -14,7 +15,7 @@ from attrs import define, field
 
 from ....raft import Raft, Role
 from ...protocol.digests import StateDigest
-from .outputs import Verdict, concerns, judge
+from .outputs import Verdict, concerns, judge, may_answer
 
 CHECKS_KEPT = 16
 
@@ -70,13 +71,13 @@ class StateChecks:
                     return verdict
         return None
 
-    def agree_since(self, first: int, replicas: AbstractSet[int]) -> bool:
-        """Whether this replica and these had the same state at a CHECK from entry `first` on."""
-        peers = replicas - {self.raft.id}
-        return any(
+    def is_outdated(self, verdict: Verdict) -> bool:
+        """Whether its replicas, as far as they still answer, had equal digests at a later CHECK."""
+        peers = [id for id in verdict.digests if id != self.raft.id and may_answer(self.raft, id)]
+        return bool(peers) and any(
             all(self.peers.get(index, {}).get(peer) == digest for peer in peers)
             for index, digest in self.own.items()
-            if index >= first
+            if index > verdict.index
         )
 
     def has_digests_since(self, first: int, peers: AbstractSet[int]) -> bool:

@@ -64,6 +64,7 @@ def test_the_entry_that_compares_states_is_sent_at_once() -> None:
         cast("PeerMessages", None),
         SnapshotSchedule(1000),
         cast("Producer", None),
+        print,
     )
 
     assert shell._take_snapshot(0) == 1

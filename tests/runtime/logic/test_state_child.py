@@ -3,12 +3,16 @@
 import os
 
 import pytest
+from harnesses.logic_rings import LogicRings
 from processes.replica import wait_until
 from test_snapshot_child import app
 
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.logic.digest_child import DigestChild
 from leftfold.runtime.logic.forked_child import ForkedChild
+from leftfold.runtime.protocol import slots
+from leftfold.runtime.protocol.digests import NO_STATE_DIGEST
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 
@@ -43,3 +47,26 @@ def test_the_child_works_when_its_original_cores_are_gone() -> None:
     child.begin(lambda: 42)
 
     assert wait_until(child.ended, "the child exits") == 42
+
+
+@pytest.mark.parametrize("failing", [(os, "fork"), (Machine, "comparable_digest")])
+def test_consensus_learns_that_there_will_be_no_digest(tmp_path, monkeypatch, failing) -> None:
+    """Otherwise a leader would wait for its own digest, and never repeat the CHECK."""
+
+    def fail(*arguments):
+        raise OSError("out of memory")
+
+    rings = LogicRings(tmp_path / "logic")
+    monkeypatch.setattr(*failing, fail)
+    assert rings.apply.write(slots.pack_entry_header(1, 1, 0, EntryKind.CHECK, 0))
+
+    def is_reported() -> bool:
+        rings.logic.work()
+        rings.take()
+        applied = slots.slots_of(memoryview(rings.taken["applied"]))
+        return any(slot == NO_STATE_DIGEST for _, _, slot in applied)
+
+    try:
+        wait_until(is_reported, "logic reports the failure")
+    finally:
+        rings.end()

@@ -1,7 +1,7 @@
 """The app of diverging.py, with forks that a test can delay as a large state would.
 
 While the file `hold` is in a replica's directory, a fork of its logic creates `held` and waits. The
-file `delay` makes it wait for that many seconds.
+file `delays` lists how many seconds each of the next forks waits.
 """
 
 import os
@@ -16,8 +16,10 @@ __all__ = ["app"]
 def _wait() -> None:
     title = Path("/proc/self/cmdline").read_bytes().rstrip(b"\0").decode()
     directory, parent = Path(title.rpartition(" ")[2]), os.getppid()
-    if (directory / "delay").exists():
-        time.sleep(float((directory / "delay").read_text()))
+    delays = directory / "delays"
+    if delays.exists() and (seconds := delays.read_text().split()):
+        delays.write_text(" ".join(seconds[1:]))
+        time.sleep(float(seconds[0]))
     while (directory / "hold").exists() and os.getppid() == parent:
         (directory / "held").touch()
         time.sleep(0.01)
