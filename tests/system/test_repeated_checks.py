@@ -7,7 +7,7 @@ import pytest
 from apps.diverging import Seen, Step
 from processes.cluster import STEADY, Cluster, cluster
 from processes.replica import wait_until
-from test_cluster import ask
+from test_cluster import ask, take_snapshot
 from test_divergence import leader_monitor, new_leader, packed, quarantine_of
 
 from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED
@@ -28,9 +28,9 @@ from leftfold.runtime.protocol.digests import (
     pack_state_digest,
 )
 from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT
+from leftfold.runtime.replica.config import NS_PER_S
 
-SECOND_NS = 1_000_000_000
-PATIENCE_S = PATIENCE_NS_MIN // SECOND_NS
+PATIENCE_S = PATIENCE_NS_MIN // NS_PER_S
 PLAIN, TABLE = b"", Group().encode()
 
 
@@ -55,7 +55,7 @@ class Leader:
 
     def snapshot(self) -> int:
         """Begin a snapshot, and return the index of its CHECK."""
-        self.monitor.checked(self.append, self.last, self.now_s * SECOND_NS)
+        self.monitor.checked(self.append, self.last, self.now_s * NS_PER_S)
         self.monitor.snapshots.last_requested = self.last
         return self.last
 
@@ -63,7 +63,7 @@ class Leader:
         for id, digest in digests.items():
             if id == 1:
                 slot = memoryview(pack_state_digest(index, digest))
-                self.monitor.take_state_digest(slot, self.now_s * SECOND_NS)
+                self.monitor.take_state_digest(slot, self.now_s * NS_PER_S)
             else:
                 self.monitor.state_checks.received(StateDigest(id, 1, 1, index, digest))
 
@@ -72,12 +72,12 @@ class Leader:
         settlement, bodies = self.monitor.settlement, []
         for _ in range(seconds):
             self.now_s += 1
-            self.monitor.compare(self.now_s * SECOND_NS)
+            self.monitor.compare(self.now_s * NS_PER_S)
             if settlement.entries:
                 kind, body = settlement.entries[0]
                 assert kind == EntryKind.CHECK
                 bodies.append(body)
-                settlement.proposed(self.append(), self.now_s * SECOND_NS)
+                settlement.proposed(self.append(), self.now_s * NS_PER_S)
         return bodies
 
 
@@ -198,11 +198,6 @@ async def step(client: Client) -> Seen:
     return await client.ask("a", Step())
 
 
-def snapshot(running: Cluster, id: int) -> None:
-    index = running.control(id, CONTROL_SNAPSHOT)["index"]
-    wait_until(lambda: running.counters(id)["snapshot_index"] >= index, "a snapshot")
-
-
 @pytest.mark.campaign
 def test_a_wrong_state_is_found_although_a_follower_was_busy_at_the_snapshot(
     tmp_path: Path,
@@ -213,12 +208,12 @@ def test_a_wrong_state_is_found_although_a_follower_was_busy_at_the_snapshot(
         busy = running.path(next(id for id in running.replicas if id != leader))
         running.agree()
         (busy / "hold").touch()
-        snapshot(running, leader)
+        take_snapshot(running, leader)
         wait_until((busy / "held").exists, "the follower computes its digest")
 
         (busy / "drift").touch()
         ask(running, step)
-        snapshot(running, leader)
+        take_snapshot(running, leader)
         running.agree()
         (busy / "hold").unlink()
 

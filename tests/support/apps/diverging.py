@@ -6,6 +6,13 @@ from pathlib import Path
 from leftfold.actors import App, Command, Context, actor, handler, message, unchecked
 
 
+def replica_directory() -> Path:
+    """The directory of the replica that runs this process, which its title ends with."""
+    with unchecked():
+        title = Path("/proc/self/cmdline").read_bytes().rstrip(b"\0").decode()
+        return Path(title.rpartition(" ")[2])
+
+
 @message(id=950)
 class Seen:
     """The number of steps."""
@@ -30,8 +37,7 @@ class Walker:
     @handler
     def step(self, command: Step, context: Context) -> Seen:
         with unchecked():
-            title = Path("/proc/self/cmdline").read_bytes().rstrip(b"\0").decode()
-            directory = Path(title.rpartition(" ")[2])
+            directory = replica_directory()
             stray = directory / "stray"
             self.value += 1 + (stray.read_text().count(context.key) if stray.exists() else 0)
             self.hidden += (directory / "drift").exists()

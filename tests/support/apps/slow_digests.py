@@ -6,16 +6,14 @@ file `delays` lists how many seconds each of the next forks waits.
 
 import os
 import time
-from pathlib import Path
 
-from diverging import app
+from diverging import app, replica_directory
 
 __all__ = ["app"]
 
 
 def _wait() -> None:
-    title = Path("/proc/self/cmdline").read_bytes().rstrip(b"\0").decode()
-    directory, parent = Path(title.rpartition(" ")[2]), os.getppid()
+    directory, parent = replica_directory(), os.getppid()
     delays = directory / "delays"
     if delays.exists() and (seconds := delays.read_text().split()):
         delays.write_text(" ".join(seconds[1:]))
