@@ -70,10 +70,11 @@ class DigestChild:
         self.index, self.group, self.table = machine.state.index, group, None
 
     def ended(self) -> tuple[int, int] | None:
-        """Return (entry, digest) after the child has exited; None while it works, if it failed, or
-        if there is no child."""
-        if self.process.ended() != EXIT_DONE:
-            return None
+        """Return (entry, digest) after the child has exited, or zeros if it failed. Return None
+        while it works, or if there is no child."""
+        status = self.process.ended()
+        if status != EXIT_DONE:
+            return None if status is None else (0, 0)
         if self.group is not None:
             length = int.from_bytes(self._answer[8:16], "little")
             values, actors, has_all = _decode(self._answer[16 : 16 + length])

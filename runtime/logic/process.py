@@ -491,12 +491,9 @@ class Logic:
                 self.child.invariants.collect(self.child.index, broken, self.report)
             if status == EXIT_NOT_ENCODABLE and self.machine.active_rules.differences_settled:
                 self._propose_repair(*self.child.refused)
-        was_running = self.digest_child.pid != 0
         digested = self.digest_child.ended()
         if digested is not None:
             self._write(self.applied, pack_state_digest(*digested))
-        elif was_running and not self.digest_child.pid:
-            self._write(self.applied, NO_STATE_DIGEST)
 
     def _propose_repair(self, actor_type: int, key: bytes, value: str) -> None:
         """Propose an entry that repairs, on all replicas, an actor that no snapshot can hold."""

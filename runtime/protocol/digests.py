@@ -90,7 +90,7 @@ def pack_state_digest(index: int, digest: int) -> bytes:
 
 
 NO_STATE_DIGEST = pack_state_digest(0, 0)
-"""The STATE_DIGEST slot which says that the fork or the child has failed."""
+"""The STATE_DIGEST slot that reports a failed fork or child."""
 
 
 def unpack_state_digest(slot: memoryview) -> tuple[int, int]:

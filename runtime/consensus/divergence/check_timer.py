@@ -1,10 +1,10 @@
 """Tells a leader when the digests that are missing for a CHECK entry are overdue.
 
-A digest takes milliseconds for a small state and minutes for a large one, and a replica skips every
-CHECK that it applies in the meantime. A fixed timeout would therefore repeat the entry while some
-replicas are still busy, and they might never digest the same one. So the timer starts when the
-leader's own digest has ended, and runs for a multiple of the time that this took. Each repetition
-doubles it, in case a follower is much slower.
+The larger the state, the longer a digest takes, and a replica skips every CHECK that it applies in
+the meantime. A fixed timeout would therefore repeat the entry while some replicas are still busy,
+and they might never digest the same one. So the timer starts when the leader's own digest has
+ended, and runs for a multiple of the time that this took. Each repetition doubles it, in case a
+follower is much slower.
 """
 
 from attrs import define, field

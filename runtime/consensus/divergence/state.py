@@ -5,8 +5,8 @@ before each of its snapshots. Every replica that applies it forks a child that c
 the state after that entry (runtime/logic/digest_child.py). Followers send the digest to the leader,
 and the majority decides as it does over outputs (outputs.py). A replica has no digest if it was
 still computing an earlier one, if its fork failed, or if it replayed the entry or received a
-snapshot that covers it. It then sends nothing, and takes part in the next CHECK, which
-settlement.py may bring forward.
+snapshot that covers it. It then sends nothing, and takes part in the next CHECK, which the leader
+may propose early (settlement.py).
 """
 
 from collections.abc import Set as AbstractSet
@@ -72,7 +72,7 @@ class StateChecks:
         return None
 
     def is_outdated(self, verdict: Verdict) -> bool:
-        """Whether its replicas, as far as they still answer, had equal digests at a later CHECK."""
+        """Whether those of its replicas that still answer had equal digests at a later CHECK."""
         peers = [id for id in verdict.digests if id != self.raft.id and may_answer(self.raft, id)]
         return bool(peers) and any(
             all(self.peers.get(index, {}).get(peer) == digest for peer in peers)
