@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 from apps.diverging import Seen, Step
-from processes.cluster import STEADY, Cluster, cluster
+from processes.cluster import STEADY, cluster
 from processes.replica import wait_until
 from test_cluster import ask, take_snapshot
 from test_divergence import leader_monitor, new_leader, packed, quarantine_of
