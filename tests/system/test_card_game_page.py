@@ -86,7 +86,8 @@ def finish_upgrade(running: Cluster, first: int) -> None:
     """Restart the replicas that still have the old code."""
     for id in running.initial_members.keys() - {first}:
         running.kill(id)
-        running.start(id).wait_for("ready")
+        running.start(id)
+        running.wait_ready(id)
     offered = running.status(first)["offers"]
     wait_until(
         lambda: all(running.status(id)["build"] == offered for id in running.initial_members),

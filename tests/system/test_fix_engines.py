@@ -110,7 +110,8 @@ def test_quickfix_trades_through_twenty_kills_and_a_rolling_upgrade(program, mem
                 servers[at] = start_acceptor(servers[at].port)
             else:
                 cluster.kill(leader := cluster.leader())
-                cluster.start(leader).wait_for("ready")
+                cluster.start(leader)
+                cluster.wait_ready(leader)
         initiator.wait_for("report", sent)
         assert len(initiator.records("logon")) == 1 + kills // 2, "a leader's death was noticed"
 
@@ -118,7 +119,8 @@ def test_quickfix_trades_through_twenty_kills_and_a_rolling_upgrade(program, mem
         for id in (1, 2, 3):
             trade()
             assert cluster.stop(id) == 0
-            cluster.start(id, app_directory=str(code)).wait_for("ready")
+            cluster.start(id, app_directory=str(code))
+            cluster.wait_ready(id)
         wait_until(
             lambda: (status := cluster.status(3))["build"] == status["offers"], "the upgrade"
         )

@@ -138,7 +138,8 @@ def test_markers_leave_three_replicas_and_their_backups(tmp_path: Path, period_s
         for kill in range(kills):
             victim = rng.choice([1, 2, 3]) if kill % 3 else running.leader()
             running.kill(victim)
-            running.start(victim).wait_for("ready")
+            running.start(victim)
+            running.wait_ready(victim)
             index = running.status(victim)["applied"]
             wait_until(lambda: running.status(victim)["applied"] > index + 1, "sweeps")  # noqa: B023
 
@@ -243,7 +244,8 @@ def test_status_and_metrics_name_what_holds_forgetting_back(tmp_path: Path):
         running.kill(absent)
         assert leftfold("parked", "--discard", "all", "--connect", address).returncode == 0
         assert f"absent member (replica {absent})" in wait_for("absent member")
-        running.start(absent).wait_for("ready")
+        running.start(absent)
+        running.wait_ready(absent)
         for path in (directory, running.path(absent)):
             wait_slowly(lambda: forgetting(path)["overdue"] is False, "it catches up")  # noqa: B023
 

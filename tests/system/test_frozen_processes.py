@@ -78,7 +78,8 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(
             running.kill(leader)
             assert client.ask("a", Work()).n == (count := count + 1)
             silences_s.append(time.monotonic() - began_s)
-            running.start(leader).wait_for("ready")
+            running.start(leader)
+            running.wait_ready(leader)
         handovers = handovers_by(running.replicas[frozen])
         print(f"{handovers} handovers; the longest silence took {max(silences_s):.2f} s")
         assert handovers and max(silences_s) <= silence_s_max

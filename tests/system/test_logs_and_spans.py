@@ -131,7 +131,8 @@ def test_followers_are_silent_by_default(tmp_path, sources, follower_logs, copie
             leader = running.leader()
             running.kill(leader)
             running.leader()
-            running.start(leader).wait_for("ready")
+            running.start(leader)
+            running.wait_ready(leader)
     assert sold() == 2 * SALES * copies
     assert len(spans(sources, "selling")) == 2 * (SALES + 1) * copies
 

@@ -64,7 +64,8 @@ def client_of(running):
 def kill_leader(running):
     leader = running.leader()
     running.kill(leader)
-    running.start(leader).wait_for("ready")
+    running.start(leader)
+    running.wait_ready(leader)
 
 
 def charging_worker(directory, connect, *options):

@@ -123,7 +123,9 @@ def test_the_traces_of_real_replicas_satisfy_raft_safety(tmp_path: Path) -> None
             assert all(first.terms[i] == second.terms[i] for i in shared if i <= through), (
                 "matching"
             )
-    assert len(leaders) >= 3 and len(committed) > 300
+    assert len(leaders) >= 3
+    # An entry holds a batch of commands, but at most one for each key of the load.
+    assert len(committed) >= max(work.answered.values())
     assert {line["what"] for line in merged} >= {"start", "message", "durable", "append", "commit"}
 
 

@@ -222,10 +222,6 @@ def test_after_an_upgrade_no_member_needs_the_old_library(tmp_path, buy, capsys)
         assert upgrade(address=f"{host}:{port}", json=True) == 0
         return json.loads(capsys.readouterr().out)["need_earlier_build"]
 
-    def are_all_linked() -> bool:
-        lists = (running.members(id)["members"] for id in running.initial_members)
-        return all(member["linked"] for members in lists for member in members)
-
     with cluster(tmp_path, APP, app_directory=str(tmp_path / "old")) as running:
         with BlockingClient.connect(running.addresses) as client:
             client.ask("ann", buy(100))
@@ -233,10 +229,8 @@ def test_after_an_upgrade_no_member_needs_the_old_library(tmp_path, buy, capsys)
         for id in running.initial_members:
             assert running.stop(id) == 0
             assert id == 1 or members_needing_old_build() == [id]
-            running.start(id).wait_for("ready")
-            # It is ready once it has reached the leader. A member without a link to the next leader
-            # would count as not answering.
-            wait_until(are_all_linked, "all members are linked", running.output)
+            running.start(id)
+            running.wait_ready(id)
         wait_until(lambda: "of the app is active" in running.replicas[1].output(), "the upgrade")
         wait_until(
             lambda: running.agree() and not members_needing_old_build(), "a snapshot on each member"
@@ -247,7 +241,8 @@ def test_after_an_upgrade_no_member_needs_the_old_library(tmp_path, buy, capsys)
             running.kill(id)
             if id == 2:
                 shutil.rmtree(running.path(id) / "snapshots")
-            running.start(id).wait_for("ready")
+            running.start(id)
+            running.wait_ready(id)
         assert "No module named 'tax_tables'" in running.replicas[2].output()
         with BlockingClient.connect(running.addresses) as client:
             assert client.ask("ann", buy(100)).cents == 219

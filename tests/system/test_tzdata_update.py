@@ -89,7 +89,8 @@ def test_a_rolling_update_of_tzdata_stops_nobody_and_repeats_no_run(tmp_path, sa
 
     def restart(id: int) -> None:
         assert running.stop(id) == 0
-        running.start(id, app_directory=new).wait_for("ready")
+        running.start(id, app_directory=new)
+        running.wait_ready(id)
         await_more_ticks()
 
     with (

@@ -11,6 +11,7 @@ import os
 import signal
 import time
 from collections.abc import Generator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from leftfold.shm import Counters, ShmError
 from leftfold.tools.replicas.admin_client import AdminClient
 from leftfold.tools.replicas.local_cluster import free_ports
 from processes.fork_server import HASH_SEED
-from processes.replica import DEADLINE_S, RunningReplica, wait_until
+from processes.replica import DEADLINE_S, RunningReplica, read_metric, wait_until
 
 LEADER = 3
 """The value of the counter `role` for a leader."""
@@ -82,8 +83,23 @@ class Cluster:
         self.wait_ready()
 
     def wait_ready(self, *ids: int) -> None:
+        """Wait until these replicas, by default all, are ready and linked with all other ready ones.
+        A replica is ready once it has reached the leader, which may be before another member has
+        redialed it."""
         for id in ids or tuple(self.replicas):
             self.replicas[id].wait_for("ready")
+        for id in ids or tuple(self.replicas):
+            wait_until(partial(self._is_linked, id), f"the links of replica {id}", self.output)
+
+    def _is_linked(self, id: int) -> bool:
+        ready = [
+            other
+            for other in self.replicas.keys() - self.paused - {id}
+            if self.alive(other) and self.replicas[other].status().get("state") == "ready"
+        ]
+        with contextlib.suppress(OSError, ShmError):  # The replica is restarting its processes.
+            return read_metric(self.path(id), "gateway", "peers_linked") >= len(ready)
+        return False
 
     @property
     def addresses(self) -> list[tuple[str, int]]:

@@ -144,7 +144,8 @@ class Rounds:
             return False
 
         wait_until(is_settled, "the members are settled", running.output)
-        running.wait_ready(*sorted(self.members - running.paused))
+        for id in self.members - running.paused:  # A removed replica may run, but has no links.
+            running.replicas[id].wait_for("ready")
         progress(self.workload, 10)
 
     def add(self, *ids: int) -> bool:
