@@ -1,12 +1,14 @@
 """`leftfold transfer`: transfer a cluster's leadership to another replica."""
 
+import time
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 from cyclopts import Parameter
 
 from ...runtime.protocol.slots import CONTROL_TRANSFER
-from ..replicas.find_leader import ask, candidates, find_leader
+from ..replicas.admin_client import Address
+from ..replicas.find_leader import ELECTION_WAIT_S, POLL_S, ask, candidates, find_leader
 from ..replicas.local_cluster import DEFAULT_DIRECTORY
 from ..terminal.option_ranges import REPLICA_ID_MAX, between
 from ..terminal.spellings import Connect
@@ -33,9 +35,22 @@ def transfer(
     addresses = candidates(directory, address)
     leader, before = find_leader(addresses)
     reply = ask(leader, CONTROL_TRANSFER, to=to)
-    _, after = find_leader([other for other in addresses if other != leader] or addresses)
+    others = [other for other in addresses if other != leader]
+    after = _outcome([*others, leader], reply["to"], reply["term"])
     if after["leader"] == before["leader"]:
         print(f"Replica {reply['to']} did not take over; replica {before['leader']} still leads.")
         return 1
     print(f"Replica {after['leader']} leads, in term {after['term']}.")
     return 0
+
+
+def _outcome(addresses: list[Address], target: int, term: int) -> dict[str, Any]:
+    """The leader's member list, once the transfer that began in `term` has succeeded or failed. The
+    old leader keeps leading until the target has caught up and stored its vote."""
+    deadline = time.monotonic() + ELECTION_WAIT_S
+    while True:
+        _, listed = find_leader(addresses)
+        is_linked = any(member["id"] == target and member["linked"] for member in listed["members"])
+        if listed["term"] > term or not is_linked or time.monotonic() > deadline:
+            return listed
+        time.sleep(POLL_S)
