@@ -16,7 +16,9 @@ from ...replica.identity import Identity
 from ..tls import PeerContexts
 from .handshake import RAFT_LINK, Hello, NotAPeer, read_hello
 
-ANSWER_S = 0.5
+CONNECT_S = 0.5
+ANSWER_S = 5.0
+"""The kernel accepts a connection at once, but a busy replica may take much longer to answer."""
 
 
 def require_origin_ended(
@@ -69,14 +71,14 @@ def _answers(
     )
     received = b""
     try:
-        with socket.create_connection((host, port), ANSWER_S) as connection:
+        with socket.create_connection((host, port), CONNECT_S) as connection:
+            connection.settimeout(ANSWER_S)
             if contexts is not None:
                 connection = contexts.dial.wrap_socket(connection, server_hostname=host)
             with connection:
                 connection.sendall(hello.encode())
-                while piece := connection.recv(4096):
+                while read_hello(received) is None and (piece := connection.recv(4096)):
                     received += piece
-                    read_hello(received)
     except NotAPeer as refusal:
         return f"this one is {identity.origin[:8]}" in str(refusal)
     except (OSError, ssl.SSLError, UnicodeError):
