@@ -14,6 +14,7 @@ import signal
 import time
 from collections import deque
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from attrs import define, field
@@ -34,6 +35,7 @@ have used up the memory."""
 CRASHED_QUERIES_MAX = 256
 IGNORED_MS_MIN = 1_000
 STACK_S = 1.0
+STACK_POLL_S = 0.02
 TAKEN_S = 2.0
 SENT_S = 0.2
 """How long the gateway gets to send an answer that it has read."""
@@ -95,13 +97,8 @@ class Stalls:
         stack = self.config.directory / "overrun.txt"
         size = stack.stat().st_size if stack.exists() else 0
         send_signal(signal.SIGUSR1)
-        deadline = time.monotonic() + STACK_S
-        while time.monotonic() < deadline and not (stack.exists() and stack.stat().st_size > size):
-            time.sleep(0.01)
         details |= {"budget_ms": self.config.handler_budget_ms, "replaying": replaying}
-        self.observer(
-            "overrun", details | {"stack": stack.read_text()[size:] if stack.exists() else ""}
-        )
+        self.observer("overrun", details | {"stack": _read_stack(stack, size)})
 
     def _stuck(self, *, served: bool) -> dict[str, Any]:
         details = self.details()
@@ -169,3 +166,16 @@ def message_name(details: dict[str, Any]) -> str:
     """The message of a command or query, in human-readable form."""
     name = details.get("name")
     return f"{name + ', ' if name else ''}message {details['message']}"
+
+
+def _read_stack(path: Path, offset: int) -> str:
+    """The stack that is being written at `offset`. faulthandler writes it in many small pieces and
+    does not mark its end, so wait until it ends with a whole frame and has stopped growing."""
+    deadline = time.monotonic() + STACK_S
+    text = ""
+    while time.monotonic() < deadline:
+        time.sleep(STACK_POLL_S)
+        before, text = text, path.read_text()[offset:] if path.exists() else ""
+        if text == before and text.endswith("\n") and '  File "' in text:
+            break
+    return text
