@@ -124,7 +124,7 @@ def _run_scenario(console: Console, members: Members, flow: OrderSource) -> int:
     sender = Sender(layout.addresses, flow)
     sender.start()
     sender.wait_for(len(flow) // 2)
-    leader = leader_of(layout)
+    leader = _wait_for_leader(layout)
     term = consensus_counters(layout.replicas[leader])["term"]
     killed_at = sender.answered
     kill(layout.replicas[leader])
