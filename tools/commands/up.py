@@ -69,6 +69,7 @@ def up(
     web: Port | None = None,
     restart_s: Seconds = 3.0,
     forget_after: str | None = None,
+    election_ms: Annotated[int, between(60, 60_000)] | None = None,
     accept_build: bool = False,
     raft_trace: bool = False,
     json: bool = False,
@@ -100,6 +101,9 @@ def up(
     forget_after
         Remove deleted and overwritten data from the replicas' files within this period, such as
         14d, as with `leftfold run`.
+    election_ms
+        The election timeout, as with `leftfold run`. Raise it if the leader keeps changing on a
+        busy machine.
     accept_build
         Use this build to replay entries that another build wrote, if the log lacks that build's
         sources and no snapshot covers them.
@@ -131,6 +135,8 @@ def up(
     arguments = ("--accept-build",) if accept_build else ()
     if forget_after is not None:
         arguments += ("--forget-after", forget_after)
+    if election_ms is not None:
+        arguments += ("--election-ms", str(election_ms))
     if raft_trace:
         arguments += ("--raft-trace", "raft-trace.jsonl")
     with (directory / "output.txt").open("ab") as errors, sigterm_as_interrupt():
