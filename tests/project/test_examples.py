@@ -30,6 +30,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.testing import AppWarning, Scenario
 from leftfold.tools.cli import cli
+from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.replicas.find_leader import find_leader, statuses
 from leftfold.tools.replicas.local_cluster import Layout, free_ports
 from leftfold.tools.terminal.spellings import respell
@@ -165,6 +166,9 @@ def test_the_commands_that_are_not_typed_here_have_valid_options():
 @pytest.mark.campaign
 @follows("README", "inspection", "sql", "upgrades", "troubleshooting", "compatibility")
 def test_the_bank_and_its_history(reader: Reader):
+    reader.follow(until="leftfold log")
+    # A client does not wait for the entry that closes its session.
+    wait_until(lambda: open_history(Path("leftfold-data")).last >= 5, "the session is closed")
     reader.follow(until="leftfold sql")
     reader.actual["14:00"] = f"{datetime.now():%F %T.%f}"
     reader.follow(until="sed -i")

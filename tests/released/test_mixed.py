@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +18,7 @@ from stores import HERE, RELEASES, unpack_code
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.release import UNNUMBERED, VERSION
-from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS, CONTROL_TRANSFER
+from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
 from leftfold.tools.cli import call
 
 CLIENT = """
@@ -239,14 +238,7 @@ def test_a_leader_whose_logic_is_frozen_hands_over_to_a_replica_of_a_release(
     work = Work(release, running.addresses, tmp_path / "work")
     cleanup.append(work)
     work.wait_for_more()
-
-    def leads() -> bool:
-        if (leader := running.leader()) != 1:
-            with suppress(OperatorError):
-                running.control(leader, CONTROL_TRANSFER, to=1)
-        return leader == 1
-
-    wait_until(leads, "the current code leads")
+    running.transfer(1)
     os.kill(running.replicas[1].pid("logic"), signal.SIGSTOP)
     wait_until(lambda: "takes over as the leader" in running.replicas[1].output(), "a handover")
     work.wait_for_more()

@@ -234,8 +234,7 @@ def test_a_subscriber_at_a_replica_that_is_sent_a_snapshot_misses_no_event(tmp_p
             BlockingClient.connect([running.serves[absent]], deadline_s=DEADLINE_S) as watcher,
             BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as writer,
         ):
-            running.control(absent, CONTROL_TRANSFER)
-            wait_until(lambda: running.leader() != absent, "a new leader")
+            running.transfer(min(others))
             stream = watcher.events(actor=cells.Cell, silence_s=DEADLINE_S / 4)
             writer.ask("a", cells.Write(1))
             assert next(stream).message.value == 1
@@ -399,9 +398,7 @@ def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources(tmp_path
             running.start(id, any_build=True, accept_build=True, app_directory=str(sources))
         running.wait_ready()
         assert ask(running, add) == Total(value=3, commands=3)
-        if running.leader() != changed:
-            running.control(running.leader(), CONTROL_TRANSFER, to=changed)
-        wait_until(lambda: running.leader() == changed, "the new build leads")
+        running.transfer(changed)
         assert ask(running, add) == Total(value=4, commands=4)
         running.agree()
         assert {running.status(id)["offers"] == own for id in running.replicas} == {True, False}

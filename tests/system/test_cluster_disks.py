@@ -11,11 +11,12 @@ import os
 import re
 from collections.abc import Generator, Iterable
 from pathlib import Path
+from typing import Any
 
 import pytest
 from apps.counting import Add, Read, Total
 from faults.disks import cut_power, failing_calls, loop_disk, mounted
-from processes.cluster import Cluster, cluster
+from processes.cluster import STEADY, Cluster, cluster
 from processes.cluster_load import Load, loaded, progress
 from processes.replica import DEADLINE_S, wait_until
 from test_replica_campaign import SMALL
@@ -85,11 +86,11 @@ class Machines:
 
 
 @contextlib.contextmanager
-def loaded_cluster(directory: Path) -> Generator[tuple[Machines, Cluster, Load]]:
+def loaded_cluster(directory: Path, **config: Any) -> Generator[tuple[Machines, Cluster, Load]]:
     """Run three replicas on their own disks, under load. On exit, check all histories and digests,
     and that no process died."""
     with contextlib.closing(Machines(directory)) as machines:
-        with loaded(directory, limits=SMALL) as (running, working):
+        with loaded(directory, limits=SMALL, **config) as (running, working):
             yield machines, running, working
             progress(working)
         assert [member.events("died") for member in running.replicas.values()] == [[], [], []]
@@ -147,7 +148,7 @@ def test_a_leader_whose_disk_fails_stops_and_the_others_continue(
 def test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later(
     tmp_path: Path,
 ) -> None:
-    with loaded_cluster(tmp_path) as (machines, running, working):
+    with loaded_cluster(tmp_path, **STEADY) as (machines, running, working):
         leader = running.leader()
         follower = next(id for id in running.replicas if id != leader)
         with machines.filled(running, follower):

@@ -22,13 +22,13 @@ import pytest
 from apps.counting import Add, Read, Total
 from campaign_length import SHORT
 from faults.network import host_of, network
-from processes.cluster import Cluster, cluster
+from processes.cluster import STEADY, Cluster, cluster
 from processes.cluster_load import loaded, progress
 from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.actors.limits import Limits
 from leftfold.runtime.client.asyncio_client import Client
-from leftfold.runtime.protocol.slots import CONTROL_STATUS, CONTROL_TRANSFER
+from leftfold.runtime.protocol.slots import CONTROL_STATUS
 from leftfold.runtime.replica.identity import member_identity, open_identity
 from leftfold.runtime.replica.topology import PROCESSES
 
@@ -52,10 +52,8 @@ def other_than(running: Cluster, excluded: int) -> int:
 
 def ensure_follower(running: Cluster, id: int) -> int:
     """Return this replica's id. If it has become the leader, first transfer its leadership away."""
-    leader = running.leader()
-    if leader == id:
-        running.control(leader, CONTROL_TRANSFER)
-        wait_until(lambda: running.leader() != id, "a new leader", running.output)
+    if running.leader() == id:
+        running.transfer(other_than(running, id))
     return id
 
 
@@ -95,7 +93,7 @@ def test_an_isolated_follower_delays_no_commands_and_rejoins_without_disruption(
     tmp_path: Path,
 ) -> None:
     """Pre-vote keeps it from starting a new term alone, so no leader has to step down."""
-    with network() as net, loaded(tmp_path) as (running, working):
+    with network() as net, loaded(tmp_path, **STEADY) as (running, working):
         leader = running.leader()
         term = running.counters(leader)["term"]
         for isolated in set(running.replicas) - {leader}:
@@ -298,8 +296,7 @@ def test_a_leader_with_a_wrong_clock_is_reported_and_uses_the_other_clocks(
             running.wait_ready(skewed)
             warning = f"that of replica {skewed} is 365 days {direction}"
             wait_until(lambda warning=warning: warning in running.output(), "the clock warning")
-            running.control(running.leader(), CONTROL_TRANSFER, to=skewed)
-            wait_until(lambda: running.leader() == skewed, "the skewed replica to lead")
+            running.transfer(skewed)
             assert add(running, 1).commands == count + 1
             ahead_s = running.control(skewed, CONTROL_STATUS)["clock"]["log_ahead_s"]
             assert abs(ahead_s) < 10
@@ -422,10 +419,8 @@ def test_two_replicas_with_the_same_id_are_reported(tmp_path: Path) -> None:
     with cluster(tmp_path) as running:
         assert add(running, 1) == Total(value=1, commands=1)
         # The replica with the highest id connects to the others.
-        leader, twin = running.leader(), max(running.replicas)
-        if leader == twin:
-            running.control(leader, CONTROL_TRANSFER, to=1)
-            leader = wait_until(lambda: running.leader() == 1, "a new leader")
+        twin = ensure_follower(running, max(running.replicas))
+        leader = running.leader()
         running.stop(twin)
         shutil.copytree(running.path(twin), running.path(9))
         running.start(twin)

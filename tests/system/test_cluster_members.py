@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from apps.counting import Add, Read
-from processes.cluster import Cluster, cluster
+from processes.cluster import STEADY, Cluster, cluster
 from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.runtime.client.blocking_client import BlockingClient
@@ -27,7 +27,7 @@ def agreed_addresses(running: Cluster) -> dict[int, str]:
 def test_members_rejoin_at_new_addresses_and_the_others_learn_them(tmp_path: Path) -> None:
     """First they move one at a time, without the operator's help. Then they all move at once, and
     the operator supplies the addresses. Finally one is removed while it is down."""
-    with cluster(tmp_path) as running:
+    with cluster(tmp_path, **STEADY) as running:
         total = add(running, 1)
         for id in (1, 3):
             running.kill(id)
@@ -64,7 +64,7 @@ def test_members_rejoin_at_new_addresses_and_the_others_learn_them(tmp_path: Pat
 
 @pytest.mark.campaign
 def test_a_joining_member_is_ready_only_when_it_has_caught_up(tmp_path: Path) -> None:
-    with cluster(tmp_path) as running:
+    with cluster(tmp_path, **STEADY) as running:
         with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
             client.ask_many([("k" * 1_000, Add(1))] * 5_000)
         leader = running.leader()

@@ -606,7 +606,7 @@ def test_a_wrong_state_without_a_wrong_output_is_found_at_the_next_snapshot(
 ) -> None:
     """The leader's snapshot causes the comparison. One replica has restored its own snapshot, which
     must not count as a difference."""
-    with cluster(tmp_path, "diverging:app") as running:
+    with cluster(tmp_path, "diverging:app", **STEADY) as running:
 
         async def step(client: Client) -> Seen:
             return await client.ask("a", Step())
@@ -641,7 +641,7 @@ def test_a_wrong_state_without_a_wrong_output_is_found_at_the_next_snapshot(
 def test_a_wrong_output_is_found_even_if_that_replica_leads_afterwards(tmp_path: Path) -> None:
     """The old leader's logic is stopped, so it has not compared the entry when it transfers its
     leadership to the replica that is wrong."""
-    with cluster(tmp_path, "diverging:app") as running:
+    with cluster(tmp_path, "diverging:app", **STEADY) as running:
         leader = running.leader()
         wrong, third = sorted(set(running.replicas) - {leader})
 

@@ -131,6 +131,8 @@ def test_markers_leave_three_replicas_and_their_backups(tmp_path: Path, period_s
         planted(",".join(f"{host}:{port}" for host, port in running.addresses)) as client,
     ):
         directories = [running.path(id) for id in running.replicas]
+        last = running.status(running.leader())["log"]["last"]
+        wait_until(lambda: running.status(1)["applied"] >= last, "replica 1 has the markers")
         assert leftfold("backup", directories[0], backups, *options).returncode == 0
         erase(client)
         erased_s = time.time()

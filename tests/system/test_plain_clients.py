@@ -52,7 +52,7 @@ def test_the_blocking_client_looks_up_ids_and_survives_a_kill(tmp_path):
             event = next(events)
             assert (event.key, event.message) == ("alice", Paid("bob", 30))
         running.kill("logic")
-        running.wait_for("ready", generation=1)
+        running.wait_for("ready", generation=2)
         with BlockingClient("127.0.0.1", running.port) as client:
             assert client.query(richest()) == [("alice", 70), ("bob", 30)]
             deposits = client.ask_many(("carol", Account.deposit(1)) for _ in range(5000))

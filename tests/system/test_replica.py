@@ -62,7 +62,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
     path = tmp_path / "replica"
     yield path
     assert shm_leftovers(path) == []
-    assert processes_of(path) == []
+    wait_until(lambda: not processes_of(path), "its processes exit, including a snapshot's child")
 
 
 def processes_of(directory: Path) -> list[int]:
@@ -443,8 +443,9 @@ def test_a_command_that_crashes_logic_stops_the_replica_until_it_is_skipped(
         skipped = client.ask(2, EXIT)
         assert skipped.status == Status.SKIPPED
         assert total_of(client.ask(3, ADD, unanswered=2, amount=1)) == {"value": 2, "commands": 2}
+        generation = running.wait_for("ready")["generation"]
         running.kill("logic")
-        running.wait_for("ready", generation=running.status()["generation"] + 1)
+        running.wait_for("ready", generation + 1)
         client.close()
         assert running.stop() == 0
     with replica(directory) as running, connected(running, client.session) as client:

@@ -320,8 +320,9 @@ def test_a_real_order_flow_has_the_same_answers_and_state_after_kills(directory:
         ask_all(running, session, commands[:middle], replies)
         running.kill("logic")
         ask_all(running, session, commands, replies)
+        generation = running.wait_for("ready", 2)["generation"]
         running.kill("consensus")
-        digest = running.wait_for("ready", running.status()["generation"] + 1)["digest"]
+        digest = running.wait_for("ready", generation + 1)["digest"]
 
         history = open_history(directory)
         machine = fold.new_machine(history, app)

@@ -91,10 +91,12 @@ def run_and_kill(directory: Path) -> KilledReplica:
             values = [
                 total_of(client.ask(number, ADD, amount=number))["value"] for number in (1, 2, 3)
             ]
+        wait_until(
+            lambda: not (journal / "00000001.log").exists(), "compaction up to the older snapshot"
+        )
         running.kill("supervisor")
         running.process.wait()
     assert len(list_snapshots(directory / "snapshots")) == 2
-    assert not (journal / "00000001.log").exists(), "the log was compacted up to the older snapshot"
     return KilledReplica(directory, client.session, len(values), values[-1])
 
 

@@ -12,7 +12,6 @@ from processes.replica import DEADLINE_S, read_metric, replica, wait_until
 from leftfold.actors.exchange import LevelChanged, Limit, OrderBook
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.blocking_client import BlockingClient
-from leftfold.runtime.protocol.slots import CONTROL_TRANSFER
 
 ORDERS = 12_000
 UNWATCHED = 200
@@ -51,10 +50,6 @@ def test_a_subscriber_gets_each_event_once_while_its_replicas_are_killed(
     """It begins at a follower that has applied all events without a subscriber. Each replica is
     killed once, under load."""
     seen: list[int] = []
-
-    def hand_over(running: Cluster, to: int) -> None:
-        running.control(running.leader(), CONTROL_TRANSFER, to=to)
-        wait_until(lambda: running.leader() == to, f"replica {to} leads")
 
     def kill_each(running: Cluster, order: list[int], watching: "asyncio.Task[None]") -> None:
         first, second, third = order
@@ -108,7 +103,7 @@ def test_a_subscriber_gets_each_event_once_while_its_replicas_are_killed(
             Client.connect(addresses, deadline_s=DEADLINE_S) as watcher,
             Client.connect(addresses, deadline_s=DEADLINE_S) as writer,
         ):
-            await asyncio.to_thread(hand_over, running, order[-1])
+            await asyncio.to_thread(running.transfer, order[-1])
             while written < UNWATCHED:
                 await writer.ask("a", cells.Write(written + 1))
                 written += 1

@@ -18,7 +18,8 @@ from typing import Any
 import attrs
 
 from leftfold.actors.limits import Limits
-from leftfold.runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS, CONTROL_TRANSFER
 from leftfold.runtime.replica.identity import member_identity, open_identity
 from leftfold.shm import Counters, ShmError
 from leftfold.tools.replicas.admin_client import AdminClient
@@ -28,9 +29,12 @@ from processes.replica import DEADLINE_S, RunningReplica, read_metric, wait_unti
 
 LEADER = 3
 """The value of the counter `role` for a leader."""
+TRANSFER_S = 1.0
 STEADY = {"election_ms": 2_000}
 """Options for a test that relies on the leader staying the same, which the default timeout does not
 ensure on a busy machine. A killed leader is still replaced at once."""
+STEADY_FLAGS = ("--election-ms", str(STEADY["election_ms"]))
+"""The same, for a command line."""
 
 
 class Cluster:
@@ -160,6 +164,23 @@ class Cluster:
             answer = client.control(kind, json.dumps(arguments).encode())
         response: dict[str, Any] = json.loads(answer.body)
         return response
+
+    def transfer(self, to: int) -> None:
+        """Make this replica the leader. On a busy machine a transfer may time out, or an election
+        may overtake it, so the request is repeated."""
+        repeat_s = 0.0
+
+        def leads() -> bool:
+            nonlocal repeat_s
+            leader = self.leader()
+            # A request restarts a transfer that is under way.
+            if leader != to and time.monotonic() >= repeat_s:
+                repeat_s = time.monotonic() + TRANSFER_S
+                with contextlib.suppress(OperatorError):
+                    self.control(leader, CONTROL_TRANSFER, to=to)
+            return leader == to
+
+        wait_until(leads, f"replica {to} leads", self.output)
 
     def status(self, id: int) -> dict[str, Any]:
         return self.control(id, CONTROL_STATUS)

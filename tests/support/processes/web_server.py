@@ -84,9 +84,12 @@ class PlainBrowser:
     session: bytes = field(factory=lambda: secrets.token_bytes(16))
 
     def hello(self, token: str = "") -> dict[str, Any]:
-        """Send the hello message with the session id; returns the response."""
+        """Send the hello message with the session id; returns the response. A web server that has
+        only just started says `lost` first, until it has reached the leader."""
         self.send_json(type="hello", version=1, session=self.session.hex(), token=token)
-        return self.text()
+        while (message := self.text())["type"] == "lost":
+            pass
+        return message
 
     def send_json(self, **message: Any) -> None:
         """Send a JSON text frame."""

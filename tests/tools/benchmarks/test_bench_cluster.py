@@ -1,9 +1,11 @@
 """Smoke test for the three-replica benchmark."""
 
 import tempfile
+from functools import partial
 from pathlib import Path
 
 import pytest
+from processes.cluster import STEADY_FLAGS
 
 from leftfold.runtime.replica.topology import segment_prefix
 from leftfold.shm import leftovers
@@ -11,12 +13,18 @@ from leftfold.tools.benchmarks import cluster as bench_cluster
 from leftfold.tools.benchmarks.cluster import ClientTasks, Sizes
 from leftfold.tools.benchmarks.rivals import etcd
 from leftfold.tools.benchmarks.rivals import pysyncobj as syncobj
-from leftfold.tools.replicas.local_cluster import Layout
+from leftfold.tools.replicas.local_cluster import Layout, Members
 from leftfold.tools.replicas.status_file import is_leftfold
 
 pytestmark = pytest.mark.campaign
 
 SIZES = Sizes(commands=2_000, singles=30, kills=1, calm_s=1.0, away=2_000)
+
+
+@pytest.fixture(autouse=True)
+def steady_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A measurement fails if the leader changes unasked, as it may while other tests run."""
+    monkeypatch.setattr(bench_cluster, "Members", partial(Members, arguments=STEADY_FLAGS))
 
 
 def processes() -> list[int]:

@@ -1,5 +1,7 @@
 """Smoke test for the ring benchmark."""
 
+import os
+
 import pytest
 
 from leftfold.shm import leftovers
@@ -37,4 +39,4 @@ def test_every_system_that_is_present_is_measured(
     }
     assert (ring_native.RING in native["messages_per_s"]) == present
     bench_ring.show(results)
-    assert leftovers("/leftfold-bench-") == []
+    assert leftovers(f"/leftfold-bench-{os.getpid()}") == []

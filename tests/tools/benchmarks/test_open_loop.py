@@ -10,6 +10,7 @@ from leftfold.tools.benchmarks.load import frames_load as load
 from leftfold.tools.benchmarks.load.open_loop import OpenLoop, Schedule
 
 RATE = 1000
+STALL_S = 0.3
 
 
 @pytest.mark.parametrize("rate", [10, 999, 4000, 12_345, 700_000])
@@ -28,7 +29,7 @@ def test_a_stall_delays_every_request_that_was_due_during_it() -> None:
         def stall() -> None:
             until(lambda: paced.replies.tally.replies > RATE // 10, "replies arrive")
             served.frozen.set()
-            threading.Timer(0.3, served.frozen.clear).start()
+            threading.Timer(STALL_S, served.frozen.clear).start()
 
         stalling = threading.Thread(target=stall)
         stalling.start()
@@ -40,7 +41,7 @@ def test_a_stall_delays_every_request_that_was_due_during_it() -> None:
 
     assert results.commands == RATE
     assert 0 < results.p50_ms <= results.p99_ms <= results.max_ms
-    half_s = paced.stall_ns / 2e9
+    half_s = STALL_S / 2  # The machine may add other stalls, but only with more late requests.
     late = sum(took_ns >= half_s * 1e9 for took_ns in paced.took_ns)
-    assert half_s > 0.1
+    assert paced.stall_ns > 0.2e9
     assert late >= RATE * half_s - 2, "latency counts from the due time"

@@ -1,12 +1,14 @@
 """Smoke tests for `leftfold bench`: it reports results, and names the systems that are missing."""
 
 import json
+import os
 from functools import partial
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
 
 import pytest
+from processes.cluster import STEADY_FLAGS
 
 from leftfold.shm import leftovers
 from leftfold.tools.benchmarks import ring as bench_ring
@@ -14,6 +16,7 @@ from leftfold.tools.benchmarks.measure import ring_latency
 from leftfold.tools.cli import EXIT_OPERATOR, EXIT_USAGE, call
 from leftfold.tools.commands import bench
 from leftfold.tools.metrics.percentile_curves import Curve
+from leftfold.tools.replicas.local_cluster import Members
 
 RING = "bench ring --messages 2000 --native-messages 5000 --runs 1 --rate 4000 --seconds 0.1"
 REPLICA = "bench replica --commands 2000 --rate 1000 --seconds 1"
@@ -43,7 +46,7 @@ def test_a_ring_is_compared_with_other_queues(
         assert latency["count"] == 400
         assert 0 < latency["p50_us"] <= latency["p99_us"] <= latency["max_us"]
     assert curves_in(tmp_path / "ring.svg") == len(results["latency"])
-    assert leftovers("/leftfold-bench-") == []
+    assert leftovers(f"/leftfold-bench-{os.getpid()}") == []
 
 
 def test_without_json_it_prints_tables_and_a_plot(
@@ -116,6 +119,7 @@ def test_without_a_subcommand_it_gives_an_overview(capsys, monkeypatch, tmp_path
     for name, value in small_sizes.items():
         monkeypatch.setattr(bench, name, value)
     monkeypatch.setattr(bench.bench_cluster.etcd, "program", lambda: None)
+    monkeypatch.setattr(bench.bench_cluster, "Members", partial(Members, arguments=STEADY_FLAGS))
     monkeypatch.setattr(
         bench.bench_clients, "run", partial(bench.bench_clients.run, loads=[(2, 1)])
     )

@@ -107,6 +107,7 @@ def test_status_works_for_a_replica_that_was_killed(
 ) -> None:
     running = Run(directory)
     running.wait_for("Ready on")
+    wait_until(lambda: status_of(directory, capsys)["indices"]["durable"], "the entry is counted")
     pids = [process["pid"] for process in status_of(directory, capsys)["processes"].values()]
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):  # The kernel kills them with the first.

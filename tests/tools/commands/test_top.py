@@ -144,9 +144,11 @@ def test_stat_has_every_metric_of_a_replica_under_load(
         def complete() -> dict[str, Any] | None:
             # At first the journal preallocates segments, and does not sleep.
             stats = stat_of(running.directory, capsys, "--seconds", "0.5")
-            return stats if all(map(has_slept_twice, stats["processes"].values())) else None
+            processes = stats["processes"]
+            has_load = processes["consensus"]["rates_per_s"]["commands"] > 0
+            return stats if has_load and all(map(has_slept_twice, processes.values())) else None
 
-        stats = wait_until(complete, "every process sleeps now and then")
+        stats = wait_until(complete, "commands arrive, and every process sleeps now and then")
 
     assert stats["alive"]
     assert stats["state"] == "ready"
@@ -161,7 +163,6 @@ def test_stat_has_every_metric_of_a_replica_under_load(
         assert abs(awake["count"] - parked["count"]) <= 1
         assert abs(parked["count"] - process["doorbell"]["parks"]) <= 1
     consensus = stats["processes"]["consensus"]
-    assert consensus["rates_per_s"]["commands"] > 0
     assert consensus["counters"]["commands"] > 1_000
     for hop in stats["hops"]:
         for part in (hop["wait_ns"], hop["service_ns"]):

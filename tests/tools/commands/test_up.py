@@ -18,6 +18,7 @@ from typing import Any
 
 import processes.command
 import pytest
+from processes.cluster import STEADY_FLAGS
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 from rich.console import Console
 
@@ -56,6 +57,7 @@ class Up:
                 *(sys.executable, "-P", "-m", "leftfold.tools", "up"),
                 *(app, "--dir", str(directory), "--port", "0"),
                 *("--json", "--restart-s", "0.2", "--raft-trace", "--forget-after", "14d"),
+                *STEADY_FLAGS,
             ],
             stdout=subprocess.PIPE,
             start_new_session=True,
@@ -378,6 +380,10 @@ def test_a_replica_joins_a_running_cluster_with_one_command(
         joining = join("--replace", "4")
         wait_until(lambda: kinds().get(5) == "voter", "it is back, under a new id")
         assert [*kinds()] == [1, 2, 3, 5]
+        wait_until(
+            lambda: json.loads(leftfold("members", *location, "--json"))["settled"],
+            "its promotion is committed",
+        )
         leftfold("members", "remove", "5", *location)
         assert 5 not in kinds()
         _, errors = joining.communicate(timeout=DEADLINE_S)
@@ -423,7 +429,7 @@ def test_a_learner_is_added_catches_up_is_promoted_and_votes(tmp_path: Path) -> 
         assert members()[6]["kind"] == "learner"
         assert members("promote", "6")[6]["kind"] == "voter"
 
-        leader = leader_of(layout)
+        leader = wait_until(lambda: leader_of(layout), "a leader")
         send_signal(layout.replicas[leader], signal.SIGSTOP)
         try:
             wait_until(lambda: leader_of(layout) not in (0, leader), "the others agree")

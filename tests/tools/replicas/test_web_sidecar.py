@@ -64,11 +64,6 @@ def test_the_web_server_gets_the_caller_function(tmp_path: Path) -> None:
             assert running.stdout is not None
             url = next(event["web"] for event in map(json.loads, running.stdout) if "web" in event)
             with connect(f"{url.replace('http', 'ws', 1)}/leftfold") as connection:
-                page = PlainBrowser(connection)
-                message = page.hello("ann")
-                while message["type"] != "welcome":
-                    message = page.text()
-
-                assert message["caller"] == "ann"
+                assert PlainBrowser(connection).hello("ann")["caller"] == "ann"
         finally:
             running.terminate()
