@@ -13,6 +13,9 @@ from ..replicas.local_cluster import DEFAULT_DIRECTORY
 from ..terminal.option_ranges import REPLICA_ID_MAX, between
 from ..terminal.spellings import Connect
 
+LINK_WAIT_S = 2.0
+"""A target that the leader has no link to is down, unless it has only just started."""
+
 
 def transfer(
     to: Annotated[int, between(0, REPLICA_ID_MAX)] = 0,
@@ -47,10 +50,11 @@ def transfer(
 def _outcome(addresses: list[Address], target: int, term: int) -> dict[str, Any]:
     """The leader's member list, once the transfer that began in `term` has succeeded or failed. The
     old leader keeps leading until the target has caught up and stored its vote."""
-    deadline = time.monotonic() + ELECTION_WAIT_S
+    began_s = time.monotonic()
     while True:
         _, listed = find_leader(addresses)
         is_linked = any(member["id"] == target and member["linked"] for member in listed["members"])
-        if listed["term"] > term or not is_linked or time.monotonic() > deadline:
+        wait_s = ELECTION_WAIT_S if is_linked else LINK_WAIT_S
+        if listed["term"] > term or time.monotonic() - began_s > wait_s:
             return listed
         time.sleep(POLL_S)
