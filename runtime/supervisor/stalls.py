@@ -170,7 +170,8 @@ def message_name(details: dict[str, Any]) -> str:
 
 def _read_stack(path: Path, offset: int) -> str:
     """The stack that is being written at `offset`. faulthandler writes it in many small pieces and
-    does not mark its end, so wait until it ends with a whole frame and has stopped growing."""
+    does not mark its end, so wait until it ends with a whole frame and has stopped growing. If logic
+    is preempted between two frames, only outer frames are missing."""
     deadline = time.monotonic() + STACK_S
     text = ""
     while time.monotonic() < deadline:

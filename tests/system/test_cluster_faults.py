@@ -99,7 +99,7 @@ def test_an_isolated_follower_delays_no_commands_and_rejoins_without_disruption(
         for isolated in set(running.replicas) - {leader}:
             net.isolate(isolated, running.replicas)
             wait_until(lambda id=isolated: running.counters(id)["role"] == 1, "a pre-vote")
-            hold()
+            hold(2 * STEADY["election_ms"] / 1e3)  # Long enough for another one.
             progress(working)
             net.heal()
             wait_until_following(running, isolated)

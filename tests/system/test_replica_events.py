@@ -5,7 +5,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from processes.cluster import Cluster, cluster
+from processes.cluster import STEADY, Cluster, cluster
 from processes.cluster_load import cells
 from processes.replica import DEADLINE_S, read_metric, replica, wait_until
 
@@ -118,6 +118,6 @@ def test_a_subscriber_gets_each_event_once_while_its_replicas_are_killed(
             watching.cancel()
             return written
 
-    with cluster(tmp_path, app="cells:app") as running:
+    with cluster(tmp_path, app="cells:app", **STEADY) as running:
         written = asyncio.run(run(running))
         assert seen == list(range(1, written + 1))

@@ -103,7 +103,7 @@ def up(
         14d, as with `leftfold run`.
     election_ms
         The election timeout, as with `leftfold run`. Raise it if the leader keeps changing on a
-        busy machine.
+        busy machine. The replicas keep it for later starts.
     accept_build
         Use this build to replay entries that another build wrote, if the log lacks that build's
         sources and no snapshot covers them.

@@ -32,7 +32,7 @@ LEADER = 3
 TRANSFER_S = 1.0
 STEADY = {"election_ms": 2_000}
 """Options for a test that relies on the leader staying the same, which the default timeout does not
-ensure on a busy machine. A killed leader is still replaced at once."""
+ensure on a busy machine. Replacing a killed leader then takes up to this long."""
 STEADY_FLAGS = ("--election-ms", str(STEADY["election_ms"]))
 """The same, for a command line."""
 

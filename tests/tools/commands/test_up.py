@@ -184,7 +184,7 @@ def test_up_starts_a_cluster_that_supports_transfer_kill_pause_and_restart(
         after = running.all_follow()
         assert newest_term(after) > next_term
 
-        assert "has resumed" in leftfold("pause", str(after["leader"]), "--seconds", "1", *options)
+        assert "has resumed" in leftfold("pause", str(after["leader"]), "--seconds", "5", *options)
         running.all_follow()
 
         layout = Layout.load(directory)
