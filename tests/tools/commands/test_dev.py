@@ -71,6 +71,8 @@ class Dev:
                 stdin=terminal or subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
+                # Linux shares the cores among sessions, and all pytest workers are in one.
+                start_new_session=not terminal,
                 env={**os.environ, "COLUMNS": "200", "TMPDIR": str(root.parent), "BROWSER": "true"},
             )
 
