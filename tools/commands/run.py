@@ -34,7 +34,7 @@ from ..replicas.run_settings import misspelled_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..replicas.temporary_directory import remove_abandoned
 from ..terminal.background_output import BackgroundOutput
-from ..terminal.option_ranges import DAY_S, Pid, Port, ReplicaId, Seconds, between
+from ..terminal.option_ranges import DAY_S, ElectionMs, Pid, Port, ReplicaId, Seconds, between
 from ..terminal.periods import parse_forget_after
 from .run_display import Display
 from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
@@ -79,7 +79,7 @@ def run(
     join: tuple[str, ...] = (),
     replace: ReplicaId | None = None,
     any_build: bool = False,
-    election_ms: Annotated[int, between(60, 60_000)] | None = None,
+    election_ms: ElectionMs | None = None,
     raft_trace: str = "",
     fast_path: Annotated[bool, Parameter(negative="--no-fast-path")] = True,
     tls_certificate: str | None = None,

@@ -48,7 +48,7 @@ from ..replicas.web_sidecar import has_web_section, web_sidecar
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.console import stdout_console
 from ..terminal.log_lines import INFO, NOTICE, LogLines, time_text
-from ..terminal.option_ranges import Port, Seconds, between
+from ..terminal.option_ranges import ElectionMs, Port, Seconds, between
 from ..terminal.periods import parse_forget_after
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
@@ -69,7 +69,7 @@ def up(
     web: Port | None = None,
     restart_s: Seconds = 3.0,
     forget_after: str | None = None,
-    election_ms: Annotated[int, between(60, 60_000)] | None = None,
+    election_ms: ElectionMs | None = None,
     accept_build: bool = False,
     raft_trace: bool = False,
     json: bool = False,

@@ -18,7 +18,7 @@ from typing import Any
 
 import processes.command
 import pytest
-from processes.cluster import STEADY_FLAGS
+from processes.cluster import STEADY, STEADY_FLAGS
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 from rich.console import Console
 
@@ -202,6 +202,8 @@ def test_up_starts_a_cluster_that_supports_transfer_kill_pause_and_restart(
             trace = (replica.directory / "raft-trace.jsonl").read_text()
             begun = json.loads(trace.partition("\n")[0])
             assert (begun["what"], begun["voters"]) == ("start", [1, 2, 3])
+            options_kept = json.loads((replica.directory / "start.json").read_text())
+            assert options_kept["election_ms"] == STEADY["election_ms"]
 
     with up(directory) as again:
         assert again.all_follow()["commit"] >= after["commit"]
