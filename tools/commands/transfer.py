@@ -38,8 +38,7 @@ def transfer(
     addresses = candidates(directory, address)
     leader, before = find_leader(addresses)
     reply = ask(leader, CONTROL_TRANSFER, to=to)
-    others = [other for other in addresses if other != leader]
-    after = _outcome([*others, leader], reply["to"], reply["term"])
+    after = _outcome(addresses, reply["to"], reply["term"])
     if after["leader"] == before["leader"]:
         print(f"Replica {reply['to']} did not take over; replica {before['leader']} still leads.")
         return 1

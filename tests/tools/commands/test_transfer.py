@@ -1,4 +1,4 @@
-"""`leftfold transfer` reports how the transfer ended, however long the new leader takes."""
+"""`leftfold transfer` waits for the outcome of the transfer before it reports one."""
 
 import pytest
 
