@@ -143,7 +143,7 @@ def test_a_member_that_was_down_checks_the_last_command_too(tmp_path, buy) -> No
         with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
             client.ask("ann", buy(100))
             wait_until(lambda: ends_with_a_digest(running.path(running.leader())), "the digest")
-            # A follower that gets no entry for three heartbeats takes itself to be up to date.
+            # A follower that gets no entry for three heartbeats considers itself up to date.
             changed = install(tmp_path / "changed", 121)
             repaired = running.start(absent, app_directory=changed, heartbeat_ms=1_000, **STEADY)
             repaired.wait_for("ready")

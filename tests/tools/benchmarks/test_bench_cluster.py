@@ -23,7 +23,7 @@ SIZES = Sizes(commands=2_000, singles=30, kills=1, calm_s=1.0, away=2_000)
 
 @pytest.fixture(autouse=True)
 def steady_leader(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A measurement fails if the leader changes unasked, as it may while other tests run."""
+    """A measurement fails if the leader changes by itself, as it may while other tests run."""
     monkeypatch.setattr(bench_cluster, "Members", partial(Members, arguments=STEADY_FLAGS))
 
 
