@@ -10,7 +10,7 @@ Fields, @upcast  read what an older version of a class wrote
 @effect, Effect, Retry, GaveUp, @on_result, @runs  side effects (effect.py, webhook.py)
 @migration changes the state once, when its build is activated (migration.py)
 @audience  the callers who may receive an actor's events
-Guest, Unbounded  what an app tells its web server (web_options.py)
+Guest, Unbounded  what an app tells its web server (access/web_options.py)
 @invariant what must hold after every command (invariants.py)
 setting    a value of [app] in leftfold.toml (settings.py)
 unchecked  lets measurements read the clock within a handler
@@ -21,15 +21,20 @@ testing.py (`Folded`) runs an App in a test, without a replica. The example appl
 ledger.py (accounts), tickets.py (timers), exchange/ (events), fx/ (FIX) and cache/ (Redis's commands).
 
 The modules at this level are public, and the sources that logs store may import them: limits.py,
-errors.py, access.py (`allow=`) and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
-imports, app_warnings.py warns its author, and rejections.py carries its errors to clients. The rest of the implementation is in the folders:
+errors.py and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
+imports, class_scope.py reads its annotations, app_warnings.py warns its author, and rejections.py
+carries its errors to clients. The rest of the implementation is in the folders:
 
 fix/            FIX messages as classes, and the session as an actor
-plain/          turns plain methods into messages; lookups and indexes
-schema/         what an app may declare, and what a change of its classes breaks
+access/         who may call a method (`allow=`), and who may receive an event
+plain/          turns plain methods into messages
+indexes/        indexes and lookups
+fields/         the types and defaults that a field may have
+schema/         an app's routes and schema, and what a change of its classes breaks
 determinism/    what a handler may call
 clock/          log time as datetimes, and schedules
 protocol/       what the machine reads from the log and writes to clients
+system_messages/  the requests that the machine answers itself
 codec/          messages and state as msgpack
 native/         the glue between CPython and the C files of all these folders
 transaction/    the undo log, and the containers and fields that write to it
@@ -41,6 +46,8 @@ snapshot/       the state as bytes, and back
 Nothing here does I/O, reads a clock, or knows of Raft and shared memory.
 """
 
+from .access.private_events import audience
+from .access.web_options import Guest, Unbounded
 from .actor import actor, handler, on_result, on_returned, on_timer, returned, state
 from .app import App
 from .context import Context
@@ -57,18 +64,16 @@ from .effect import (
     runs,
 )
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
+from .indexes.indexes import Index, index
 from .invariants import invariant
 from .message import Command, event, message
 from .migration import migration
 from .plain.actor_class import Actor
-from .plain.indexes import Index, index
 from .plain.methods import command, query, timer
 from .post import Returned
-from .private_events import audience
 from .settings import setting
 from .table import Table
 from .versions import Fields, upcast
-from .web_options import Guest, Unbounded
 
 __all__ = [
     "Actor",

@@ -31,16 +31,16 @@ from uuid import UUID
 import attrs
 
 from .access import Allow, Guard, guard_of, set_class_guard
+from .class_scope import referent, signature_of
 from .codec.message_codec import row_codec
 from .determinism.handler_code import check_factories, check_method
 from .effect import is_effect
 from .errors import DefinitionError
+from .fields.aliases import without_alias
+from .fields.default_values import with_own_defaults
+from .fields.field_rules import check_body, check_fields, check_types
+from .fields.refusals import all_at_once, going_on
 from .message import check_id, is_message, message_class, note_key
-from .schema.aliases import without_alias
-from .schema.class_scope import referent, signature_of
-from .schema.default_values import with_own_defaults
-from .schema.field_rules import check_body, check_fields, check_types
-from .schema.refusals import all_at_once, going_on
 from .versions import Versions, check_version, upcasters, versions_of
 
 C = TypeVar("C", bound=type)

@@ -23,26 +23,26 @@ from .codec.set_order import holds_sets
 from .determinism.handler_code import check_method
 from .determinism.secure_random import uses_secure_rng
 from .errors import DefinitionError, Rejected
+from .fields.field_rules import check_types
+from .fields.hooks import state_decoder
+from .fields.refusals import all_at_once, stop_if_refused
+from .fields.required_fields import check_fields_get_values
+from .fields.text_keys import Key
+from .indexes.domains import domains_of
+from .indexes.indexes import indexed_fields
 from .limits import OUTSIDE_BYTES_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
 from .plain.contents import Contents
-from .plain.domains import domains_of
-from .plain.indexes import indexed_fields
 from .plain.mentions import classes_named_by
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.rules import Definitions, Rules
 from .rejections import name_of
-from .schema.field_rules import check_types
-from .schema.hooks import state_decoder
-from .schema.refusals import all_at_once, stop_if_refused
-from .schema.required_fields import check_fields_get_values
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
     ActorType,
     Decode,
-    Key,
     Route,
     decode_key,
     encode_body,

@@ -22,12 +22,15 @@ import attrs
 from attrs import define, setters
 
 from . import _native
+from .access.private_events import AUDIENCE_BYTES_MAX, encode_audience
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits
 from .determinism.secure_random import SecureRandom
 from .effect import Effect, patience_ns
 from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, TargetQuarantined
+from .fields.constraints import checker
+from .fields.text_keys import Key, key_as_sent
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
@@ -43,12 +46,9 @@ from .post import (
     by_name,
     hold_name,
 )
-from .private_events import AUDIENCE_BYTES_MAX, encode_audience
 from .protocol.failure import Undecodable, WrongValue
 from .protocol.rules import FIRST, Rules
-from .schema.constraints import checker
-from .schema.routes import ActorType, Key, Route, encode_body, encode_key
-from .schema.text_keys import key_as_sent
+from .schema.routes import ActorType, Route, encode_body, encode_key
 
 if TYPE_CHECKING:
     from .app import App
@@ -116,7 +116,7 @@ class Lifetime:
     key: bytes
     begins: bool
     check: Callable[[], None] | None = attrs.field(default=None, repr=False)
-    """Warns if a deleted actor has changed since (machine/lost_writes.py)."""
+    """Warns if a deleted actor has changed since (machine/warnings/lost_writes.py)."""
 
 
 Output = Lifetime | Send | Emit | EmitTo | SetTimer | Timer | CancelTimer | Post

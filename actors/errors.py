@@ -57,7 +57,7 @@ def is_field_name(name: str) -> bool:
 
 def annotated_fields(cls: type[Rejected]) -> dict[str, tuple[type, object]]:
     """For each field of a subclass of `Rejected`, the class that annotates it, and its type."""
-    from .schema.class_scope import own_annotations  # It imports this module.
+    from .class_scope import own_annotations  # It imports this module.
 
     return {
         name: (owner, hint)

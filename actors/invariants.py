@@ -20,8 +20,9 @@ from attrs import frozen
 
 from . import _native
 from .errors import ActorsError, DefinitionError
+from .fields.text_keys import Key
 from .protocol.plain_text import str_of
-from .schema.routes import ActorType, Key
+from .schema.routes import ActorType
 
 if TYPE_CHECKING:
     from .app import App

@@ -13,12 +13,12 @@ from contextlib import suppress
 from importlib.util import find_spec
 from typing import Any, cast
 
+from .class_scope import PLACEHOLDER
 from .errors import DefinitionError
 from .protocol.file_paths import is_installed
 from .protocol.rules import Definitions
 
 OWN = __name__.partition(".")[0]
-PLACEHOLDER: Any = getattr(types, "LazyImportType", None)
 
 
 def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:

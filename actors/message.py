@@ -25,9 +25,9 @@ import attrs
 from . import _native
 from .codec.message_codec import FIELDS_MAX
 from .errors import DefinitionError
-from .schema.default_values import with_own_defaults
-from .schema.field_rules import check_body, check_fields, check_types
-from .schema.refusals import all_at_once
+from .fields.default_values import with_own_defaults
+from .fields.field_rules import check_body, check_fields, check_types
+from .fields.refusals import all_at_once
 from .versions import Versions, check_version, versions_of
 
 Reply_co = TypeVar("Reply_co", covariant=True)

@@ -14,9 +14,9 @@ import msgspec
 from attrs import evolve, frozen
 
 from .codec.field_types import FIELD_TYPES
+from .fields.text_keys import Key
 from .limits import CLUSTER_NAME_MAX
 from .message import message_id, message_names
-from .schema.routes import Key
 
 POST = 0
 """The message id and the actor type of an event that holds a post."""

@@ -17,16 +17,16 @@ import msgspec
 
 from . import _native
 from .app_warnings import warn
+from .class_scope import signature_of
 from .codec.integers import decode_untyped, decoder, encode
 from .codec.json_values import to_plain
 from .codec.message_codec import CLASSES_MAX
 from .errors import Rejected, annotated_fields, is_field_name
+from .fields.field_rules import check_types
 from .message import make_message
 from .protocol.failure import describe_error, encoded_text, reason_of, supply_reason
 from .protocol.rejection import DETAILS_FOLLOW, Details, details_in, reason_in
 from .protocol.rules import code_of_a_log
-from .schema.class_scope import signature_of
-from .schema.field_rules import check_types
 
 PLAIN = int | float | str | bool | None
 """The type of an attribute without an annotation."""

@@ -26,6 +26,7 @@ import msgspec
 from attrs import define, frozen
 
 from .access import check_caller
+from .access.private_events import decode_audience
 from .app import App
 from .app_warnings import AppWarning, Listener, warn
 from .clock.instants import datetime_of, instant_ns
@@ -34,18 +35,17 @@ from .determinism.address_hashes import ReversedSets
 from .effect import Cancelled, Effect, GaveUp
 from .errors import ActorsError
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
+from .fields.text_keys import Key
 from .limits import SECOND_NS, Limits
-from .machine.hidden_state import HiddenState
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
-from .machine.upgrade_checks import warn_of_broken_methods
+from .machine.upgrade.upgrade_checks import warn_of_broken_methods
+from .machine.warnings.hidden_state import HiddenState
 from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
-from .private_events import decode_audience
-from .protocol import system_requests as requests
 from .protocol.build_record import BuildRecord
 from .protocol.failure import Code
 from .protocol.rules import NEWEST
@@ -62,9 +62,10 @@ from .protocol.slot_layout import (
     parse_event,
 )
 from .rejections import decode_rejection
-from .schema.routes import Key, encode_body, key_and_message, reply_types
+from .schema.routes import encode_body, key_and_message, reply_types
 from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)
 from .snapshot.reader import LoadBuild
+from .system_messages import system_requests as requests
 from .transaction.conversion import warn_of_subclasses
 
 A = TypeVar("A")

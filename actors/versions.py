@@ -37,11 +37,11 @@ import msgspec
 from attrs import frozen
 
 from . import _native
+from .class_scope import signature_of
 from .codec.integers import decoder, encode, read_extension
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
+from .fields.field_rules import check_types
 from .protocol.failure import describe_error
-from .schema.class_scope import signature_of
-from .schema.field_rules import check_types
 
 Fields: TypeAlias = dict[str, Any]
 """The plain values of an object by field name, which an `@upcast` method takes and returns.

@@ -14,8 +14,7 @@ from hypothesis import HealthCheck, settings
 
 from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec import set_order
-from leftfold.actors.codec.containers import Collection
-from leftfold.actors.codec.object_keys import ObjectKeys
+from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY, EntryRules
 from leftfold.runtime.start_time import shorten_start
 
 MAY_SKIP_ON_CI = {
@@ -130,8 +129,7 @@ def restored_decimal_context() -> Generator[None]:
 @pytest.fixture(autouse=True)
 def newest_rules() -> None:
     """A machine leaves its rules behind, and a client in the same process would encode by them."""
-    Collection.are_deques_encoded = ObjectKeys.are_supported = True
-    set_order.SetOrder.is_encoded_sorted = set_order.install.cache_info().currsize > 0
+    RUNNING_ENTRY.become(EntryRules(sorts_sets=set_order.install.cache_info().currsize > 0))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -2,7 +2,7 @@
 dict, a tuple or a class.
 
 msgspec does not know the first three. To it each is a custom type, a subclass of `Collection`, which
-schema/annotations.py puts in the place of the annotation. A deque's `maxlen` and a defaultdict's
+fields/annotations.py puts in the place of the annotation. A deque's `maxlen` and a defaultdict's
 factory are not encoded: they belong to the field, and `Collection.check` refuses a value with others.
 
 `described` gives all five a description that derives from that of their encoding, so whatever reads
@@ -13,6 +13,8 @@ from collections import Counter, defaultdict, deque
 from typing import Any, ClassVar, cast, get_origin
 
 from msgspec import inspect
+
+from ..protocol.entry_rules import RUNNING_ENTRY
 
 COLLECTIONS = (deque, defaultdict, Counter)
 
@@ -32,10 +34,6 @@ class Collection(metaclass=_AcceptsValues):
     factory: ClassVar[Any] = None
     is_state: ClassVar[bool] = True
     """A message holds only the items, so it takes any `maxlen` and any factory."""
-
-    are_deques_encoded: ClassVar[bool] = True
-    """Under older rules, a deque where none is declared fails its command. One thread runs all
-    handlers of a process, so its machine records here whether that applies."""
 
     @classmethod
     def build(cls, items: Any = ()) -> Any:
@@ -78,7 +76,7 @@ def is_collection(hint: object) -> bool:
 
 def is_encoded_deque(cls: type) -> bool:
     """Whether values of this class are deques, and may be encoded."""
-    return issubclass(cls, deque) and Collection.are_deques_encoded
+    return issubclass(cls, deque) and RUNNING_ENTRY.encodes_deques
 
 
 def is_named_tuple(cls: Any) -> bool:

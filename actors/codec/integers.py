@@ -20,11 +20,12 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from .. import _native
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table, dict_hint
 from .containers import is_collection, is_encoded_deque
-from .object_keys import ObjectKeys, decode_with_object_keys
+from .object_keys import decode_with_object_keys
 from .records import field_names, is_record
-from .set_order import SetOrder, convert_sorted, in_order
+from .set_order import convert_sorted, in_order
 from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 
 T = TypeVar("T")
@@ -67,7 +68,7 @@ encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_fr
 
 def encode(value: object) -> bytes:
     """Encode a value as msgpack."""
-    if SetOrder.is_encoded_sorted:
+    if RUNNING_ENTRY.sorts_sets:
         return _native.with_sorted_sets(_encode, value)
     if TaggedUnion.exists:
         return _encode(value)
@@ -86,7 +87,7 @@ def _encode(value: object) -> bytes:
         try:
             value = convert_sorted(_to_builtins, value)
         except TypeError:  # A key has become a dict.
-            if not ObjectKeys.are_supported:
+            if not RUNNING_ENTRY.encodes_object_keys:
                 raise
         _write(value, out)
         return bytes(out)
@@ -117,7 +118,7 @@ def _decode_any(body: bytes) -> Any:
     try:
         return decode_untyped(body)
     except (TypeError, msgspec.DecodeError):
-        if not ObjectKeys.are_supported:
+        if not RUNNING_ENTRY.encodes_object_keys:
             raise
         return decode_with_object_keys(bytes(body), decode_untyped)
 

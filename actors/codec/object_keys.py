@@ -6,17 +6,11 @@ such a key a dict, which cannot be hashed.
 
 from collections.abc import Callable
 from struct import pack
-from typing import Any, ClassVar
+from typing import Any
 
 import msgspec
 
 _split = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
-
-
-class ObjectKeys:
-    """One thread runs all handlers of a process, so its machine records here what its rules allow."""
-
-    are_supported: ClassVar[bool] = True
 
 
 class _Key(dict[Any, Any]):

@@ -13,20 +13,15 @@ from contextlib import suppress
 from datetime import date, datetime, timedelta
 from enum import Enum
 from functools import cache
-from typing import Any, ClassVar, cast
+from typing import Any, cast
 from uuid import UUID
 
 from .. import _native
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table
 from .records import field_names, is_record
 
 SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
-
-
-class SetOrder:
-    """One thread runs all handlers of a process, so its machine records here what its app needs."""
-
-    is_encoded_sorted: ClassVar[bool] = False
 
 
 def holds_sets(classes: Iterable[type], *, in_aliases: bool = True) -> bool:
@@ -47,7 +42,7 @@ def install() -> None:
         _native.intercept(function, _native.SORTED_SETS, None)  # C sorts their first argument.
     _native.intercept(set[object]().pop, _native.SORTED_SETS, _pop)
     _native.intercept(list[object]().extend, _native.SORTED_SETS, _extend)
-    SetOrder.is_encoded_sorted = True
+    RUNNING_ENTRY.sorts_sets = True
 
 
 def in_order(members: list[Any]) -> list[Any]:
@@ -102,7 +97,7 @@ def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
             }
         return converted
 
-    return with_sorted_sets(value, convert(value)) if SetOrder.is_encoded_sorted else convert(value)
+    return with_sorted_sets(value, convert(value)) if RUNNING_ENTRY.sorts_sets else convert(value)
 
 
 def iterate(self: set[Any]) -> Iterator[Any]:

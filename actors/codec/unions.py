@@ -1,7 +1,7 @@
 """Unions of classes, such as `Card | Transfer`, which msgspec cannot tell apart by their bytes.
 
 A member of such a union is written with the name of its class as one more field, `$type`. To msgspec
-the union is a custom type, a subclass of `TaggedUnion`, which schema/annotations.py puts in the place
+the union is a custom type, a subclass of `TaggedUnion`, which fields/annotations.py puts in the place
 of the annotation. So classes without such unions pay no extra cost.
 """
 

@@ -23,20 +23,19 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import date, datetime
 from functools import cache, partial, wraps
 from inspect import CO_VARARGS
 from types import BuiltinFunctionType, CodeType, FrameType
-from typing import Any, ClassVar
+from typing import Any
 
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
-from ..app import App
 from ..app_warnings import Place, warn
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed
-from ..protocol.rules import NEWEST, Rules
 from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Source
 from .caching import fills_cache
 from .handler_code import STORE_GLOBAL
@@ -98,16 +97,9 @@ _import_locks: object = getattr(sys.modules["_frozen_importlib"], "_module_locks
 """Empty unless a module is being imported, which saves most sums a walk over the stack."""
 
 
-class Checks:
-    """One thread runs all handlers of a process, so its machine records the active rules here."""
-
-    rules: ClassVar[Rules] = Rules(NEWEST)
-
-
-def install(app: App) -> None:
-    """Prepare for this App's handlers. Calls outside of handlers are unaffected."""
-    modules = (actor.cls.__module__ for actor in app.actor_types.values())
-    _application_packages.update(module.partition(".")[0] for module in modules)
+def install(actors: Iterable[type]) -> None:
+    """Prepare for these classes' handlers. Calls outside of handlers are unaffected."""
+    _application_packages.update(cls.__module__.partition(".")[0] for cls in actors)
     patch_interpreter()
 
 
@@ -221,7 +213,11 @@ def _check(source: Source, call: str) -> None:
         return
     if any(map(_is_bystander, frames)):
         return
-    caching = next(filter(fills_cache, app_frames), None) if Checks.rules.caches_unchecked else None
+    caching = (
+        next(filter(fills_cache, app_frames), None)
+        if RUNNING_ENTRY.rules.caches_unchecked
+        else None
+    )
     if caching is not None:
         warn(
             "W401",

@@ -10,11 +10,11 @@ from typing import Any, cast
 from .. import _native
 from ..app import App
 from ..errors import SnapshotRefused
+from ..fields.required_fields import blank_actor
 from ..machine_state.state import Quarantine, State
 from ..protocol.build_record import BuildRecord
 from ..protocol.failure import Code, WrongValue
 from ..protocol.rules import Rules
-from ..schema.required_fields import blank_actor
 from ..schema.routes import ActorType
 from ..snapshot.writer import named
 from ..transaction.shapes import field_names

@@ -24,10 +24,7 @@ import attrs
 from .. import _native
 from ..access import OWNER, USERS, Guard
 from ..app import App
-from ..codec.containers import Collection
 from ..codec.message_codec import codec_for
-from ..codec.object_keys import ObjectKeys
-from ..codec.set_order import SetOrder
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
 from ..errors import Rejected, StrictViolation
@@ -36,6 +33,8 @@ from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Timer
 from ..post import POST, EncodedCommand, Post, hold_name
+from ..protocol.build_record import environment_of
+from ..protocol.entry_rules import RUNNING_ENTRY, EntryRules
 from ..protocol.failure import (
     Code,
     RefusedCall,
@@ -49,16 +48,16 @@ from ..protocol.failure import (
 from ..protocol.file_paths import file_name
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import AUDIENCE_SHIFT, Status
-from ..protocol.system_requests import SYSTEM
 from ..rejections import encode_rejection
-from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, Route, decode_key, encode_body
-from . import lifetimes, strict_mode
-from .change_log import ChangeLog
+from ..system_messages.system_requests import SYSTEM
+from . import lifetimes
 from .failures import Failure, Failures, frames_of_the_app, stack_of
+from .recording.change_log import ChangeLog
+from .recording.witness import Witness
 from .self_test import check_interpreter
 from .targets import Target, Targets, from_clients
-from .witness import Witness
+from .warnings import strict_mode
 
 T = TypeVar("T")
 OK = int(Status.OK)
@@ -125,8 +124,9 @@ class Executor(ABC):
         self.encode = self.context._encode_body
         if self._call_mode:
             check_interpreter(with_sets=app.has_sets)
-            handler_calls.install(app)
-        calls_max = stack_allowance.calls_max(app, state, rules)
+            handler_calls.install(actor.cls for actor in app.actor_types.values())
+        recursion_limit = environment_of(state.build).recursion_limit or app.recursion_limit
+        calls_max = stack_allowance.calls_max(recursion_limit, state.writer_python, rules)
         self.handlers = _native.HandlerTimes(metrics, self._call_mode, calls_max)
         self._query_handlers = _native.HandlerTimes(metrics, query_mode, calls_max)
         self._with_stack = partial(_native.call_with_stack, calls_max)
@@ -173,8 +173,12 @@ class Executor(ABC):
         """None: execution.c need not care whether there is room for a hold."""
         self.holds_max = HOLDS_MAX
         self.rejected, self.reason_bytes_max = Rejected, limits.reason_bytes_max
-        self._encodings = rules.deques_encoded or app.has_deques, rules.object_keys_encoded
-        Collection.are_deques_encoded, ObjectKeys.are_supported = self._encodings
+        encodes_deques = rules.deques_encoded or app.has_deques
+        self._entry_rules = EntryRules(
+            rules, self._sorts_sets, encodes_deques, rules.object_keys_encoded
+        )
+        RUNNING_ENTRY.encodes_deques = encodes_deques
+        RUNNING_ENTRY.encodes_object_keys = rules.object_keys_encoded
         self.change_log = ChangeLog()
         self.transaction: _native.Transaction | None = None
         self._prepare()
@@ -192,9 +196,7 @@ class Executor(ABC):
 
     def begin_entry(self, index: int, time_ns: int) -> None:
         """The executions that follow belong to this entry."""
-        DefaultValue.rules = handler_calls.Checks.rules = self._rules
-        SetOrder.is_encoded_sorted = self._sorts_sets
-        Collection.are_deques_encoded, ObjectKeys.are_supported = self._encodings
+        RUNNING_ENTRY.become(self._entry_rules)
         self.context._index = index
         self.context.time_ns = time_ns
         self._position[0] = index

@@ -12,9 +12,10 @@ from traceback import walk_tb
 
 from attrs import frozen
 
+from ..fields.text_keys import Key
 from ..protocol.failure import Code, describe_error, encoded_text, reason_of
 from ..protocol.slot_layout import HEADER, REPLY, SlotType, Status, reply_slot
-from ..schema.routes import ActorType, Key, decode_key
+from ..schema.routes import ActorType, decode_key
 
 RECENT_MAX = 4_096
 OWN_FOLDER = __file__.rpartition("machine")[0]

@@ -28,6 +28,7 @@ from ..clock.schedules import check_zones, follow_new_zones, take_run
 from ..context import Context
 from ..determinism.secure_random import mix_entropy
 from ..errors import ActorsError
+from ..fields.text_keys import Key
 from ..limits import MIGRATION_OUTPUTS_MAX, Limits
 from ..machine_state.forgetting import Forgetting, Sweep
 from ..machine_state.pending_effects import EFFECT
@@ -37,21 +38,22 @@ from ..protocol.assigned_ids import assign
 from ..protocol.build_record import BuildRecord, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
-from ..protocol.system_requests import SYSTEM
-from ..schema.routes import Key, Route
+from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
-from . import adoption, build_change, quarantines, sweeps, upgrade_checks
-from .declaration_warnings import warn_about_declarations
+from ..system_messages.system_requests import SYSTEM
+from . import adoption, quarantines, sweeps
 from .execution import SKIPPED_TEXT, Executor, Watch
 from .failures import Failures
 from .legacy.quarantining import QuarantiningExecutor
+from .recording.witness import Witness
 from .requests import inspection, system
 from .requests.effects import Effects
 from .requests.web_requests import WebRequests
 from .session_slots import REFUSALS, SessionSlots
 from .transaction_executor import TransactionExecutor
-from .witness import Witness
+from .upgrade import build_change, upgrade_checks
+from .warnings.declaration_warnings import warn_about_declarations
 
 T = TypeVar("T")
 

@@ -13,11 +13,11 @@ from .. import _native
 from ..app import App
 from ..codec.message_codec import codec_for, state_codec, table_paths
 from ..errors import Rejected
+from ..fields.constraints import checker
+from ..fields.hooks import Source, decoding_from
 from ..machine_state.state import State
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import HANDLER_WORDS
-from ..schema.constraints import checker
-from ..schema.hooks import Source, decoding_from
 from ..schema.routes import ActorType, Decode, Route, known_fields_only
 from ..table import Table
 from .legacy import nested_values

@@ -15,7 +15,7 @@ enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8, SPEN
 /* The actors of one type. */
 struct actors {
     PyObject *actor, *id, *class, *instances, *create;
-    PyObject *indexes; /* a tuple (plain/index.c) */
+    PyObject *indexes; /* a tuple (indexes/index.c) */
     uint64_t indexed_slots; /* the fields in those */
     PyObject *emits; /* (message id, codec) by class, for the events that need no Python */
     PyObject *timers; /* the same for timers */
@@ -211,7 +211,7 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query);
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
 
-/* plain/index.c: bring the indexes up to date, and check those that are unique. */
+/* indexes/index.c: bring the indexes up to date, and check those that are unique. */
 int prepare_indexes(struct transaction *self);
 /* The slots that a tuple of indexes reads, as a set of bits. */
 uint64_t indexed_slots(PyObject *indexes);

@@ -25,29 +25,23 @@ from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, Lifetime, Output, SetTimer
 from ..effect import Effect, patience_ns
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
+from ..fields.constraints import StateCheck, checker
+from ..fields.required_fields import NOT_SET, UNSET
+from ..fields.text_keys import Key
+from ..indexes import indexes
+from ..indexes.lookups import SCAN_MAX, CombinedLookup, Lookup
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
-from ..plain import indexes
-from ..plain.lookups import SCAN_MAX, CombinedLookup, Lookup
 from ..plain.missing_actor import MissingActor
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
-from ..schema.constraints import StateCheck, checker
-from ..schema.required_fields import NOT_SET, UNSET
-from ..schema.routes import (
-    ActorType,
-    Key,
-    Route,
-    decode_key,
-    encode_body,
-    key_and_message,
-)
+from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
-from . import strict_mode
-from .creation_log import CreationLog
-from .lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
-from .second_references import SecondReferences
+from .recording.creation_log import CreationLog
+from .warnings import strict_mode
+from .warnings.lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
+from .warnings.second_references import SecondReferences
 
 Touched = list[tuple[ActorType, bytes, Any]]
 SimpleEffect = tuple[Route, _native.MessageCodec, int | None]

@@ -28,6 +28,7 @@ from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
 from ..context import CancelTimer, Lifetime
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
+from ..fields.constraints import checker
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed
@@ -35,18 +36,17 @@ from ..protocol.failure import Code, RefusedCall, describe_error
 from ..protocol.file_paths import file_name
 from ..protocol.slot_layout import Status
 from ..rejections import fields_of
-from ..schema.constraints import checker
 from ..schema.routes import NO_KEY, ActorType, Route
 from ..table import Table
 from ..transaction import shapes
 from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
-from . import strict_mode
 from .execution import CODES, FATAL, OK, Answer, Executor
 from .failures import Failure, frames_of_the_app, stack_of
-from .lost_writes import DELETIONS_SAMPLE
 from .targets import Target
 from .transaction_context import TransactionContext
+from .warnings import strict_mode
+from .warnings.lost_writes import DELETIONS_SAMPLE
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ refill a sink that has lost its tail.
 """
 
 from .. import _native
-from ..private_events import SEPARATOR
+from ..access.private_events import SEPARATOR
 from ..protocol.slot_layout import (
     EVENT,
     EVENTS_LOST,

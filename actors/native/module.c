@@ -9,7 +9,7 @@
  *   send, ask, emit machine/context_calls.c           what a handler asks of its transaction
  *   Shape           transaction/                      the undo log, tracked containers, and declared types
  *   ActorBase, Method, Index  plain/                  actors as plain classes
- *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
+ *   HandlerTimes    machine/recording/handler_times.c           how often each handler was called, and how long it took
  *   intercept       determinism/handler_calls.c       the clock, files, `**` and `sum`, when a handler reaches them
  *                   determinism/sorted_sets.c         the order of sets
  *   call_with_stack determinism/stack_allowance.c     how deep a handler may recurse
@@ -19,9 +19,9 @@
  *   Table           table/table.c                     a dict for large state; machine/prefetch.c prefetches from it
  *   MessageCodec    codec/message_codec.c             reads and writes messages of simple fields
  *   Message         codec/message_base.c              the base of all message classes: fast construction
- *   convert_instances  machine/build_change.c         actors for another build of the application
- *   take_commands   machine/slot_columns.c            an entry's commands and events in columns, for the tools
- *   compare_actors  machine/field_changes.c           the fields that a command has changed, for the console
+ *   convert_instances  machine/upgrade/build_change.c         actors for another build of the application
+ *   take_commands   machine/recording/slot_columns.c            an entry's commands and events in columns, for the tools
+ *   compare_actors  machine/recording/field_changes.c           the fields that a command has changed, for the console
  *   keys_before     cache/dict_keys.c                 the keys of a dict from any position
  *   plain_sets      cache/plain_sets.c                the cache's SETs without options
  *   SessionCore     runtime/client/session.c          the clients' requests, replies and events; they share the codec

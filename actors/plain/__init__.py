@@ -6,11 +6,6 @@ inheritance.py   mixins and abstract bases
 pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names
 unsent.py        refuses statements that build a message and drop it
-indexes.py       `index`, and the order-preserving encoding of values; index.c keeps them sorted
-lookups.py       `all`, `find` and `count`, and their choice of an index
-criteria.py      the conditions and the order of a lookup
-domains.py       warns of a lookup by a value that its field cannot hold
-index_paths.py   the ranges of an index that some conditions select
 missing_actor.py what `at` returns for an actor that has to be created explicitly
 proxy.py         what a client's `at` returns
 

@@ -28,19 +28,19 @@ import attrs
 from .. import _native
 from ..access import Allow, class_guard, guard_of, set_class_guard
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
+from ..class_scope import signature_of
 from ..context import Context
+from ..fields.aliases import has_default, without_alias
+from ..fields.default_values import with_own_defaults
+from ..fields.field_rules import check_nothing_cached
+from ..fields.refusals import all_at_once, going_on, refuse
+from ..fields.text_keys import text_key_for
+from ..indexes.indexes import Index
 from ..message import check_id, former_names, is_message, message_class
 from ..protocol.rules import Definitions
-from ..schema.aliases import has_default, without_alias
-from ..schema.class_scope import signature_of
-from ..schema.default_values import with_own_defaults
-from ..schema.field_rules import check_nothing_cached
-from ..schema.refusals import all_at_once, going_on, refuse
 from ..schema.routes import decode_key
-from ..schema.text_keys import text_key_for
 from ..versions import check_version, versions_of
 from . import inheritance
-from .indexes import Index
 from .methods import make_method
 
 K = TypeVar("K")

@@ -12,10 +12,10 @@ from typing import Any
 import attrs
 
 from .. import _native
+from ..class_scope import own_annotations
 from ..codec.records import field_names, is_record
 from ..errors import DefinitionError
-from ..schema.class_scope import own_annotations
-from ..schema.field_rules import check_body
+from ..fields.field_rules import check_body
 
 
 def is_mixin(base: type) -> bool:

@@ -30,16 +30,16 @@ import attrs
 from .. import _native
 from ..access import Allow, guard_of
 from ..actor import Mark, Method, check_plain_function
+from ..class_scope import signature_of, type_parameters
 from ..codec.message_codec import kinds_of
 from ..codec.records import field_names
 from ..context import Context
 from ..determinism.handler_code import check_method
 from ..errors import DefinitionError, Rejected
+from ..fields.constraints import are_enforced, checker
+from ..fields.default_values import can_change
 from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol.failure import WrongReply
-from ..schema.class_scope import signature_of, type_parameters
-from ..schema.constraints import are_enforced, checker
-from ..schema.default_values import can_change
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
 from .pickling import make_picklable

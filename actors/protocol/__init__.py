@@ -1,10 +1,9 @@
 """What the machine reads from the log and writes to clients. All of it is replicated state.
 
 slot_layout.py       the bytes of commands, replies and events; slot_layout.h for C
-system_requests.py   what workers, exporters and importers ask of the machine
-web_requests.py      what web servers ask of the machine
 build_record.py      which build of the app is active as of an entry
 rules.py             which of leftfold's behaviors are active as of an entry
+entry_rules.py       those of the entry that is being applied
 failure.py           the codes and the text of failures
 rejection.py         the reason and the details in a REJECTED reply
 plain_text.py        shows untrusted strings safely

@@ -133,7 +133,7 @@ class Rules:
     class."""
     hooks_keep_writes = Rule(7)
     """`__post_init__` runs on inner objects first, keeps what a handler wrote to a field that it only
-    initializes, and does not run on a restore (schema/hooks.py). Before, it always had its way."""
+    initializes, and does not run on a restore (fields/hooks.py). Before, it always had its way."""
     all_writes_undone = Rule(7)
     """A rollback covers finalizers, `vars(obj)`, a new deque, defaultdict or Counter, and what a new
     container gets from a call of its method that spans a savepoint. Before, these writes stayed."""
@@ -144,16 +144,16 @@ class Rules:
     """An effect's result or a returned post whose method rejects is kept for an operator to retry.
     Before, it was forgotten."""
     upcasters_tried = Rule(7)
-    """A build is refused if an upcaster computes with the text of a Decimal (machine/upgrade_checks.py).
+    """A build is refused if an upcaster computes with the text of a Decimal (machine/upgrade/upgrade_checks.py).
     Before, the result was stored."""
     lookups_planned = Rule(7)
     """A lookup chooses its index by counts, and has `count`, `__in` and several fields to order by
-    (plain/lookups.py). Before, it failed if the index of its order led through too many actors."""
+    (indexes/lookups.py). Before, it failed if the index of its order led through too many actors."""
     functions_removable = Rule(7)
     """A build without functions or migrations may follow one that has run some. Before, it was
     refused."""
     constraints_checked = Rule(7)
-    """Arguments, outgoing messages and writes must meet their constraints (schema/constraints.py).
+    """Arguments, outgoing messages and writes must meet their constraints (fields/constraints.py).
     Before, only those of `msgspec.Meta` were checked, and not in a call of a method."""
     deques_encoded = Rule(7)
     """A deque is encoded as a list. Before, it failed its command."""

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 HANDLER_WORDS: Final = 4
 """Words in a handler's row of metrics: message id, calls, those until the last timed one, their
-nanoseconds (machine/handler_times.c)."""
+nanoseconds (machine/recording/handler_times.c)."""
 
 
 class SlotType(IntEnum):

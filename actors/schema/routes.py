@@ -16,19 +16,18 @@ import attrs
 import msgspec
 
 from ..access import ANYONE, Guard, class_guard
+from ..access.private_events import DefaultAudience, default_audience
 from ..actor import RESULT_KINDS, Method
+from ..class_scope import referent, type_parameters
 from ..codec import integers
 from ..effect import Effect, is_effect
 from ..errors import DefinitionError, UnreadableVersion
+from ..fields.aliases import without_alias
+from ..fields.required_fields import UNSET, blank_actor, required_fields
+from ..fields.text_keys import Key, TextKey, text_key_of, text_of_key
 from ..message import Command, box_of, is_message, message_id, message_names
-from ..private_events import DefaultAudience, default_audience
 from ..versions import Versions
-from .aliases import without_alias
-from .class_scope import referent, type_parameters
-from .required_fields import UNSET, blank_actor, required_fields
-from .text_keys import TextKey, text_key_of, text_of_key
 
-Key = str | int | bytes | UUID
 Decode = Callable[[bytes], Any]
 
 encode_body: Callable[[object], bytes] = integers.encode
@@ -88,13 +87,13 @@ class ActorType:
     versions: Versions
     _decode_many: Callable[[bytes], list[Any]]
     indexes: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
-    """Each `DeclaredIndex` (plain/indexes.py), by the names of its fields."""
+    """Each `DeclaredIndex` (indexes/indexes.py), by the names of its fields."""
     is_keyless: bool = attrs.field(default=False, repr=False)
     """Whether it stands in for the actor of the app's functions."""
     is_created_explicitly: bool = attrs.field(default=False, repr=False)
     """Whether only a `@command(creates=True)` creates its actors."""
     domains: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
-    """Each `Domain` (plain/domains.py), by the name of its field."""
+    """Each `Domain` (indexes/domains.py), by the name of its field."""
     audience: DefaultAudience | None = attrs.field(
         default=attrs.Factory(lambda self: default_audience(self.cls), takes_self=True),
         init=False,

@@ -36,10 +36,10 @@ from attrs import Factory, define
 from ..codec.containers import NamedTupleType
 from ..codec.field_types import SCALARS
 from ..codec.unions import expanded
+from ..fields.constraints import members
 from ..message import is_boxed, message_versions
 from ..table import table_hint
 from ..versions import Versions
-from .constraints import members
 from .routes import ActorType, Route
 
 FORMAT = 1

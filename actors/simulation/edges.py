@@ -12,7 +12,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from ..web_options import Unbounded
+from ..access.web_options import Unbounded
 
 HISTORY_PERIOD = 5
 """One history in so many has edges."""

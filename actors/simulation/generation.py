@@ -30,11 +30,11 @@ from ..app import App
 from ..codec.containers import is_collection, is_named_tuple, is_typed_dict
 from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
+from ..fields.constraints import KEY, note_for
+from ..fields.text_keys import Key, text_key_of, text_of_key
 from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
-from ..schema.constraints import KEY, note_for
-from ..schema.routes import NO_KEY, Key, Route, decode_key, encode_body, reply_types
-from ..schema.text_keys import text_key_of, text_of_key
+from ..schema.routes import NO_KEY, Route, decode_key, encode_body, reply_types
 from ..table import dict_hint
 from ..testing import START_NS
 from ..transaction.shapes import hint_of

@@ -12,7 +12,8 @@ from uuid import UUID
 
 from attrs import define, evolve, field
 
-from ..schema.routes import ActorType, Key, encode_body, encode_key
+from ..fields.text_keys import Key
+from ..schema.routes import ActorType, encode_body, encode_key
 from . import steps
 from .scenario import Scenario
 from .source import fields_of, is_record

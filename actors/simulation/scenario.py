@@ -12,6 +12,7 @@ from attrs import evolve
 from ..app import App
 from ..effect import Cancelled, Effect, GaveUp
 from ..errors import Rejected
+from ..fields.text_keys import Key
 from ..invariants import Invariant, Invariants
 from ..limits import Limits
 from ..machine.machine import Machine
@@ -19,9 +20,9 @@ from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, Pend
 from ..machine_state.timers import Timer
 from ..message import message_version
 from ..post import Post
-from ..protocol import system_requests as requests
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
-from ..schema.routes import Key, encode_body, key_and_message
+from ..schema.routes import encode_body, key_and_message
+from ..system_messages import system_requests as requests
 from ..testing import START_NS, CommandFailed, Folded, UpgradeRefused
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)

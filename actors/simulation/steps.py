@@ -11,9 +11,9 @@ from typing import Any
 from attrs import field, frozen
 
 from ..app import App
+from ..fields.text_keys import Key
 from ..invariants import Invariant
 from ..limits import Limits
-from ..schema.routes import Key
 from .app_code import limited_lines
 from .scenario import Scenario
 from .source import Source

@@ -18,7 +18,7 @@ import attrs
 from attrs import define, frozen
 
 from ..codec.integers import decode_untyped, encode
-from ..schema.hooks import state_decoder
+from ..fields.hooks import state_decoder
 from ..table import Table
 from .round_trip import class_of
 

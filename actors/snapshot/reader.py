@@ -19,14 +19,14 @@ from attrs import Factory, define, evolve
 from ..app import App
 from ..codec.integers import decode_untyped
 from ..errors import SnapshotRefused
+from ..fields.hooks import decoding_other_build
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT, decode_effect
 from ..machine_state.state import State
 from ..protocol.build_record import BuildRecord
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import FIRST, Rules
 from ..schema.compatibility import of_stored
-from ..schema.default_values import DefaultValue
-from ..schema.hooks import decoding_other_build
 from ..schema.routes import encode_body
 from ..table import Table
 from . import format as records
@@ -59,7 +59,7 @@ def read(
     collecting = gc.isenabled()
     gc.disable()
     try:
-        DefaultValue.rules = Rules(FIRST)
+        RUNNING_ENTRY.rules = Rules(FIRST)
         reader = Reader(app, seed, empty(limits), warn, load, is_upgrade)
         with more_depth(), reader.stack:
             reader.read(chunks)
@@ -170,7 +170,7 @@ class Reader:
         state.ids = builds.ids or {}
         build = BuildRecord.read(state.build)
         if build is not None:
-            DefaultValue.rules = Rules(build.rules)
+            RUNNING_ENTRY.rules = Rules(build.rules)
             if self.load is not None:
                 self.app = self.load(build)
         self.app = self.app.numbered(state.ids)

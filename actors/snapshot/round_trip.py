@@ -21,8 +21,8 @@ from ..codec.message_codec import KINDS
 from ..codec.records import field_names, is_frozen, is_record
 from ..codec.set_order import in_order
 from ..codec.unions import is_tagged_union
+from ..fields.hooks import state_decoder
 from ..protocol.plain_text import shown
-from ..schema.hooks import state_decoder
 from ..table import Table
 
 SCALARS = frozenset((int, str, bytes, bool, float, type(None)))

@@ -16,7 +16,6 @@ from typing import Any
 from attrs import Factory, define
 
 from ..app import App
-from ..codec.set_order import SetOrder
 from ..errors import StateNotEncodable
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT
@@ -25,8 +24,8 @@ from ..machine_state.sessions import Sessions
 from ..machine_state.state import State
 from ..machine_state.streams import Streams
 from ..protocol.build_record import BuildRecord
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import FIRST, Rules
-from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, decode_key, encode_body
 from ..table import Table
 from . import format as records
@@ -124,8 +123,8 @@ class Writer:
         """Everything but the end."""
         state = self.state
         build = BuildRecord.read(state.build)
-        DefaultValue.rules = rules = Rules(build.rules if build else FIRST)
-        SetOrder.is_encoded_sorted = self.app.sorts_sets(rules)
+        RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
+        RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
         if state.build:
             builds: list[object] = [state.build, state.previous_build, state.withdrawn_build]
             if state.unchecked_build or state.ids:

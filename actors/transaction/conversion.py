@@ -20,8 +20,8 @@ from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import field_names, is_record
 from ..codec.subclasses import describe_subclass, subclasses_in
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
-from ..schema.default_values import DefaultValue
 from ..table import Table
 
 SEQUENCES, SETS, MAPPINGS = (list, tuple, deque), (set, frozenset), (dict, Table)
@@ -76,7 +76,7 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
 def _judge(value: Any, decoded: Any) -> None:
     for before, after in changes(value, decoded):
         old, new = before.__class__, after.__class__
-        if (loss := loss_of(before, after)) and DefaultValue.rules.lossy_values_refused:
+        if (loss := loss_of(before, after)) and RUNNING_ENTRY.rules.lossy_values_refused:
             raise TypeError(f"{shown(before)} {loss}")
         elif loss or _behaves_differently(before, after):
             warn(

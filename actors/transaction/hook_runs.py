@@ -16,8 +16,8 @@ from .. import _native
 from ..codec.integers import encode
 from ..codec.message_codec import KINDS
 from ..codec.records import HOOKS, field_names
-from ..schema.default_values import DefaultValue
-from ..schema.hooks import Hook, hook_of
+from ..fields.hooks import Hook, hook_of
+from ..protocol.entry_rules import RUNNING_ENTRY
 
 PASSES_MAX = 8
 """Hooks that depend on each other in another order than that of nesting need more than one."""
@@ -231,7 +231,7 @@ def validator(cls: type) -> Callable[[Any], None] | None:
             attrs.validate(instance)
         if hook is None:
             return
-        if not DefaultValue.rules.hooks_keep_writes:
+        if not RUNNING_ENTRY.rules.hooks_keep_writes:
             _rerun_up_to_version_6(hook, instance)
         elif (runs := _native.hook_runs()) is not None:
             runs.rerun(hook, instance)

@@ -36,7 +36,7 @@ struct shape {
     PyTypeObject *type;    /* the class of the values, as a snapshot gives them back. PLACE: datetime, or NULL */
     PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
     PyObject *function;    /* PLACE: converts a value, or raises. LEAF: the allowed values. Others: validates one */
-    PyObject *constraint;  /* of a PLACE or a container: a StateCheck (schema/constraints.py), or NULL */
+    PyObject *constraint;  /* of a PLACE or a container: a StateCheck (fields/constraints.py), or NULL */
     Py_ssize_t length_min, length_max, count;
     struct part {
         struct shape *shape;

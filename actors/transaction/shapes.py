@@ -27,10 +27,10 @@ from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import field_names, is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
+from ..fields.constraints import KEY, Member, StateCheck, extra_of, members
+from ..fields.default_values import DefaultValue, defaults_of
+from ..fields.hooks import hook_of
 from ..protocol.plain_text import shown
-from ..schema.constraints import KEY, Member, StateCheck, extra_of, members
-from ..schema.default_values import DefaultValue, defaults_of
-from ..schema.hooks import hook_of
 from ..table import Table, table_hint
 from . import tracked
 from .conversion import converter, has_own_behavior, takes_moments

@@ -22,8 +22,8 @@ from attrs import frozen
 
 from ...actors import App
 from ...actors.app_warnings import NOT_THE_APP
+from ...actors.fields.refusals import Refused, all_at_once
 from ...actors.lazy_imports import import_own_modules
-from ...actors.schema.refusals import Refused, all_at_once
 from ...actors.settings import AppSettings, use_settings
 from ..errors import OperatorError
 from ..replica.settings_file import SettingsFile

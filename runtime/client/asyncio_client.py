@@ -27,8 +27,8 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, cast, overload
 from attrs import define, field
 
 from ...actors._native import encode_request, set_deadlines, wake
+from ...actors.fields.text_keys import Key
 from ...actors.message import Command
-from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import OLDEST_RETAINED, Position
 from . import failover

@@ -14,8 +14,8 @@ from attrs import define, field
 
 from ...actors._native import encode_request, submit_pairs, take_replies
 from ...actors.errors import Rejected
+from ...actors.fields.text_keys import Key
 from ...actors.message import Command
-from ...actors.schema.routes import Key
 from . import tracing
 from .errors import ClientError
 from .request import Request

@@ -26,9 +26,9 @@ from typing import Any, Self, TypeVar, cast, overload
 
 from attrs import define, field
 
+from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from ...actors.plain.proxy import ActorType, proxy
-from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import OLDEST_RETAINED, Position
 from . import failover

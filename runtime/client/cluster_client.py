@@ -14,8 +14,9 @@ from typing import Any, Self
 from attrs import define, field
 
 from ...actors.access import check_caller
+from ...actors.fields.text_keys import Key
 from ...actors.message import Command
-from ...actors.schema.routes import Key, key_and_message
+from ...actors.schema.routes import key_and_message
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from . import reconnect as addresses

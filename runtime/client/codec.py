@@ -21,6 +21,8 @@ from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.subclasses import encode_request
 from ...actors.errors import Rejected, UnreadableVersion, UpcastFailed
+from ...actors.fields.annotations import prepare_annotations
+from ...actors.fields.text_keys import Key, key_as_sent, text_key_of
 from ...actors.message import (
     Command,
     is_boxed,
@@ -35,11 +37,9 @@ from ...actors.plain.contents import complete_declaration
 from ...actors.post import KEY_TYPES, POST
 from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
-from ...actors.protocol.system_requests import SYSTEM
 from ...actors.rejections import decode_rejection
-from ...actors.schema.annotations import prepare_annotations
-from ...actors.schema.routes import Key, decode_key, encode_body, encode_key, reply_types
-from ...actors.schema.text_keys import key_as_sent, text_key_of
+from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
+from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
 from .errors import Unreadable, failure_of

@@ -25,7 +25,7 @@ from typing import Any
 from attrs import define, field
 
 from ...actors.codec.json_values import encode_json, to_plain
-from ...actors.schema.routes import Key
+from ...actors.fields.text_keys import Key
 
 PROCESSES_MAX = 1_000_000
 """How many process numbers a recorder has. They start at this value times its process id."""

@@ -13,8 +13,8 @@ from attrs import define, field
 from ...actors.message import message_version
 from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
-from ...actors.protocol.system_requests import NO_KEY, SYSTEM, CheckKey, Ids, ReadIds
 from ...actors.schema.routes import encode_body
+from ...actors.system_messages.system_requests import NO_KEY, SYSTEM, CheckKey, Ids, ReadIds
 from ..protocol import client_frames as frames
 from .errors import BadRequest, UnknownMessage
 from .request import Request

@@ -11,7 +11,7 @@ from attrs import define, field
 
 from ...actors.app import App
 from ...actors.errors import DefinitionError
-from ...actors.protocol.system_requests import ReadIds
+from ...actors.system_messages.system_requests import ReadIds
 from ..errors import OperatorError
 from .service_client import NotUnderstood, ServiceClient
 

@@ -2,7 +2,7 @@
 
 When the cluster is unreachable or the session has expired, it reports that, opens a new session and
 resends the request. So it suits only idempotent requests, such as those in
-actors/protocol/system_requests.py. It stays with the first cluster that answers.
+actors/system_messages/system_requests.py. It stays with the first cluster that answers.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.message import Command
-from ...actors.protocol.system_requests import NO_KEY
+from ...actors.system_messages.system_requests import NO_KEY
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
 from ..redaction import redact

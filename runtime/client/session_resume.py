@@ -30,8 +30,8 @@ from attrs import define, field
 
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import Status
-from ...actors.protocol.system_requests import Fence
 from ...actors.schema.routes import encode_body
+from ...actors.system_messages.system_requests import Fence
 from ..protocol import client_frames as frames
 from .errors import AnswerForgotten, NotApplied
 

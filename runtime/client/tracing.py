@@ -13,7 +13,7 @@ from typing import Any
 from attrs import define
 
 from ...actors.errors import Rejected
-from ...actors.protocol.system_requests import SYSTEM
+from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
 from .codec import frame_of
 from .history import Recording

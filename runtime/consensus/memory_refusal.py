@@ -15,8 +15,8 @@ import msgspec
 from attrs import frozen
 
 from ...actors.machine.requests.system import inner_command
-from ...actors.protocol import system_requests, web_requests
 from ...actors.protocol.slot_layout import COMMAND, SlotType
+from ...actors.system_messages import system_requests, web_requests
 from ..protocol import slots
 from ..protocol.build_slots import ActiveBuild
 

@@ -17,7 +17,7 @@ from ...actors.errors import Rejected
 from ...actors.fix.session import FixHangUp, FixOutgoing
 from ..client import Client, ClientError, MemoryFull, RequestFailed
 from ..replica.host_address import address_text
-from ..web.quotas import Bucket
+from ..serving.token_bucket import Bucket
 from .conversation import Conversation, Refused
 
 if TYPE_CHECKING:

@@ -18,8 +18,8 @@ from ...actors.app import App
 from ...actors.fix.session import FixHangUp, FixOutgoing
 from ...actors.message import Command, message_names
 from ...actors.post import EncodedCommand
-from ...actors.protocol.system_requests import NO_KEY, ReadIds
-from ...actors.protocol.web_requests import OWNER_BYTES, KeepPresent, SetWill
+from ...actors.system_messages.system_requests import NO_KEY, ReadIds
+from ...actors.system_messages.web_requests import OWNER_BYTES, KeepPresent, SetWill
 from ..client import (
     Client,
     ClientError,
@@ -33,9 +33,9 @@ from ..client.codec import call
 from ..client.service_client import Outage
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
-from ..web.certificate import Certificate
-from ..web.presence import keep_reporting, reported_grace_ns
-from ..web.quotas import Bucket
+from ..serving.certificate import Certificate
+from ..serving.reports import keep_reporting, reported_grace_ns
+from ..serving.token_bucket import Bucket
 from .config import FixConfig
 from .connection import LINGER_S, Connection
 from .conversation import Conversation

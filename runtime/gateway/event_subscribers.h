@@ -20,7 +20,7 @@ struct subscription {
     uint32_t connection;
     uint16_t actor;
     uint16_t key_bytes;
-    uint16_t caller_bytes;       /* with its two separators (actors/private_events.py) */
+    uint16_t caller_bytes;       /* with its two separators (actors/access/private_events.py) */
     uint8_t session[16];
     uint8_t live;
     uint8_t all_private;

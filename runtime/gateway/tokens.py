@@ -14,8 +14,8 @@ import msgspec
 from attrs import define, field
 
 from ...actors.message import message_version
-from ...actors.protocol import system_requests as requests
 from ...actors.protocol.slot_layout import COMMAND, SlotType
+from ...actors.system_messages import system_requests as requests
 from .._native import ffi, lib
 from ..errors import OperatorError
 from ..protocol import slots

@@ -137,7 +137,9 @@ class FailureReports:
         if (now_ns := self.clock_ns()) < self._warnings_due_ns:
             return
         self._warnings_due_ns = now_ns + TRACEBACK_NS  # In case the report is lost.
-        from ...actors.machine.hidden_state import HiddenState  # Tools import this file too.
+        from ...actors.machine.warnings.hidden_state import (
+            HiddenState,  # Tools import this file too.
+        )
 
         with reporting("A warning about the app"):
             hidden = HiddenState.of(machine.app)

@@ -14,7 +14,7 @@ from typing import NoReturn
 
 from ...actors import App
 from ...actors.protocol.slot_layout import COMMAND, SlotType
-from ...actors.protocol.system_requests import SYSTEM
+from ...actors.system_messages.system_requests import SYSTEM
 from ..errors import OperatorError
 from ..protocol.build_names import Build
 from ..protocol.slots import slots_of

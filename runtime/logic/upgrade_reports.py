@@ -5,7 +5,7 @@ from typing import Any
 
 from ...actors.app import App
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade_checks import warn_of_broken_methods
+from ...actors.machine.upgrade.upgrade_checks import warn_of_broken_methods
 from ..replica.reporting import reporting
 
 

@@ -153,7 +153,7 @@ class EventFrame:
     body: bytes
     version: int = 0
     audience: bytes = b""
-    """Who may receive it (actors/private_events.py); empty for a public event."""
+    """Who may receive it (actors/access/private_events.py); empty for a public event."""
 
 
 @define

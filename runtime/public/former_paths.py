@@ -10,16 +10,31 @@ from types import CodeType, ModuleType
 ACTORS = "leftfold.actors"
 RUNTIME = "leftfold.runtime"
 TOOLS = "leftfold.tools"
-ACTORS_FOLDERS = {
-    "codec": "integers message_codec",
-    "determinism": "handler_code portable_math",
-    "protocol": "build_record failure plain_text rules slot_layout system_requests",
-    "schema": "default_values field_rules resp_commands routes",
+MOVED_IN_ACTORS = {
+    ("", "access"): "private_events web_options",
+    ("", "codec"): "integers message_codec",
+    ("", "determinism"): "handler_code portable_math",
+    ("", "fields"): "default_values field_rules",
+    ("", "protocol"): "build_record failure plain_text rules slot_layout",
+    ("", "schema"): "resp_commands routes",
+    ("", "system_messages"): "system_requests",
+    ("machine", "determinism"): "handler_calls",
+    ("machine", "machine.legacy"): "nested_values quarantining shared_limits",
+    ("machine", "machine.recording"): "change_log creation_log witness",
+    ("machine", "machine.requests"): "effects imports inspection parked_timers system web_requests",
+    ("machine", "machine.upgrade"): "build_change upgrade_checks",
+    ("machine", "machine.warnings"): (
+        "declaration_warnings hidden_state lost_writes second_references strict_mode"
+    ),
+    ("plain", "indexes"): "criteria domains index_paths indexes lookups",
+    ("protocol", "system_messages"): "system_requests web_requests",
+    ("schema", ""): "class_scope",
+    ("schema", "fields"): (
+        "aliases annotations collection_hints constraints default_values field_rules hooks "
+        "refusals required_fields text_keys"
+    ),
 }
-MACHINE_FOLDERS = {
-    "legacy": "nested_values quarantining shared_limits",
-    "requests": "effects imports inspection parked_timers system web_requests",
-}
+"""The modules that have moved, by their former and their current folder."""
 BUILDS = (
     "app_build archive_finder build_loader code_hash data_files first_release "
     "first_release.first_build first_release.rebuild import_effects libraries load_app "
@@ -30,16 +45,14 @@ BENCHMARKS = (
 )
 CURRENT_NAMES = {
     **{
-        f"{ACTORS}.{name}": f"{ACTORS}.{folder}.{name}"
-        for folder, names in ACTORS_FOLDERS.items()
+        f"{ACTORS}.{former}.{name}".replace("..", "."): (
+            f"{ACTORS}.{current}.{name}".replace("..", ".")
+        )
+        for (former, current), names in MOVED_IN_ACTORS.items()
         for name in names.split()
     },
-    f"{ACTORS}.machine.handler_calls": f"{ACTORS}.determinism.handler_calls",
-    **{
-        f"{ACTORS}.machine.{name}": f"{ACTORS}.machine.{folder}.{name}"
-        for folder, names in MACHINE_FOLDERS.items()
-        for name in names.split()
-    },
+    f"{RUNTIME}.web.certificate": f"{RUNTIME}.serving.certificate",
+    f"{RUNTIME}.web.npm_package": f"{RUNTIME}.web.script.npm_package",
     f"{ACTORS}.machine.transactions": f"{ACTORS}.machine.transaction_executor",
     **{f"{RUNTIME}.logic.{name}": f"{RUNTIME}.builds.{name}" for name in BUILDS.split()},
     f"{RUNTIME}.logic.first_build": f"{RUNTIME}.builds.first_release.first_build",

@@ -14,7 +14,7 @@ from attrs import define, evolve, field
 
 from ...actors.limits import DEAD_LETTERS_MAX
 from ...actors.machine_state.streams import RETRY_MARK, DeadLetter
-from ...actors.protocol.system_requests import (
+from ...actors.system_messages.system_requests import (
     ReadSource,
     RetryDeadLetter,
     SourceState,

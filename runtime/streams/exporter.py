@@ -19,7 +19,7 @@ from attrs import define, field
 
 from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES
 from ...actors.machine_state.streams import Hold, SinkEnd
-from ...actors.protocol.system_requests import Events, KeepHold, ReadEvents, ReadOverview
+from ...actors.system_messages.system_requests import Events, KeepHold, ReadEvents, ReadOverview
 from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position

@@ -19,7 +19,7 @@ from attrs import define, field
 from ...actors.limits import DEAD_LETTERS_MAX
 from ...actors.machine_state.streams import RETRY_MARK
 from ...actors.machine_state.streams import Source as SourceProgress
-from ...actors.protocol.system_requests import ImportMessage, ReadSource, SourceState
+from ...actors.system_messages.system_requests import ImportMessage, ReadSource, SourceState
 from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from . import dead_letters

@@ -19,20 +19,21 @@ import attrs
 import msgspec
 from attrs import Factory, define, field, frozen
 
+from ...actors.access.private_events import decode_audience
 from ...actors.app import App
 from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_input import NESTING, decode_json, unknown_field
 from ...actors.codec.json_values import encode_json
+from ...actors.fields.text_keys import Key
 from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.streams import SinkEnd
 from ...actors.message import message_names
 from ...actors.post import POST, EncodedCommand, Post, by_name, decode_post
-from ...actors.private_events import decode_audience
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.protocol.slot_layout import HEADER, RawEvent, parse_event
-from ...actors.protocol.system_requests import NO_KEY
-from ...actors.schema.routes import Key, Route, encode_body, encode_key
+from ...actors.schema.routes import Route, encode_body, encode_key
+from ...actors.system_messages.system_requests import NO_KEY
 from ..client.codec import Event
 from ..client.log_ids import LogIds
 from ..errors import OperatorError

@@ -17,7 +17,6 @@ quotas.py              what each caller has used
 actor_quota.py         charges callers for new actors
 idempotency_keys.py    refuses the keys of a caller who has none left
 origins.py             which web pages may connect
-certificate.py         its certificate, which is reloaded after a renewal
 cluster_link.py        the connection to the leader, which all browsers share
 cluster_calls.py       the web server's own requests on it
 active_build.py        follows the cluster to a new build of the app
@@ -25,10 +24,7 @@ exposure.py            the part of a build that browsers may use; web_schema.py 
 event_feed.py          the subscriptions to the cluster; event_stream.py keeps their events
 live_queries.py        queries that are rerun when an actor that they read has changed
 presence.py            tells the cluster who is connected
-npm_package.py         packs the files below for npm
-leftfold.js            the client in the browser; leftfold.d.ts has its types, react.js its hooks
-leftfold-session.js    what outlasts its connections: the session, and the commands for leaving
-leftfold-values.js     encodes and decodes values
+script/                the client in the browser
 
 Start with process.py. A browser's command has the same bytes in the WebSocket message as on the
 connection to the cluster: the web server validates it, and changes only its session.

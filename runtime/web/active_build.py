@@ -12,8 +12,8 @@ from ...actors.app import App
 from ...actors.errors import DefinitionError
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST
-from ...actors.protocol.system_requests import ReadIds
-from ...actors.protocol.web_requests import ReadBuild
+from ...actors.system_messages.system_requests import ReadIds
+from ...actors.system_messages.web_requests import ReadBuild
 from ..builds.app_build import build_of
 from ..builds.build_loader import BuildLoader
 from ..builds.source_archive import SourceArchive

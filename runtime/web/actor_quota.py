@@ -1,7 +1,7 @@
 """Limits how many actors each caller creates.
 
 The actor that a command addresses is charged before the command is sent. Those that its handler
-creates are charged afterwards, when the cluster reports them (actors/machine/creation_log.py), so a
+creates are charged afterwards, when the cluster reports them (actors/machine/recording/creation_log.py), so a
 burst can overdraw the quota. Until that debt is paid, the caller may send none of the commands whose
 handlers have created actors for it.
 """
@@ -12,8 +12,8 @@ from collections.abc import Container, Iterable
 
 from attrs import define, field
 
-from ...actors.protocol.web_requests import FindActor, ReadCreations
 from ...actors.schema.routes import Route
+from ...actors.system_messages.web_requests import FindActor, ReadCreations
 from .cluster_calls import ClusterCalls
 from .quotas import Quota, Quotas
 

@@ -18,9 +18,9 @@ from aiohttp import WSCloseCode, WSMsgType
 from ...actors.message import message_version
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType, Status
-from ...actors.protocol.system_requests import NO_KEY, SYSTEM
-from ...actors.protocol.web_requests import SetWill
 from ...actors.schema.routes import encode_body
+from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
+from ...actors.system_messages.web_requests import SetWill
 from .._native import lib
 from ..client import tracing
 from ..client.session import MEMORY_FULL

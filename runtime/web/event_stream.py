@@ -13,7 +13,7 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.private_events import may_receive
+from ...actors.access.private_events import may_receive
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 

@@ -11,9 +11,9 @@ import msgspec
 from attrs import define, field
 
 from ...actors.access import OWNER, USERS, class_guard
+from ...actors.access.private_events import encode_audience
 from ...actors.app import App
 from ...actors.message import is_boxed
-from ...actors.private_events import encode_audience
 from ...actors.protocol.rejection import details_in, without_details
 from ...actors.protocol.slot_layout import EVENT, SlotType, Status
 from ...actors.rejections import boxes_of, read_fields

@@ -16,12 +16,12 @@ from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, g
 
 import attrs
 
+from ...actors.access.web_options import Unbounded
 from ...actors.codec.containers import is_collection, is_typed_dict
 from ...actors.codec.message_codec import CLASSES_MAX
 from ...actors.codec.records import field_names, is_record
 from ...actors.codec.unions import is_tagged_union
 from ...actors.table import Table
-from ...actors.web_options import Unbounded
 
 EXPONENT_MAX = 100
 """A Decimal has at most about this many digits on each side of its point."""

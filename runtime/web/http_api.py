@@ -22,8 +22,8 @@ from aiohttp import web
 from ...actors.codec.json_values import encode_json
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import Status
-from ...actors.protocol.web_requests import KEY_REUSED, Outcome, RunOnce
 from ...actors.schema.routes import Route
+from ...actors.system_messages.web_requests import KEY_REUSED, Outcome, RunOnce
 from ..client import tracing
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position

@@ -16,7 +16,7 @@ from collections import OrderedDict
 from attrs import define, evolve, field
 
 from ...actors.protocol.slot_layout import Status
-from ...actors.protocol.web_requests import DIGEST_BYTES, NO_KEYS_LEFT, FindKeys, RunOnce
+from ...actors.system_messages.web_requests import DIGEST_BYTES, NO_KEYS_LEFT, FindKeys, RunOnce
 from .cluster_calls import ANSWER_S_MAX, ClusterCalls, NoRoom, Response, system_reply
 
 PROBE_S = 1.0

@@ -2,7 +2,7 @@
 
 Identical queries of one caller run once, and pages get an answer only when it differs from the
 last. The cluster reports what each run has read, and which actors have changed since an index
-(actors/protocol/web_requests.py), so an idle query costs nothing. If a cluster reports neither,
+(actors/system_messages/web_requests.py), so an idle query costs nothing. If a cluster reports neither,
 every query depends on everything.
 
 All answers arrive on one connection, in the order of their indexes. So a query that is answered after
@@ -16,12 +16,12 @@ from attrs import define, field
 
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import Status
-from ...actors.protocol.system_requests import NO_KEY, SYSTEM
-from ...actors.protocol.web_requests import Changes, Outcome, TrackQuery
 from ...actors.schema.routes import encode_body
+from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
+from ...actors.system_messages.web_requests import Changes, Outcome, TrackQuery
 from ..protocol import client_frames as frames
+from ..serving.token_bucket import Bucket
 from .cluster_calls import RETRY_S, system_reply
-from .quotas import Bucket
 
 INTERVAL_S = 0.05
 """The minimum time between two runs of one query."""

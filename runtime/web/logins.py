@@ -23,7 +23,7 @@ from uuid import UUID
 
 from attrs import define, evolve, field, frozen
 
-from ...actors.web_options import Guest
+from ...actors.access.web_options import Guest
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from .config import WebConfig
 

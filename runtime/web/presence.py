@@ -7,40 +7,18 @@ seen them again.
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Collection
 from hashlib import blake2b
-from typing import Any
 
 from attrs import define, field
 
-from ...actors.limits import SECOND_NS
-from ...actors.protocol.web_requests import OWNER_BYTES, KeepPresent
+from ...actors.system_messages.web_requests import OWNER_BYTES, KeepPresent
+from ..serving.reports import keep_reporting, reported_grace_ns
 from .cluster_calls import ClusterCalls
 
-REPORTS_PER_GRACE = 3
-REPORTS_IN_FLIGHT_MAX = 8 * REPORTS_PER_GRACE
 BATCH_S = 0.05
 """Users who connect within this time are reported together."""
 WRAPPER_BYTES = 128
-
-
-def reported_grace_ns(grace_s: float) -> int:
-    """The grace period from a report, which may precede the disconnect by a whole interval."""
-    return round(grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
-
-
-async def keep_reporting(report: Callable[[], Coroutine[Any, Any, None]], grace_s: float) -> None:
-    """Call `report` at intervals until cancelled, without waiting for the previous reply.
-
-    Log time passes while a slow disk or handler delays that reply, so waiting would make everyone
-    who is connected leave.
-    """
-    room = asyncio.Semaphore(REPORTS_IN_FLIGHT_MAX)
-    async with asyncio.TaskGroup() as reports:
-        while True:
-            await asyncio.sleep(grace_s / REPORTS_PER_GRACE)
-            await room.acquire()
-            reports.create_task(report()).add_done_callback(lambda _: room.release())
 
 
 def owner_of(caller: bytes, session: bytes) -> bytes:

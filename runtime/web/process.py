@@ -21,16 +21,17 @@ from aiohttp import web
 from ...actors.app import App
 from ...actors.protocol.rejection import without_details
 from ...actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
-from ...actors.protocol.web_requests import Outcome, ReadChanges
 from ...actors.schema.routes import encode_body
+from ...actors.system_messages.web_requests import Outcome, ReadChanges
 from ..client.reconnect import Addresses, parse
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
+from ..serving.certificate import Certificate
+from ..serving.token_bucket import Bucket
 from .active_build import ActiveBuild
 from .actor_quota import ActorQuota
 from .browser_connection import SESSION, BrowserConnection, reply_frame
 from .browser_protocol import LIVE, REJECTION, Lost, Welcome
-from .certificate import Certificate
 from .cluster_calls import ClusterCalls
 from .cluster_link import ClusterLink
 from .config import WebConfig
@@ -39,7 +40,7 @@ from .exposure import INTERNAL_ERROR, Exposure, Unreadable, is_internal
 from .live_queries import INTERVAL_S, LiveQueries, Watcher
 from .logins import Logins
 from .presence import Presence
-from .quotas import Bucket, Quotas
+from .quotas import Quotas
 from .routes import Routes
 from .websocket import SILENCE_CHECKS
 

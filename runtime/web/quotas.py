@@ -4,40 +4,13 @@ from collections import OrderedDict, deque
 
 from attrs import define, field
 
+from ..serving.token_bucket import Bucket
 from .config import WebLimits
 
 HOUR_S = 3_600.0
 IDLE_CALLERS_MAX = 50_000
 """How many callers without a connection are remembered, most recent first."""
 RECENT_SESSIONS_MAX = 64
-
-
-@define(eq=False)
-class Bucket:
-    """A token bucket that starts full."""
-
-    size: float
-    per_s: float
-    _used: float = field(default=0.0, init=False)
-    _updated_s: float = field(default=0.0, init=False)
-
-    def take(self, now_s: float) -> bool:
-        """Take one token, if there is one."""
-        if self.borrow(1, now_s) == 0:
-            return True
-        self._used -= 1
-        return False
-
-    def is_empty(self, now_s: float) -> bool:
-        """Whether `take` would fail."""
-        self.borrow(0, now_s)
-        return self._used + 1 > self.size
-
-    def borrow(self, count: float, now_s: float) -> float:
-        """Take tokens even if there are too few. Returns the seconds until the debt is paid."""
-        self._used = max(0.0, self._used - (now_s - self._updated_s) * self.per_s) + count
-        self._updated_s = now_s
-        return max(0.0, self._used - self.size) / self.per_s
 
 
 @define(eq=False)

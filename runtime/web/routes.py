@@ -12,11 +12,11 @@ Pages of the origins that the operator names get CORS headers, with credentials.
 import asyncio
 import traceback
 from http import HTTPStatus
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from aiohttp import web
 
+from . import script
 from .browser_connection import BrowserConnection
 from .browser_protocol import PATH
 from .http_api import HttpApi, login_request
@@ -45,7 +45,7 @@ class Routes:
         self._origins = frozenset(map(normal_origin, config.origins))
         self._prefix = config.prefix.rstrip("/")
         bytes_max = config.limits.file_bytes_max
-        self._scripts = StaticFiles(Path(__file__).parent, bytes_max)
+        self._scripts = StaticFiles(script.FOLDER, bytes_max)
         self._files = None if config.static is None else StaticFiles(config.static, bytes_max)
         self._connections = 0
         self.api_port: int | None = None

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from attrs import define, field
 
 from ...actors.effect import Attempt
-from ...actors.protocol.system_requests import FindCancelled
+from ...actors.system_messages.system_requests import FindCancelled
 from ..client.service_client import ServiceClient
 from ..errors import OperatorError
 

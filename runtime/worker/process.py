@@ -32,7 +32,7 @@ from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
 from ...actors.machine_state.pending_effects import Outcome, PendingEffect
 from ...actors.protocol.failure import describe_error, shortened
-from ...actors.protocol.system_requests import (
+from ...actors.system_messages.system_requests import (
     FailEffect,
     FinishEffect,
     LeaseEffect,

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from attrs import define, field
 
-from ...actors.protocol.system_requests import ReadyGroup
+from ...actors.system_messages.system_requests import ReadyGroup
 
 SAME_EFFECT_MAX = 2
 """Attempts of one effect at a time, so that one whose thread always hangs cannot take all slots."""

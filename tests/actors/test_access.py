@@ -24,8 +24,8 @@ from leftfold import (
     query,
 )
 from leftfold.actors.post import EncodedCommand
-from leftfold.actors.protocol import web_requests as requests
 from leftfold.actors.protocol.slot_layout import Status
+from leftfold.actors.system_messages import web_requests as requests
 from leftfold.testing import AppWarning, SimulationFailed, simulate
 
 

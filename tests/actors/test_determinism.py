@@ -20,16 +20,16 @@ BANNED = {
 # Exceptions, with their reasons.
 ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
-    ("machine/hidden_state.py", "random"),  # Only to recognize an app's own generator.
+    ("machine/warnings/hidden_state.py", "random"),  # Only to recognize an app's own generator.
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
     ("legacy/context.py", "datetime"),
     ("legacy/context.py", "random"),
     ("legacy/nested_values.py", "datetime"),  # Only as field types.
     ("actors/testing.py", "datetime"),
-    ("plain/indexes.py", "datetime"),  # Likewise.
+    ("indexes/indexes.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
-    ("machine/upgrade_checks.py", "datetime"),  # Likewise.
+    ("machine/upgrade/upgrade_checks.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("cards/__init__.py", "datetime"),
@@ -45,10 +45,10 @@ ALLOWED = {  # Random is seeded from the position.
     ("codec/integers.py", "datetime"),
     ("codec/set_order.py", "datetime"),
     ("codec/unions.py", "datetime"),
-    ("schema/annotations.py", "datetime"),
-    ("schema/collection_hints.py", "datetime"),
-    ("schema/text_keys.py", "datetime"),
-    ("schema/required_fields.py", "datetime"),
+    ("fields/annotations.py", "datetime"),
+    ("fields/collection_hints.py", "datetime"),
+    ("fields/text_keys.py", "datetime"),
+    ("fields/required_fields.py", "datetime"),
     ("determinism/secure_random.py", "random"),  # Only the base class, with a replicated key.
     # It intercepts these modules' functions in handlers.
     *(

@@ -45,13 +45,14 @@ from leftfold import (
 from leftfold.actors.codec import integers
 from leftfold.actors.codec.json_input import decode_json
 from leftfold.actors.codec.json_values import encode_json, to_plain
-from leftfold.actors.codec.set_order import SetOrder
+from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 from leftfold.actors.schema.field_compatibility import FieldComparison
 from leftfold.runtime.web import web_schema
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.exposure import Exposure
 from leftfold.runtime.web.json_requests import message_of_body, message_of_parameters
 from leftfold.runtime.web.openapi import openapi
+from leftfold.runtime.web.script import FOLDER
 from leftfold.testing import simulate
 from leftfold.tools.commands.types import Declarations
 
@@ -140,7 +141,7 @@ def test_a_set_elsewhere_in_the_process_does_not_change_other_bytes(
 
     minted = Minted(2**70, {"a": [Card(1, Suit.SPADES)]})
     with_sets = integers.encode(minted), json.dumps(to_plain(minted))
-    monkeypatch.setattr(SetOrder, "is_encoded_sorted", False)
+    monkeypatch.setattr(RUNNING_ENTRY, "sorts_sets", False)
     assert (integers.encode(minted), json.dumps(to_plain(minted))) == with_sets
 
 
@@ -291,7 +292,7 @@ console.log(JSON.stringify([hex(out.done()), got.at, got.payment.$type, hex(key)
 @pytest.mark.parametrize("at", [NOON, NOON.replace(microsecond=0), NOON.replace(year=1900)])
 def test_the_browser_client_reads_and_writes_these_types(at: datetime, tmp_path: Path) -> None:
     script = tmp_path / "values.mjs"
-    script.write_bytes(Path(web_schema.__file__).with_name("leftfold-values.js").read_bytes())
+    script.write_bytes((FOLDER / "leftfold-values.js").read_bytes())
     receipt = Receipt(Split([Cash(1), Voucher({"a"}, NOON)]), at, frozenset("ab"))
     arguments = script, json.dumps(web_schema.web_schema(app)), app.encode(receipt)[1].hex(), KEY
     node = ["node", "--input-type=module", "-e", ECHO, *map(str, arguments)]

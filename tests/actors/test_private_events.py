@@ -13,13 +13,13 @@ from processes.replica import DEADLINE_S
 from whispers import Diary, Note, Room, Said, Say, app
 
 from leftfold import BlockingClient, DefinitionError, Folded, audience
+from leftfold.actors.access.private_events import decode_audience, default_audience, encode_audience
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.private_events import decode_audience, default_audience, encode_audience
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.system_requests import ReadEvents
+from leftfold.actors.system_messages.system_requests import ReadEvents
 from leftfold.actors.testing import CommandFailed, slots_of
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.streams.records import EventRecords, events_of

@@ -20,7 +20,7 @@ from services.external_services import SERVERS, Nats, leftfold, page_module
 
 from leftfold import BlockingClient
 from leftfold.actors.ledger import PayIn
-from leftfold.actors.protocol.system_requests import NO_KEY, ReadOverview
+from leftfold.actors.system_messages.system_requests import NO_KEY, ReadOverview
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
 from leftfold.tools.replicas.admin_client import AdminClient

@@ -19,7 +19,7 @@ from processes.replica import replica, wait_until
 from services.external_services import FoldedCluster, leftfold, page_module, until
 
 from leftfold import BlockingClient
-from leftfold.actors.protocol.system_requests import NO_KEY, ReadIds
+from leftfold.actors.system_messages.system_requests import NO_KEY, ReadIds
 from leftfold.runtime.client.log_ids import LogIds
 from leftfold.runtime.client.service_client import NotUnderstood
 from leftfold.runtime.worker.process import Worker

@@ -11,7 +11,7 @@ from processes.replica import replica, wait_until
 from test_failures import metric
 
 from leftfold import BlockingClient
-from leftfold.actors.protocol.system_requests import NO_KEY, FinishEffect, ListEffects
+from leftfold.actors.system_messages.system_requests import NO_KEY, FinishEffect, ListEffects
 
 pytestmark = pytest.mark.campaign
 

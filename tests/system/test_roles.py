@@ -11,8 +11,8 @@ from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, ClientError, Forbidden
 from leftfold.actors.ledger import Balance, Held, PayIn
-from leftfold.actors.protocol import system_requests as requests
 from leftfold.actors.protocol.slot_layout import COMMAND, SUBSCRIBE, SlotType, Status
+from leftfold.actors.system_messages import system_requests as requests
 from leftfold.runtime._native import lib
 from leftfold.runtime.client.credentials import Credentials
 from leftfold.runtime.errors import OperatorError

@@ -7,7 +7,6 @@ import subprocess
 import urllib.error
 import urllib.request
 from decimal import Decimal
-from pathlib import Path
 
 import jsonschema
 import pytest
@@ -17,9 +16,9 @@ from refusing import Cart, Line, OverBudget, SoldOut, app
 
 from leftfold import BlockingClient, Client, Folded, Rejected
 from leftfold.actors.post import EncodedCommand
-from leftfold.actors.protocol.web_requests import RunOnce, TrackQuery
-from leftfold.runtime import web
+from leftfold.actors.system_messages.web_requests import RunOnce, TrackQuery
 from leftfold.runtime.protocol import client_frames
+from leftfold.runtime.web.script import FOLDER
 from leftfold.runtime.web.web_schema import web_schema
 from leftfold.tools.commands.types import Declarations
 
@@ -107,7 +106,7 @@ def test_http_has_the_name_and_the_fields_that_openapi_describes(server, headers
 @pytest.mark.campaign
 @pytest.mark.skipif(not shutil.which("node"), reason="needs node")
 def test_a_page_gets_the_name_and_the_fields(server):
-    script = Path(web.__file__).with_name("leftfold.js").as_uri()
+    script = (FOLDER / "leftfold.js").as_uri()
     node = ["node", "--experimental-websocket", "--input-type=module", "-e", PAGE]
     output = subprocess.check_output([*node, script, server.socket_url], timeout=DEADLINE_S)
     assert json.loads(output) == [["Rejected", "over budget", OVER_BUDGET], "0.10", "OverBudget"]

@@ -58,7 +58,8 @@ def _server(release: Path | None) -> Generator[str]:
             raise OperatorError("The web server exited early: see its error above.")
         # Each case gets a copy of its release's script, so that the JIT warms all of them equally.
         package = release / "leftfold" if release else Path(__file__).parents[2]
-        scripts = shutil.copytree(package / "runtime/web", Path(scratch) / "scripts")
+        folder = next((package / "runtime/web").rglob("leftfold.js")).parent
+        scripts = shutil.copytree(folder, Path(scratch) / "scripts")
         yield f"{ready.partition(',')[0].rpartition(':')[2]}:{scripts}/leftfold.js"
 
 

@@ -8,7 +8,7 @@ import msgspec
 from cyclopts import Parameter
 
 from ...actors.protocol.plain_text import one_line
-from ...actors.protocol.system_requests import (
+from ...actors.system_messages.system_requests import (
     NO_KEY,
     DiscardDeadLetters,
     ReadOverview,

@@ -8,7 +8,7 @@ from cyclopts import Parameter
 
 from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES, HOLD_BYTES_MAX, SECOND_NS
 from ...actors.post import CLUSTER_NAME, CLUSTER_NAME_RULE, hold_name
-from ...actors.protocol.system_requests import NameCluster
+from ...actors.system_messages.system_requests import NameCluster
 from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB

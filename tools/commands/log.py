@@ -19,7 +19,7 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.protocol.plain_text import json_for_terminals
-from ...actors.protocol.system_requests import REQUESTS
+from ...actors.system_messages.system_requests import REQUESTS
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds
 from ..history.cluster_log import choose_replica, stored_directory

@@ -20,7 +20,7 @@ from rich.table import Table
 from ...actors import App
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
-from ...actors.protocol.system_requests import SYSTEM
+from ...actors.system_messages.system_requests import SYSTEM
 from ...runtime.journal.records import RECORD_HEADER_BYTES
 from ...runtime.protocol.slots import ENTRY_HEADER_BYTES, padded, slots_of
 from ..history.cluster_log import choose_replica, stored_directory

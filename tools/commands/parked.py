@@ -8,7 +8,7 @@ import attrs
 
 from ...actors.limits import SECOND_NS
 from ...actors.protocol.plain_text import one_line
-from ...actors.protocol.system_requests import (
+from ...actors.system_messages.system_requests import (
     NO_KEY,
     DiscardDropped,
     DiscardParked,

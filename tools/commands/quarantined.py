@@ -4,7 +4,12 @@ import json as json_module
 
 from ...actors.protocol.failure import Code
 from ...actors.protocol.plain_text import one_line
-from ...actors.protocol.system_requests import NO_KEY, ListQuarantined, QuarantinedRow, ReleaseActor
+from ...actors.system_messages.system_requests import (
+    NO_KEY,
+    ListQuarantined,
+    QuarantinedRow,
+    ReleaseActor,
+)
 from ...runtime.client import BlockingClient, UnknownMessage
 from ...runtime.errors import OperatorError
 from ..replicas.system_client import default_addresses, system_client

@@ -17,10 +17,11 @@ import msgspec
 from cyclopts import Parameter
 
 from ...actors import App
+from ...actors.fields.text_keys import Key
 from ...actors.machine.machine import Machine
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import Status
-from ...actors.schema.routes import ActorType, Key, encode_key
+from ...actors.schema.routes import ActorType, encode_key
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames

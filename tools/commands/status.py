@@ -18,7 +18,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from ...actors.protocol.system_requests import ReadOverview
+from ...actors.system_messages.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.tls_renewal import expiry_warning
 from ...runtime.logic.failure_reports import failure_lines

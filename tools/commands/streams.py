@@ -5,7 +5,7 @@ import json as json_module
 import msgspec
 
 from ...actors.protocol.plain_text import one_line
-from ...actors.protocol.system_requests import (
+from ...actors.system_messages.system_requests import (
     NO_KEY,
     ForgetSource,
     NameCluster,

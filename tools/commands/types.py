@@ -14,16 +14,16 @@ from typing import Annotated, Any, cast
 from attrs import define, field
 from cyclopts import Parameter
 
-from ...runtime import web
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.web.npm_package import write_package
+from ...runtime.web import script
+from ...runtime.web.script.npm_package import write_package
 from ...runtime.web.web_schema import web_schema
 
 PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Array"}
 """Every other scalar type except int is a string."""
 
-COMMON = Path(web.__file__).with_name("leftfold.d.ts")
+COMMON = script.FOLDER / "leftfold.d.ts"
 """The types before APP_PART are the same for every app."""
 APP_PART = "// The app\n"
 SIGNATURE = "by `leftfold types`."

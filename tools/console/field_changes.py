@@ -1,6 +1,6 @@
 """Finds the fields that each step has changed, by comparing their fingerprints with the last ones.
 
-The comparison itself is in C (actors/machine/field_changes.c). Encoding a field after every command
+The comparison itself is in C (actors/machine/recording/field_changes.c). Encoding a field after every command
 must not cost more than the command, so a field that grows beyond FIELD_BYTES_MAX is no longer
 recorded; checkpoints answer for it.
 """
@@ -13,10 +13,10 @@ from attrs import define, field
 
 from ...actors import _native
 from ...actors.codec.integers import encode_64_bits
-from ...actors.codec.set_order import SetOrder
 from ...actors.codec.unions import TaggedUnion
-from ...actors.machine.change_log import OBSERVED_MAX
 from ...actors.machine.machine import Machine
+from ...actors.machine.recording.change_log import OBSERVED_MAX
+from ...actors.protocol.entry_rules import RUNNING_ENTRY
 from .index_files import EXISTS, TOUCHED
 from .index_writer import Rows
 from .values import fingerprint, label_of
@@ -107,7 +107,7 @@ class FieldChanges:
         if not actor.is_keyless:
             names = tuple(attrs.fields_dict(actor.cls))
             self.rows.fields += [part for name in names for part in (actor.name, name)]
-            is_direct = not (TaggedUnion.exists or SetOrder.is_encoded_sorted)
+            is_direct = not (TaggedUnion.exists or RUNNING_ENTRY.sorts_sets)
             encode = encode_64_bits if is_direct else fingerprint
             described = self.machine.state.actors[type_id].get, names, encode
         self._recording.types[type_id] = described

@@ -13,17 +13,17 @@ from typing import Any
 
 from attrs import define, evolve, field
 
+from ...actors.access.private_events import decode_audience
 from ...actors.effect import Cancelled, GaveUp
 from ...actors.machine.machine import Machine
 from ...actors.machine.requests.system import DECODERS
 from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, Outcome, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.post import POST, decode_post
-from ...actors.private_events import decode_audience
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, Status, parse_event
-from ...actors.protocol.system_requests import REQUESTS, SYSTEM, FinishEffect
 from ...actors.simulation.scenario import pending_timers
 from ...actors.simulation.source import Source
+from ...actors.system_messages.system_requests import REQUESTS, SYSTEM, FinishEffect
 from ...runtime.builds.source_archive import SourceArchive
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of

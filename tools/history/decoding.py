@@ -24,8 +24,8 @@ from ...actors.message import message_names, message_version
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.plain_text import str_of
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
-from ...actors.protocol.system_requests import SYSTEM, FinishEffect, ImportMessage
 from ...actors.schema.routes import ActorType
+from ...actors.system_messages.system_requests import SYSTEM, FinishEffect, ImportMessage
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .builds import Builds, builds_of

@@ -46,9 +46,9 @@ import msgspec
 
 from ...actors import ActorsError, App
 from ...actors.machine.adoption import adopt_all
-from ...actors.machine.build_change import convert
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.machine.upgrade_checks import check_upcasters
+from ...actors.machine.upgrade.build_change import convert
+from ...actors.machine.upgrade.upgrade_checks import check_upcasters
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST, Rules
 from ...actors.protocol.slot_layout import EntryKind

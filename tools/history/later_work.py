@@ -13,7 +13,7 @@ from ...actors import App
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.context import CancelTimer, Output, SetTimer
 from ...actors.machine.machine import Machine
-from ...actors.machine.witness import Position, Witness
+from ...actors.machine.recording.witness import Position, Witness
 from ...actors.machine_state.pending_effects import (
     CANCELLED_NS,
     EFFECT,

@@ -3,11 +3,11 @@
 from typing import cast
 
 from ...actors import App
+from ...actors.access.private_events import decode_audience
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.unions import TAG
 from ...actors.message import is_boxed
 from ...actors.post import POST, decode_post
-from ...actors.private_events import decode_audience
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status, parse_event

@@ -19,8 +19,8 @@ from ...actors.codec.unions import TAG
 from ...actors.effect import GaveUp
 from ...actors.errors import Rejected
 from ...actors.machine.machine import Machine
+from ...actors.machine.recording.witness import Position, Witness
 from ...actors.machine.requests.system import DECODERS
-from ...actors.machine.witness import Position, Witness
 from ...actors.machine_state.pending_effects import EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.machine_state.wills import OnBehalf
@@ -28,7 +28,9 @@ from ...actors.post import EncodedCommand, Returned, by_id
 from ...actors.protocol.failure import encoded_text
 from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, EntryKind, SlotType, Status
-from ...actors.protocol.system_requests import (
+from ...actors.rejections import describe_rejection, encode_rejection
+from ...actors.schema.routes import Route, decode_key
+from ...actors.system_messages.system_requests import (
     REQUESTS,
     SYSTEM,
     Denied,
@@ -36,9 +38,7 @@ from ...actors.protocol.system_requests import (
     ImportMessage,
     RetryDeadLetter,
 )
-from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
-from ...actors.rejections import describe_rejection, encode_rejection
-from ...actors.schema.routes import Route, decode_key
+from ...actors.system_messages.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ...runtime.protocol.slots import EntryHeader
 from .batches import Commands, Other, StepBatch
 from .decoding import Line, actor_name, fields_of

@@ -1,7 +1,7 @@
 """How often each handler was called in a window, and how long it took.
 
 Logic counts every call. It times the first calls of each handler, and then about one in 32
-(actors/machine/handler_times.c). A timed call stands for those before it, so the total is an
+(actors/machine/recording/handler_times.c). A timed call stands for those before it, so the total is an
 estimate with sampling error. It is the handler's self time, which excludes decoding, encoding,
 storing the reply, and the handlers that it calls, which have their own rows. The names come from
 the app; if it cannot be imported, ids are shown.

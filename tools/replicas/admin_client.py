@@ -15,7 +15,7 @@ from attrs import define, field
 
 from ...actors.message import Command
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
-from ...actors.protocol.system_requests import NO_KEY, SYSTEM
+from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...runtime.client.codec import Reply, call
 from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials
 from ...runtime.client.failover import reason_of

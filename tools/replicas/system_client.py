@@ -12,7 +12,7 @@ import msgspec
 from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
 from ...actors.protocol.plain_text import one_line
-from ...actors.protocol.system_requests import Overview
+from ...actors.system_messages.system_requests import Overview
 from ...runtime.client import BlockingClient, ClientError
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError

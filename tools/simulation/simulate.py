@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 from attrs import field, frozen
 
 from ...actors import ActorsError, App
+from ...actors.fields.text_keys import Key
 from ...actors.invariants import BrokenInvariant, Invariant, Invariants, invariants_for
 from ...actors.limits import Limits
-from ...actors.schema.routes import Key
 from ...actors.simulation import steps
 from ...actors.simulation.scenario import Scenario
 from ...actors.simulation.source import Source

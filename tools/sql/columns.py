@@ -25,7 +25,7 @@ from ...actors.codec.containers import NamedTupleType, described, is_collection
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.codec.set_order import in_order
-from ...actors.schema.constraints import all_members
+from ...actors.fields.constraints import all_members
 from ...actors.table import Table, table_hint
 from .names import Names
 from .numbers import DIGITS_MAX, Array, exact_decimals, floats, integers, pa, rounded_decimals

@@ -14,11 +14,11 @@ from typing import Any
 from attrs import define, evolve, field
 
 from ...actors import App, _native
+from ...actors.access.private_events import decode_audience
 from ...actors.codec.json_values import to_plain
 from ...actors.codec.unions import TAG
 from ...actors.machine.machine import Machine
 from ...actors.post import POST
-from ...actors.private_events import decode_audience
 from ...runtime.protocol.slots import EntryHeader
 from ..history.batches import (
     BATCH_BYTES,

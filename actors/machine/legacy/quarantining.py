@@ -25,9 +25,10 @@ from ...machine_state.state import Quarantine
 from ...protocol.failure import Code, RefusedCall, WrongReply, describe_error, reason_of
 from ...protocol.slot_layout import Status
 from ...schema.routes import ActorType, encode_body
-from .. import quarantines, strict_mode
+from .. import quarantines
 from ..execution import CODES, FATAL, OK, Answer, Executor
 from ..targets import Target
+from ..warnings import strict_mode
 from .context import Context
 from .shared_limits import SavedActors, sets_timers
 

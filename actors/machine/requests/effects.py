@@ -23,11 +23,11 @@ from ...limits import SECOND_NS
 from ...machine_state.pending_effects import CANCELLED_NS, PendingEffect, Phase, decode_effect
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
-from ...protocol import system_requests as requests
 from ...protocol.failure import describe_error, shortened
-from ...protocol.system_requests import Done
 from ...schema.routes import encode_body
 from ...snapshot.writer import named
+from ...system_messages import system_requests as requests
+from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
 

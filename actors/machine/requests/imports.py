@@ -34,7 +34,8 @@ from ...protocol.failure import Code, describe_error, shortened
 from ...protocol.plain_text import shown
 from ...protocol.rejection import reason_in
 from ...protocol.slot_layout import Status
-from ...protocol.system_requests import (
+from ...schema.routes import encode_body
+from ...system_messages.system_requests import (
     DiscardDeadLetters,
     Done,
     ForgetSource,
@@ -45,7 +46,6 @@ from ...protocol.system_requests import (
     SourceState,
     StoredDeadLetters,
 )
-from ...schema.routes import encode_body
 from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
 

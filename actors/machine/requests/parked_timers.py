@@ -17,9 +17,9 @@ from ...errors import Rejected
 from ...machine_state.pending_effects import EFFECT, decode_effect
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
-from ...protocol import system_requests as requests
 from ...protocol.failure import shortened
 from ...snapshot.writer import named
+from ...system_messages import system_requests as requests
 from ..execution import Executor
 from ..failures import Failures
 from ..lifetimes import is_returned_post

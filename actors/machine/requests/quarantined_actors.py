@@ -15,11 +15,11 @@ from ...app import App
 from ...codec.json_values import STATE, to_plain
 from ...context import Lifetime
 from ...errors import Rejected
+from ...indexes import indexes
 from ...machine_state.state import Quarantine, State
-from ...plain import indexes
-from ...protocol import system_requests as requests
 from ...protocol.failure import shortened
 from ...schema.routes import ActorType, decode_key
+from ...system_messages import system_requests as requests
 from .. import lifetimes
 from ..execution import Executor
 from ..transaction_context import TransactionContext

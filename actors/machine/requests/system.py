@@ -18,13 +18,13 @@ from ...limits import HOLDS_MAX, OUTSIDE_BYTES_MAX
 from ...machine_state.state import State
 from ...machine_state.streams import Hold
 from ...post import EncodedCommand, by_id
-from ...protocol import system_requests as requests
-from ...protocol import web_requests
 from ...protocol.assigned_ids import ACTOR, Claim, assign
 from ...protocol.failure import shortened
 from ...protocol.slot_layout import Status
-from ...protocol.system_requests import SYSTEM, Done
 from ...schema.routes import encode_body
+from ...system_messages import system_requests as requests
+from ...system_messages import web_requests
+from ...system_messages.system_requests import SYSTEM, Done
 from ..execution import Answer, Executor
 from .effects import Effects
 from .imports import Imports, check_name

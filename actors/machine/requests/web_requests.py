@@ -1,4 +1,4 @@
-"""Answers the system requests of web servers (protocol/web_requests.py), and runs wills."""
+"""Answers the system requests of web servers (system_messages/web_requests.py), and runs wills."""
 
 from functools import cache
 from typing import Any
@@ -13,14 +13,14 @@ from ...machine_state.receipts import GUEST, RETENTION_NS, Receipt
 from ...machine_state.state import State
 from ...machine_state.wills import Bequest, OnBehalf, bequest_of
 from ...post import EncodedCommand
-from ...protocol import web_requests as requests
 from ...protocol.rejection import without_details
 from ...protocol.slot_layout import REPLY, Status
-from ...protocol.system_requests import Done
-from ...protocol.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome, actor_hash
-from ..change_log import OBSERVED_MAX
-from ..creation_log import CreationLog
+from ...system_messages import web_requests as requests
+from ...system_messages.system_requests import Done
+from ...system_messages.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome, actor_hash
 from ..execution import Answer, Executor
+from ..recording.change_log import OBSERVED_MAX
+from ..recording.creation_log import CreationLog
 from ..transaction_context import TransactionContext
 
 OWNERS_PER_ENTRY_MAX = 128

@@ -17,6 +17,7 @@ from leftfold.actors.codec import integers, json_values, set_order
 from leftfold.actors.codec.field_types import FIELD_TYPES
 from leftfold.actors.codec.json_input import decode_json, unknown_field
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json, to_plain
+from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 
 each_sample = pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
 
@@ -24,7 +25,7 @@ each_sample = pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: samp
 @pytest.fixture(autouse=True)
 def sorted_sets(monkeypatch):
     set_order.install()  # An App does this if it declares a set.
-    monkeypatch.setattr(set_order.SetOrder, "is_encoded_sorted", True)
+    monkeypatch.setattr(RUNNING_ENTRY, "sorts_sets", True)
 
 
 def message_of(hint: Any) -> Any:

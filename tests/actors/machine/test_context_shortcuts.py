@@ -22,8 +22,8 @@ from leftfold import (
 from leftfold.actors import _native
 from leftfold.actors.context import Context
 from leftfold.actors.machine import transaction_context
-from leftfold.actors.machine.lost_writes import DELETIONS_SAMPLE
 from leftfold.actors.machine.transaction_context import TransactionContext
+from leftfold.actors.machine.warnings.lost_writes import DELETIONS_SAMPLE
 
 DELAYS = [
     *({"after": timedelta(days, 3, 7)} for days in (-1, 0, 1, 99_999, 100_000, 999_999_999)),

@@ -13,7 +13,7 @@ from leftfold.actors.machine_state import timers
 from leftfold.actors.machine_state.forgetting import Sweep
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.system_requests import DiscardDropped, RetryDropped
+from leftfold.actors.system_messages.system_requests import DiscardDropped, RetryDropped
 from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
 from leftfold.testing import AppWarning, Scenario, carry
 

@@ -10,13 +10,13 @@ from leftfold.actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgettin
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, Status
-from leftfold.actors.protocol.system_requests import (
+from leftfold.actors.system_messages.system_requests import (
     DiscardParked,
     ImportMessage,
     KeepHold,
     ReleaseHold,
 )
-from leftfold.actors.protocol.web_requests import RunOnce
+from leftfold.actors.system_messages.web_requests import RunOnce
 from leftfold.actors.testing import CommandFailed
 
 PERIOD_NS = 3_200 * SECOND_NS

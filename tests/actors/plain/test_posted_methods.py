@@ -5,8 +5,8 @@ from leftfold.actors import ledger
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.requests.system import inner_command
 from leftfold.actors.message import message_version
-from leftfold.actors.protocol.system_requests import SYSTEM, ImportMessage
 from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages.system_requests import SYSTEM, ImportMessage
 from leftfold.actors.testing import carry
 
 

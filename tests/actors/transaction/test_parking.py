@@ -11,7 +11,7 @@ from leftfold.actors.limits import Limits
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.system_requests import DiscardParked, ListParked, RetryParked
+from leftfold.actors.system_messages.system_requests import DiscardParked, ListParked, RetryParked
 from leftfold.actors.testing import CommandFailed, carry
 
 

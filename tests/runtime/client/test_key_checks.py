@@ -12,7 +12,7 @@ from leftfold.actors.limits import Limits
 from leftfold.actors.machine.requests import system
 from leftfold.actors.message import message_id
 from leftfold.actors.protocol.slot_layout import SlotType, Status
-from leftfold.actors.protocol.system_requests import CheckKey
+from leftfold.actors.system_messages.system_requests import CheckKey
 from leftfold.runtime.client.errors import BadRequest
 from leftfold.runtime.client.session import NOT_READY, Session
 from leftfold.runtime.protocol import client_frames as frames

@@ -9,9 +9,9 @@ import pytest
 
 from leftfold.actors.message import message_version
 from leftfold.actors.post import EncodedCommand
-from leftfold.actors.protocol.system_requests import SYSTEM, FinishEffect, ImportMessage
-from leftfold.actors.protocol.web_requests import RunOnce
 from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages.system_requests import SYSTEM, FinishEffect, ImportMessage
+from leftfold.actors.system_messages.web_requests import RunOnce
 from leftfold.runtime.consensus.memory_refusal import sort_out
 from leftfold.runtime.consensus.memory_room import MemoryRoom
 from leftfold.runtime.logic.reusable_memory import reusable_bytes

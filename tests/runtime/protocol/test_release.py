@@ -14,7 +14,7 @@ from leftfold.runtime.protocol.release import VERSION, Release
 @pytest.mark.filterwarnings("ignore:.*is still .experimental.")
 def test_the_packages_and_the_manual_have_this_number() -> None:
     assert read_configuration(ROOT / "pyproject.toml")["project"]["version"] == VERSION
-    assert json.loads((ROOT / "runtime/web/package.json").read_text())["version"] == VERSION
+    assert json.loads((ROOT / "runtime/web/script/package.json").read_text())["version"] == VERSION
     page = (ROOT / "docs/reference/compatibility.md").read_text()
     (row,) = [line for line in page.splitlines() if line.startswith(f"| {VERSION} |")]
     assert row.endswith(f"| {NEWEST} |")

@@ -15,7 +15,7 @@ from leftfold.actors import ledger
 from leftfold.actors.limits import Limits
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.system_requests import ForgetSource, ReadSource
+from leftfold.actors.system_messages.system_requests import ForgetSource, ReadSource
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.dead_letter_file import DeadLetterFile, Letter
 from leftfold.runtime.streams.dead_letters import Retrier, waiting

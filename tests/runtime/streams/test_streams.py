@@ -18,7 +18,7 @@ from services.external_services import SERVERS, FoldedCluster, Nats, PgBouncer, 
 
 from leftfold.actors import ledger, tickets
 from leftfold.actors.limits import Limits
-from leftfold.actors.protocol.system_requests import ReadSource
+from leftfold.actors.system_messages.system_requests import ReadSource
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.dead_letter_file import DeadLetterFile
 from leftfold.runtime.streams.exporter import Exporter

@@ -31,6 +31,7 @@ from leftfold.runtime.web.exposure import Exposure
 from leftfold.runtime.web.extreme_numbers import extreme_number
 from leftfold.runtime.web.json_requests import Problem, message_of_parameters
 from leftfold.runtime.web.openapi import openapi
+from leftfold.runtime.web.script import FOLDER
 from leftfold.tools.commands.types import Declarations
 from leftfold.tools.console import values
 
@@ -234,7 +235,7 @@ def test_the_console_reaches_every_part_by_its_label(at):
 
 def in_node(tmp_path: Path, script: str, given: Any) -> Any:
     module = tmp_path / "values.mjs"
-    module.write_bytes(Path(web_schema.__file__).with_name("leftfold-values.js").read_bytes())
+    module.write_bytes((FOLDER / "leftfold-values.js").read_bytes())
     (tmp_path / "main.mjs").write_text(
         'import { readFileSync } from "node:fs";\n'
         'import { Reader, Writer, writeFields, encodeKey, decodeKey, hex, unhex } from "./values.mjs";\n'

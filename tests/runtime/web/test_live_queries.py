@@ -6,10 +6,10 @@ import pytest
 from whispers import CountOf, Say, TimeOf, Total, app
 
 from leftfold import Folded
-from leftfold.actors.machine import change_log
+from leftfold.actors.machine.recording import change_log
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.web_requests import Outcome, ReadChanges
+from leftfold.actors.system_messages.web_requests import Outcome, ReadChanges
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.live_queries import (
     CLOCK_S,

@@ -29,13 +29,13 @@ from leftfold import (
 from leftfold.actors.errors import UnreadableVersion
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.system_requests import (
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages.system_requests import (
     FailEffect,
     LeaseEffect,
     ListEffects,
     ReadyGroup,
 )
-from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.webhook import Response, Webhook
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.worker.process import Worker

@@ -6,7 +6,7 @@ from functools import cached_property
 from pathlib import Path
 
 from leftfold import ActorFailed, Folded
-from leftfold.actors.protocol import system_requests as requests
+from leftfold.actors.system_messages import system_requests as requests
 from leftfold.testing import BrokenInvariant, Scenario, carry
 from leftfold.tools.simulation.replay_worker import AppName, Log, save
 

@@ -8,8 +8,8 @@ from arrivals import FAIL, REJECT, Counter
 
 from leftfold import GaveUp, Rejected
 from leftfold.actors.post import EncodedCommand, by_name
-from leftfold.actors.protocol import system_requests, web_requests
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.system_messages import system_requests, web_requests
 from leftfold.testing import CommandFailed, Folded, carry
 
 NAME = "arrivals:app"

@@ -16,7 +16,7 @@ from imported_modules import imports_undone
 
 from leftfold.actors.message import message_class
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.system_requests import FinishEffect, GiveUpEffect
+from leftfold.actors.system_messages.system_requests import FinishEffect, GiveUpEffect
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history

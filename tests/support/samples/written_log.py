@@ -13,7 +13,7 @@ from processes.fork_server import HASH_SEED
 from leftfold.actors import App, ledger
 from leftfold.actors.message import message_version
 from leftfold.actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType, padded
-from leftfold.actors.protocol.system_requests import NO_KEY, SYSTEM
+from leftfold.actors.system_messages.system_requests import NO_KEY, SYSTEM
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.snapshot_store import snapshot_name

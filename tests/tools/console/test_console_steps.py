@@ -6,8 +6,8 @@ import pytest
 from processes.console_server import Refused, console, save_log
 from samples.arrivals_log import NAME, STEPS, arrivals_log
 
-from leftfold.actors.machine.change_log import OBSERVED_MAX
-from leftfold.actors.protocol import system_requests as requests
+from leftfold.actors.machine.recording.change_log import OBSERVED_MAX
+from leftfold.actors.system_messages import system_requests as requests
 from leftfold.testing import CommandFailed, Folded
 
 

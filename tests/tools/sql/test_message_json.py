@@ -5,7 +5,7 @@ from samples.edge_values import SAMPLES, nestings
 
 from leftfold import Actor, App, command
 from leftfold.actors.codec.json_values import to_plain
-from leftfold.actors.codec.set_order import SetOrder
+from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 from leftfold.testing import Folded
 from leftfold.tools.history.decoding import fields_of
 from leftfold.tools.sql.message_json import json_column, json_of
@@ -29,7 +29,7 @@ def app_that_echoes(hint):
 def test_every_type_in_every_other(sample, monkeypatch):
     for hint, value in nestings(sample):
         app, Echo = app_that_echoes(hint)
-        monkeypatch.setattr(SetOrder, "is_encoded_sorted", True)
+        monkeypatch.setattr(RUNNING_ENTRY, "sorts_sets", True)
         calls = [Echo.echo(value, also) for also in (None, 1)]
         ids, bodies = map(list, zip(*map(app.encode, calls), strict=True))
 

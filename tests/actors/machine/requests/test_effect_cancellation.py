@@ -16,10 +16,10 @@ from leftfold import (
     message,
     on_result,
 )
-from leftfold.actors.protocol import system_requests as requests
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import EFFECTS_CANCELLED
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.system_messages import system_requests as requests
 from leftfold.actors.testing import CommandFailed
 
 

@@ -27,11 +27,11 @@ from leftfold.actors.errors import SnapshotRefused
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.pending_effects import Outcome
-from leftfold.actors.protocol import system_requests as requests
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST, SYSTEM_REQUESTS
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status, padded
 from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages import system_requests as requests
 from leftfold.actors.testing import SESSION, CommandFailed
 
 

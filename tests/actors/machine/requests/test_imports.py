@@ -11,10 +11,10 @@ from leftfold import App, Folded, Rejected
 from leftfold.actors import ledger
 from leftfold.actors.limits import HOLDS_MAX, SECOND_NS, Limits
 from leftfold.actors.machine_state.state import Quarantine
-from leftfold.actors.protocol import system_requests as requests
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.system_messages import system_requests as requests
 from leftfold.actors.testing import CommandFailed, carry
 from leftfold.runtime.streams.records import events_of
 

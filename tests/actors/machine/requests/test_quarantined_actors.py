@@ -9,7 +9,7 @@ from leftfold.actors.machine.quarantines import STAYS, QuarantineRecord
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.failure import Code
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.system_requests import ListQuarantined, ReleaseActor
+from leftfold.actors.system_messages.system_requests import ListQuarantined, ReleaseActor
 from leftfold.actors.testing import CommandFailed
 
 

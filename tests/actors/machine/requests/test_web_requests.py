@@ -6,16 +6,16 @@ from whispers import Leave, Room, Say, app
 
 from leftfold import Folded, Rejected
 from leftfold.actors.limits import OUTSIDE_BYTES_MAX, SECOND_NS
-from leftfold.actors.machine.change_log import OBSERVED_MAX
-from leftfold.actors.machine.creation_log import CreationLog
+from leftfold.actors.machine.recording.change_log import OBSERVED_MAX
+from leftfold.actors.machine.recording.creation_log import CreationLog
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.machine_state.receipts import Receipt, Receipts
 from leftfold.actors.message import message_version
 from leftfold.actors.post import EncodedCommand
-from leftfold.actors.protocol import web_requests as requests
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
 from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages import web_requests as requests
 from leftfold.actors.testing import CommandFailed, _session
 from leftfold.runtime.protocol import client_frames as frames
 

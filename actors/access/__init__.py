@@ -1,0 +1,111 @@
+"""Who may call: the `allow=` option of an actor class, a command or a query.
+
+    class Notes(Actor[str], allow="owner"): ...                     # the caller whose name is the key
+    class Club(Actor[str], allow=lambda club: club.members): ...    # the callers that it returns
+    @command(web=True, allow="users")                               # any caller who has a name
+    @query(web=True, allow="anyone")                                # anonymous clients too
+
+A method's option replaces its class's. The machine checks it before it decodes a client's request or
+looks for the actor, so a refusal is the same whether the actor exists or not. Calls between actors,
+timers, imports and posts are the app's own, and are not checked.
+
+A function returns names, and not a verdict, because the class's option is also the audience of its
+events (private_events.py), which is stored as a list.
+
+private_events.py  who may receive an event
+web_options.py     what an app tells its web server
+"""
+
+from collections.abc import Callable, Container, Iterable
+from contextlib import suppress
+from typing import Any, Literal, cast
+from uuid import UUID
+
+from attrs import frozen
+
+from ..class_scope import signature_of
+from ..determinism.handler_code import check_method
+from ..errors import ContextMisuse, DefinitionError
+
+Allow = Literal["owner", "users", "anyone"] | Callable[[Any], object] | Callable[[], object]
+OWNER, USERS, ANYONE = "owner", "users", "anyone"
+NAMES = (str, int, UUID)
+"""The types that name a caller, who is their `str`."""
+
+
+@frozen
+class Guard:
+    """A valid `allow=`."""
+
+    allow: Any
+    takes_actor: bool = False
+
+    @property
+    def is_function(self) -> bool:
+        """Whether it depends on the state."""
+        return callable(self.allow)
+
+    def names(self, actor: object) -> Iterable[object]:
+        """What the function returns, as a collection."""
+        names: Any = self.allow(actor) if self.takes_actor else self.allow()
+        if names is None or (isinstance(names, NAMES) and not isinstance(names, bool)):
+            return [names]
+        if isinstance(names, bytes) or not hasattr(names, "__iter__"):
+            raise ContextMisuse(
+                f"an `allow` function returns the callers who are allowed, not {type(names).__name__}"
+            )
+        return cast(Iterable[object], names)
+
+    def lists(self, actor: object, caller: str) -> bool:
+        """Whether the function names the caller. A dict, a set or a Table is not scanned."""
+        names = self.names(actor)
+        listed = cast(Container[object], names) if isinstance(names, Container) else list(names)
+        for kind in NAMES:
+            with suppress(ValueError, TypeError, OverflowError):  # A Table has one type of key.
+                if str(name := kind(caller)) == caller and name in listed:
+                    return True
+        return False
+
+
+def check_caller(caller: object) -> None:
+    """Raise TypeError unless a client or a test has named its caller with a string."""
+    if not isinstance(caller, str):
+        raise TypeError(f'`caller` is a str, or "" for an anonymous one, not {caller!r}')
+
+
+def guard_of(
+    allow: object, where: str, key: type | None, *, internal: bool = False
+) -> Guard | None:
+    """Validate an option. `key` is None for a function of the app. Raises DefinitionError."""
+    if allow is None:
+        return None
+    if internal:
+        raise DefinitionError(f"{where}: no client can call an internal method, so remove `allow`")
+    if allow == OWNER and key not in NAMES:
+        raise DefinitionError(f'{where}: allow="owner" needs a key that is a str, an int or a UUID')
+    if allow in (OWNER, USERS, ANYONE):
+        return Guard(allow)
+    if not callable(allow):
+        raise DefinitionError(
+            f'{where}: `allow` is "owner", "users", "anyone" or a function that returns the '
+            f"allowed callers, not {allow!r}"
+        )
+    count = len(signature_of(allow).parameters)
+    if count > (key is not None):
+        takes = "no arguments" if key is None else "the actor, or no arguments"
+        raise DefinitionError(f"{where}: its `allow` function must take {takes}")
+    check_method(object, allow, f"the `allow` function of {where}")
+    return Guard(allow, count == 1)
+
+
+def set_class_guard(cls: Any, allow: object, key: type | None) -> None:
+    """Record a class's option, which its subclasses inherit. `key` is None for a generic base."""
+    if allow is None and (inherited := class_guard(cls)) is not None:
+        allow = inherited.allow
+    if allow is not None:
+        cls.__guard__ = guard_of(allow, cls.__qualname__, key or str)
+
+
+def class_guard(cls: type) -> Guard | None:
+    """The option of an actor class, if it has one."""
+    return getattr(cls, "__guard__", None)

@@ -1,0 +1,110 @@
+"""Private events: who may receive an event, and how its slot says so.
+
+    context.emit(Dealt(cards), to=[player])
+
+    @audience
+    def members(self) -> list[str]:     # the default for every event of this actor type
+        return self.names
+
+Without either, the class's `allow=` (access.py) names the audience.
+
+The audience is fixed when the event is emitted and is stored with it. So one rule covers live and
+retained events, subscriptions by key and to all keys, every replica and every snapshot. The gateway
+(event_subscribers.c) and the retained events (retained_events.c) enforce it.
+
+An encoded audience is the callers in UTF-8, sorted, with SEPARATOR before, between and after them.
+That byte never occurs in UTF-8, so membership is a substring search.
+"""
+
+import inspect
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypeVar
+
+from ..class_scope import signature_of
+from ..errors import ContextMisuse, DefinitionError
+from . import NAMES, OWNER, Guard, class_guard
+
+F = TypeVar("F", bound=Callable[..., Iterable[str | None]])
+DefaultAudience = Callable[[Mapping[bytes, Any], bytes, Any], Iterable[str | None]]
+"""Takes the actors of a type, the encoded key of one, and the context."""
+
+SEPARATOR = b"\xff"
+AUDIENCE_BYTES_MAX = 0xFFFF
+
+
+def audience(method: F, /) -> F:
+    """Restrict who may subscribe to an actor type.
+
+    The method takes `(self)` or `(self, context)` and returns the callers who may see this actor's
+    events. It is called for each event that is emitted without `to=`.
+
+        class Club(Actor[str]):
+            members: list[str] = []
+
+            @audience
+            def readers(self) -> list[str]:
+                return self.members
+    """
+    method.__audience__ = True  # type: ignore[attr-defined]
+    return method
+
+
+def default_audience(cls: type) -> DefaultAudience | None:
+    """The class's @audience method, or else its `allow=`; None if that lists no callers."""
+    names = {
+        name
+        for base in cls.__mro__
+        for name, value in vars(base).items()
+        if inspect.isfunction(value) and hasattr(value, "__audience__")
+    }
+    if not names:
+        return _allowed_callers(class_guard(cls))
+    if len(names) > 1:
+        listed = " and ".join(sorted(names))
+        raise DefinitionError(f"{cls.__qualname__}: {listed} are marked @audience; keep one")
+    name = names.pop()
+    method = getattr(cls, name)
+    count = len(signature_of(method).parameters)
+    if count not in (1, 2):
+        raise DefinitionError(f"{cls.__qualname__}.{name} must take (self) or (self, context)")
+    return lambda actors, key, context: method(*(actors[key], context)[:count])
+
+
+def _allowed_callers(guard: Guard | None) -> DefaultAudience | None:
+    if guard is not None and guard.allow == OWNER:
+        return lambda _actors, _key, context: [str(context.key)]
+    if guard is None or not guard.is_function:
+        return None
+
+    def callers(actors: Mapping[bytes, Any], key: bytes, _: object) -> list[Any]:
+        if guard.takes_actor and key not in actors:
+            raise ContextMisuse("`allow` needs the actor to name an audience: emit before `delete`")
+        names = guard.names(actors.get(key))
+        return [str(name) if isinstance(name, NAMES) else name for name in names]
+
+    return callers
+
+
+def encode_audience(callers: Iterable[object] | None) -> bytes:
+    """The bytes of an audience. None and "" stand for an anonymous client, who is left out."""
+    if callers is None or isinstance(callers, (str, bytes)):
+        raise ContextMisuse('an audience is a list of callers, as in to=["alice"]')
+    names: set[bytes] = set()
+    for caller in callers:
+        if caller is not None and not isinstance(caller, str):
+            raise ContextMisuse(f"a caller is a str, not {type(caller).__name__}")
+        if caller:
+            names.add(caller.encode())
+    return SEPARATOR.join((b"", *sorted(names), b""))
+
+
+def decode_audience(encoded: bytes) -> tuple[str, ...] | None:
+    """The callers of an encoded audience; None for a public event."""
+    if not encoded:
+        return None
+    return tuple(name.decode() for name in encoded.split(SEPARATOR)[1:-1])
+
+
+def may_receive(encoded: bytes, caller: bytes) -> bool:
+    """Whether an event with this audience is public, or addressed to the caller."""
+    return not encoded or SEPARATOR + caller + SEPARATOR in encoded

@@ -1,0 +1,101 @@
+"""Reads the annotations of classes and methods alike on every version of Python.
+
+Up to Python 3.13, an annotation is evaluated where it stands, unless it is a string. From 3.14 on, it
+is evaluated on demand, in the finished class. It may then name a class that is defined later, but a
+member hides the type of the same name, as the method does here:
+
+    class Shop(Actor[str]):
+        offers: list[str] = []
+
+        def list(self, item: str) -> None: ...
+
+A method or a field is never the type that was meant, so annotations do not see such members.
+"""
+
+import builtins
+import inspect
+import sys
+import types
+import typing
+from collections.abc import Callable, Mapping
+from types import ModuleType
+from typing import Any, ForwardRef, cast, get_origin
+
+if sys.version_info >= (3, 14):
+    import annotationlib
+
+PLACEHOLDER: Any = getattr(types, "LazyImportType", None)
+"""The type of a lazily imported name, from Python 3.15 on."""
+
+
+def own_annotations(cls: type) -> dict[str, Any]:
+    """The annotations in the class's own body. A name that is not defined yet is a `ForwardRef`."""
+    if sys.version_info >= (3, 14):
+        _uncover_types(cls)
+        return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
+    return vars(cls).get("__annotations__", {})
+
+
+def signature_of(function: Callable[..., object]) -> inspect.Signature:
+    """The same for the parameters and the result of a function."""
+    if sys.version_info >= (3, 14):
+        _uncover_types(inspect.unwrap(function))
+        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
+    return inspect.signature(function)
+
+
+def evaluated(hint: Any, module: dict[str, Any], members: dict[str, Any]) -> Any:
+    """An annotation without strings and forward references. As for msgspec, the module's names take
+    precedence over a class's members. Raises NameError if one is not defined yet."""
+    holder = type("Holder", (), {"__annotations__": {"hint": hint}})
+    try:
+        return typing.get_type_hints(holder, dict(members), module, include_extras=True)["hint"]
+    except (ImportError, AttributeError) as error:  # Its module may still be being imported.
+        raise NameError(str(error)) from error
+
+
+def referent(hint: Any, module: dict[str, Any]) -> Any:
+    """What a string or a forward reference stands for; any other hint is returned as it is.
+    Raises NameError if it is not defined yet."""
+    try:
+        if isinstance(hint, ForwardRef) and getattr(hint, "__owner__", None) is not None:
+            return cast(Any, hint).evaluate()  # It was written without quotes, and knows its scope.
+        text = hint.__forward_arg__ if isinstance(hint, ForwardRef) else hint
+        return eval(text, module) if isinstance(text, str) else hint
+    except ImportError as error:  # That of a lazy import.
+        raise NameError(str(error)) from error
+
+
+def type_parameters(owner: object) -> dict[str, Any]:
+    """The `T` of `class Box[T]`, and the like, by name."""
+    return {each.__name__: each for each in getattr(owner, "__type_params__", ())}
+
+
+def hiding_members(members: Mapping[str, Any], module: Mapping[str, Any]) -> set[str]:
+    """The members of a class that are not types, but have the name of one."""
+    return {
+        name
+        for name, value in members.items()
+        if _may_be_type(module.get(name, vars(builtins).get(name)))
+        and not _may_be_type(value)
+        and not name.startswith("__")
+    }
+
+
+def _may_be_type(value: object) -> bool:
+    kind = type(value)
+    is_special = kind is PLACEHOLDER or kind.__module__ == "typing"
+    return is_special or issubclass(kind, type | ModuleType) or get_origin(value) is not None
+
+
+def _uncover_types(owner: Any) -> None:
+    """Take the hiding members out of the scope in which a class's or a method's annotations are
+    evaluated. The class itself keeps them."""
+    annotate = getattr(owner, "__annotate__", None)
+    if not inspect.isfunction(annotate) or "__classdict__" not in annotate.__code__.co_freevars:
+        return
+    scope = (annotate.__closure__ or ())[annotate.__code__.co_freevars.index("__classdict__")]
+    members: dict[str, Any] = scope.cell_contents
+    if hiding := hiding_members(members, annotate.__globals__):
+        scope.cell_contents = {name: members[name] for name in members.keys() - hiding}
+        owner.__annotate__ = annotate  # This discards what has been evaluated so far.

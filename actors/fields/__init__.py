@@ -1,0 +1,13 @@
+"""The rules for one field: which types it may have, and how its annotation and default are read.
+
+field_rules.py      the field types that messages and actors may have
+annotations.py      rewrites annotations into types that msgspec decodes
+collection_hints.py the same for a deque, a defaultdict and a Counter
+constraints.py      the constraints of annotated_types and pydantic
+aliases.py          what the alias of a `type` statement stands for
+default_values.py   gives each object its own copy of a default value
+required_fields.py  actors' fields without a default
+hooks.py            what `__post_init__` may change when an object is decoded
+refusals.py         reports all that is wrong with the classes at once
+text_keys.py        tuples and enums as the keys of actors
+"""

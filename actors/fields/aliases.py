@@ -1,0 +1,54 @@
+"""The aliases that a `type` statement makes, from Python 3.12 on, and what they stand for."""
+
+import sys
+import typing
+from types import GenericAlias
+from typing import Any, get_args, get_origin
+
+from ..class_scope import evaluated, type_parameters
+from ..errors import DefinitionError
+from ..protocol.rules import Definitions
+
+ALIAS = getattr(typing, "TypeAliasType", ())
+
+
+def alias_in(hint: Any) -> Any:
+    """`Pair`, for `Pair` and for `Pair[int]`; None if the hint is not an alias."""
+    alias = get_origin(hint) or hint
+    return alias if isinstance(alias, ALIAS) else None
+
+
+def value_of(alias: Any, arguments: tuple[Any, ...]) -> Any:
+    """What an alias stands for, given these type arguments. Raises NameError if a name in it is not
+    defined yet, and DefinitionError if the arguments do not fit."""
+    parameters = type_parameters(alias)
+    module = getattr(sys.modules.get(alias.__module__), "__dict__", {})
+    try:
+        value = evaluated(alias.__value__, module, parameters)
+    except ImportError as error:  # A lazy import, from a module that is still being imported.
+        raise NameError(str(error)) from error
+    # Older releases left it to msgspec, which takes a parameter without an argument for its bound.
+    is_left_open = not (arguments or Definitions.are_checked)
+    if not parameters or (is_left_open and not all(map(has_default, parameters.values()))):
+        return value
+    # Python matches arguments to parameters in their order of appearance, and fills in defaults.
+    with_parameters: Any = GenericAlias(tuple, (GenericAlias(tuple, alias.__parameters__), value))
+    try:
+        return get_args(with_parameters[arguments])[1]
+    except TypeError as error:
+        declared = f"{alias}[{', '.join(parameters)}]"
+        raise DefinitionError(f"give one type for each parameter of {declared}") from error
+
+
+def without_alias(hint: Any) -> Any:
+    """The hint, or what it stands for if it is an alias. Aliases within it remain."""
+    seen: list[Any] = []
+    while (alias := alias_in(hint)) is not None and hint not in seen:
+        seen.append(hint)
+        hint = value_of(alias, get_args(hint))
+    return hint
+
+
+def has_default(parameter: Any) -> bool:
+    """Whether a type parameter has a default, as it may from Python 3.13 on."""
+    return hasattr(parameter, "has_default") and parameter.has_default()

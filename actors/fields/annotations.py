@@ -1,0 +1,326 @@
+"""Rewrites the annotations of a class, and of the classes inside it, into types that msgspec decodes.
+
+A union of classes becomes a `TaggedUnion` (codec/unions.py), a deque, a defaultdict or a Counter
+becomes a `Collection` (codec/containers.py), and constraints get a note for msgspec (constraints.py).
+A `datetime` must have a time zone, and a `time` must have none.
+An alias is replaced by what it stands for. Every other annotation is left as it was written. Generic
+classes and recursive aliases are refused here, since msgspec would fail on them without naming the
+field.
+"""
+
+import builtins
+import re
+import sys
+import typing
+from collections import deque
+from collections.abc import Iterator
+from datetime import datetime, time
+from functools import cache, partial
+from types import GenericAlias, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    TypeVar,
+    Union,
+    cast,
+    get_args,
+    get_origin,
+)
+
+import msgspec
+from attrs import Factory, define
+
+from ..class_scope import evaluated, hiding_members, own_annotations, type_parameters
+from ..codec import set_order
+from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_typed_dict
+from ..codec.records import (
+    encode_private_fields,
+    field_names,
+    is_record,
+    store_defaults_in_instances,
+)
+from ..codec.unions import TaggedUnion, is_tagged_union
+from ..errors import DefinitionError
+from ..table import Table, dict_hint
+from .aliases import ALIAS, alias_in, value_of
+from .collection_hints import Sample, collection_hint, default_of, item_of
+from .constraints import note_for
+from .hooks import divert_hooks
+
+AWARE, NAIVE = msgspec.Meta(tz=True), msgspec.Meta(tz=False)
+DATETIME = (datetime,)
+"""In a tuple, because freezegun patches module-level names."""
+GENERIC = "generic classes and methods are not supported; write one for each type"
+RECURSIVE = "are not supported; use a @state class that holds itself, or keep JSON as a str"
+
+
+@define
+class Contents:
+    """What the type of one field mentions."""
+
+    classes: list[type] = Factory(list[type])
+    has_union: bool = False
+    has_set: bool = False
+    has_deque: bool = False
+    is_state: bool = True
+
+
+def prepare_annotations(root: type) -> None:
+    """Rewrite the annotations. Raises NameError if a type is not defined yet; retry later."""
+    fields: dict[type, dict[str, Contents]] = {}
+    waiting = [root]
+    while waiting:
+        cls = waiting.pop()
+        if cls not in fields:
+            fields[cls] = _prepare(cls)
+            # msgspec finds a field whose name is not ASCII only once the name has cached its UTF-8.
+            msgspec.msgpack.encode(list(fields[cls]))
+            if is_record(cls):
+                store_defaults_in_instances(cls)
+                encode_private_fields(cls)
+            waiting += (inner for field in fields[cls].values() for inner in field.classes)
+    all_fields = [field for by_name in fields.values() for field in by_name.values()]
+    if records := frozenset(cls for cls in fields if cls is not root and is_record(cls)):
+        cast(Any, root).__record_types__ = records
+    if divert_hooks((root, *records)):
+        cast(Any, root).__has_computed__ = True
+    if any(field.has_deque for field in all_fields):
+        cast(Any, root).__holds_deques__ = True
+    if any(field.has_set for field in all_fields):
+        cast(Any, root).__holds_sets__ = True
+        cast(Any, root).__shows_sets__ = _shows_set(root, set())
+        set_order.install()
+    holders: dict[type, frozenset[str]] = {}
+    while True:
+        reaching = {
+            cls: frozenset(names)
+            for cls, held in fields.items()
+            if (names := [name for name, contents in held.items() if _reaches(contents, holders)])
+        }
+        if reaching == holders:
+            break
+        holders = reaching
+    for cls, names in holders.items():
+        cast(Any, cls).__union_fields__ = names
+
+
+def _shows_set(hint: Any, seen: set[type]) -> bool:
+    """Whether a hint, as it was written, leads to a set other than through the value of a generic
+    alias. Up to cluster version 6, only such a set counts."""
+    if isinstance(hint, ALIAS):
+        parts = [hint.__value__]
+    elif is_tagged_union(hint):
+        parts = hint.alternatives
+    elif isinstance(hint, type) and is_record(hint):
+        fields = () if hint in seen else _hints(hint)
+        parts = [vars(owner).get("__written__", {}).get(name, now) for name, owner, now in fields]
+        seen.add(hint)
+    else:
+        parts = get_args(hint)
+    is_set = (get_origin(hint) or hint) in (set, frozenset)
+    return is_set or any(_shows_set(part, seen) for part in parts)
+
+
+def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
+    return field.has_union or any(cls in holders for cls in field.classes)
+
+
+def _prepare(cls: type) -> dict[str, Contents]:
+    fields: dict[str, Contents] = {}
+    for name, owner, hint in _hints(cls):
+        contents = fields[name] = Contents(is_state="__message_id__" not in vars(cls))
+        where, sample = f"{cls.__qualname__}.{name}", partial(default_of, cls, name)
+        rewritten = _rewrite(hint, where, contents, (), sample)
+        if rewritten is hint:
+            continue
+        owner.__annotations__ = {**own_annotations(owner), name: rewritten}
+        # For `_shows_set`, the first form is kept.
+        cast(Any, owner).__written__ = {name: hint, **vars(owner).get("__written__", {})}
+        if any(map(alias_in, (hint, *get_args(hint)))):  # For `state_fields` in message_codec.py.
+            cast(Any, owner).__aliased__ = {*vars(owner).get("__aliased__", ()), name}
+    return fields
+
+
+def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
+    """Each field, with the class that annotates it and its type. field_rules.py refuses a field
+    without an annotation."""
+    annotated = {base: own_annotations(base) for base in cls.__mro__}
+    for name in field_names(cls) if is_record(cls) else getattr(cls, "_fields", annotated[cls]):
+        owner = next((base for base, names in annotated.items() if name in names), None)
+        if owner is not None:
+            yield name, owner, _evaluated(owner, name, annotated[owner][name])
+
+
+def _evaluated(owner: type, name: str, written: Any) -> Any:
+    """One annotation. If it is a string that a member would mislead, the class keeps the result,
+    since msgspec and `get_type_hints` evaluate it as well."""
+    module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
+    hiding = hiding_members(vars(owner), module)
+    members = {known: value for known, value in vars(owner).items() if known not in hiding}
+    members |= type_parameters(owner)
+    hint = evaluated(written, module, members)
+    if _mistakes_for_builtin(hint, owner.__name__):
+        raise NameError(f"name {owner.__name__!r} is not defined")
+    if hiding and hint != written and not hiding.isdisjoint(re.findall(r"\w+", str(written))):
+        owner.__annotations__ = {**own_annotations(owner), name: hint}
+    return hint
+
+
+def _mistakes_for_builtin(hint: Any, name: str) -> bool:
+    """Until a class such as `Warning` is defined, its own name means the built-in exception."""
+    if isinstance(hint, type) and hint is vars(builtins).get(name):
+        return issubclass(hint, BaseException)
+    return any(_mistakes_for_builtin(part, name) for part in get_args(hint))
+
+
+def _rewrite(
+    hint: Any,
+    where: str,
+    contents: Contents,
+    aliases: tuple[Any, ...],
+    sample: Sample = lambda: None,
+    notes: tuple[Any, ...] = (),
+) -> Any:
+    """Return the same object if nothing changes. `aliases` are those being expanded, `sample` gives
+    the default for this part of the field, and `notes` are the metadata around the hint."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if (alias := alias_in(hint)) is not None:
+        if alias in aliases:
+            raise DefinitionError(f"{where}: recursive aliases such as {alias} {RECURSIVE}")
+        given = tuple(_rewrite(part, where, contents, aliases) for part in arguments)
+        try:
+            value = value_of(alias, given)
+        except DefinitionError as error:
+            raise DefinitionError(f"{where}: {error}") from error
+        return _rewrite(value, where, contents, (*aliases, alias), sample, notes)
+    if isinstance(hint, typing.ForwardRef):
+        # get_type_hints resolves every quoted name, except an alias that it is already expanding.
+        name = hint.__forward_arg__
+        raise DefinitionError(f"{where}: recursive aliases such as {name} {RECURSIVE}")
+    if is_tagged_union(hint):
+        contents.has_union = True
+        for alternative in hint.alternatives:
+            _rewrite(alternative, where, contents, aliases)
+        return hint
+    if hint in DATETIME:
+        return Annotated[hint, AWARE]
+    if hint is time:
+        return Annotated[hint, NAIVE]
+    if origin is Annotated:
+        rewritten = _rewrite_annotated(hint, where, contents, aliases, sample)
+        note = note_for(arguments[1:])
+        if note is None:
+            return rewritten
+        # Types are looked up in dicts, and some predicates cannot be hashed.
+        inner, *kept = get_args(rewritten) if get_origin(rewritten) is Annotated else (rewritten,)
+        return cast(Any, Annotated)[(inner, *filter(_is_hashable, kept), note)]
+    contents.has_deque |= (hint.cls if is_collection(hint) else origin or hint) is deque
+    if is_collection(hint):
+        _rewrite(hint.plain, where, contents, aliases)
+        return hint
+    if (origin or hint) in COLLECTIONS:
+        inner = partial(item_of, sample)
+        parts = tuple(_rewrite(part, where, contents, aliases, inner) for part in arguments)
+        return collection_hint(origin or hint, parts, notes, sample(), contents.is_state)
+    if _has_fields(origin or hint):
+        contents.classes += [] if origin else [hint]
+        return hint
+    contents.has_set |= (origin or hint) in (set, frozenset)
+    if origin is None or origin is Literal:
+        return hint
+    is_union = origin in (Union, UnionType)
+    inner = sample if is_union else partial(item_of, sample)
+    parts = tuple(_rewrite(part, where, contents, aliases, inner) for part in arguments)
+    if is_union and sum(map(_count_classes, parts)) > 1:
+        contents.has_union = True
+        return _union(parts, where)
+    if all(part is argument for part, argument in zip(parts, arguments, strict=True)):
+        return hint
+    if is_union or origin is Table:
+        return cast(Any, Union if is_union else Table)[parts]
+    if getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly"):
+        return cast(Any, origin)[parts[0]]
+    return GenericAlias(cast(type, origin), parts)
+
+
+def _rewrite_annotated(
+    hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...], sample: Sample
+) -> Any:
+    inner, *notes = get_args(hint)
+    if (inner in DATETIME and AWARE in notes) or (inner is time and NAIVE in notes):
+        return hint
+    rewritten = _rewrite(inner, where, contents, aliases, sample, tuple(notes))
+    if rewritten is inner and aliases and get_origin(inner) is Table:
+        table = cast(Any, Table)[get_args(inner)]
+        if get_args(table)[1] not in notes:  # Its note still has the alias's parameters.
+            return table
+    if rewritten is inner:
+        return hint
+    if dict_hint(inner) and get_origin(rewritten) is Annotated:
+        return rewritten
+    if is_collection(rewritten):  # It has taken over the limits, which msgspec would refuse here.
+        notes = [note for note in notes if not isinstance(note, msgspec.Meta)]
+    return cast(Any, Annotated)[(rewritten, *notes)] if notes else rewritten
+
+
+def _is_hashable(note: object) -> bool:
+    try:
+        hash(note)
+    except TypeError:
+        return False
+    return True
+
+
+def _has_fields(cls: Any) -> bool:
+    return isinstance(cls, type) and (is_record(cls) or is_named_tuple(cls) or is_typed_dict(cls))
+
+
+def _count_classes(hint: Any) -> int:
+    if is_tagged_union(hint):
+        return len(hint.classes)
+    return isinstance(hint, type) and is_record(hint)
+
+
+def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
+    flat = [member for part in parts for member in getattr(part, "alternatives", (part,))]
+    classes = list(dict.fromkeys(filter(_count_classes, flat)))
+    if len({cls.__name__ for cls in classes}) < len(classes):
+        raise DefinitionError(f"{where}: two classes of this union have the same name; rename one")
+    if any(map(is_collection, flat)):
+        raise DefinitionError(
+            f"{where}: only None can be an alternative to a deque, a defaultdict or a Counter"
+        )
+    if any(dict_hint(m) or is_typed_dict(m) or (get_origin(m) or m) is dict for m in flat):
+        raise DefinitionError(f"{where}: a union cannot hold classes and a dict; wrap the dict")
+    return _tagged_union(tuple(dict.fromkeys(flat)))
+
+
+@cache
+def _tagged_union(alternatives: tuple[Any, ...]) -> type[TaggedUnion]:
+    classes = {member.__name__: member for member in alternatives if _count_classes(member)}
+    others = tuple(member for member in alternatives if not _count_classes(member))
+    for tag, cls in classes.items():
+        cls.__union_tag__ = tag
+    TaggedUnion.exists = True
+    body = {
+        "classes": classes,
+        "alternatives": alternatives,
+        "others": cast(Any, Union)[others] if others else None,
+    }
+    return cast(Any, type(TaggedUnion))(" | ".join(classes), (TaggedUnion,), body)
+
+
+def generic_field(root: type) -> str | None:
+    """The first field of this class that has a type variable or a generic class, if there is one."""
+    for name, _, hint in _hints(root):
+        if _is_generic(hint):
+            return f"{root.__qualname__}.{name}"
+    return None
+
+
+def _is_generic(hint: Any) -> bool:
+    origin = get_origin(hint)
+    if isinstance(hint, TypeVar) or (_has_fields(origin)):
+        return True
+    return any(map(_is_generic, get_args(hint)))

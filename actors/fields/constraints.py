@@ -1,0 +1,316 @@
+"""Constraints in `Annotated` metadata, as `annotated_types` and pydantic write them.
+
+Neither library is imported: their objects are recognized by the names of their classes. msgspec never
+sees these constraints, so stored data that violates one still decodes, and only new values are
+checked: arguments and outgoing messages by `checker`, and writes to the state by `StateCheck`.
+"""
+
+import math
+import operator
+import re
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
+from decimal import Decimal
+from functools import lru_cache
+from itertools import repeat
+from typing import Any, ClassVar, NamedTuple, cast, get_args
+
+import attrs
+import msgspec
+from msgspec import inspect
+
+from ..codec.containers import TypedDictType
+from ..codec.field_types import class_of_values
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.unions import expanded
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.plain_text import shown
+from ..table import Table, table_hint
+
+KEY = "constraints"
+"""In the `extra` of a `msgspec.Meta`, which carries them to msgspec's description of a type."""
+LIBRARIES = ("annotated_types", "pydantic")
+HARMLESS = ("strict", "unit", "documentation", "fail_fast", "union_mode")
+"""Metadata that asks for nothing, or for what leftfold does anyway."""
+Check = Callable[[Any], str | None]
+"""Returns the path to the first value that violates a constraint, and how; or None."""
+
+
+def _is_multiple(value: Any, step: Any) -> bool:
+    if isinstance(value, float):  # 0.3 is meant to be a multiple of 0.1.
+        return abs(value - round(value / step) * step) <= 1e-9
+    return value % (Decimal(str(step)) if isinstance(value, Decimal) else step) == 0
+
+
+def _matches(text: str, pattern: Any) -> bool:
+    if isinstance(pattern, str):  # For pydantic, `$` does not match before a final newline.
+        pattern = re.sub(r"(?<!\\)\$$", r"\\Z", pattern)
+    return re.search(pattern, text) is not None
+
+
+def _digits(number: Decimal) -> tuple[int, int]:
+    """How many it has in all, and how many after the point, without trailing zeros."""
+    whole, _, fraction = f"{number.copy_abs():f}".partition(".")
+    places = len(fraction.rstrip("0"))
+    return len(whole.lstrip("0")) + places, places
+
+
+def _is_finite(number: Any) -> bool:
+    return number.is_finite() if isinstance(number, Decimal) else abs(number) < math.inf
+
+
+TESTS: dict[str, tuple[Callable[[Any, Any], object], str]] = {
+    "gt": (operator.gt, "be greater than {}"),
+    "ge": (operator.ge, "be at least {}"),
+    "lt": (operator.lt, "be less than {}"),
+    "le": (operator.le, "be at most {}"),
+    "multiple_of": (_is_multiple, "be a multiple of {}"),
+    "min_length": (lambda value, least: len(value) >= least, "have a length of at least {}"),
+    "max_length": (lambda value, most: len(value) <= most, "have a length of at most {}"),
+    "pattern": (_matches, "match {}"),
+    "predicate": (lambda value, holds: holds(value), "satisfy {}"),
+    "allow_inf_nan": (lambda value, allows: allows or _is_finite(value), "be finite"),
+    "max_digits": (lambda value, most: _digits(value)[0] <= most, "have at most {} digits"),
+    "decimal_places": (lambda value, most: _digits(value)[1] <= most, "have at most {} decimals"),
+    "uuid_version": (lambda value, version: value.version == version, "be of version {}"),
+}
+
+
+class Constraint(NamedTuple):
+    """One test, and its argument."""
+
+    name: str
+    bound: Any
+
+    def violation(self, value: object) -> str | None:
+        """What is wrong with the value, as the end of a sentence; None if it passes."""
+        test, demand = TESTS[self.name]
+        try:
+            if test(value, self.bound):
+                return None
+        except (TypeError, ValueError, AttributeError, ArithmeticError):
+            pass  # It is NaN, or of another type.
+        # The text is replicated, and a function's repr holds its address.
+        function = getattr(self.bound, "__qualname__", "its predicate")
+        bound = function if callable(self.bound) else getattr(self.bound, "pattern", self.bound)
+        return f"must {demand.format(bound)}, and is {shown(value)}"
+
+
+@attrs.frozen(eq=False)
+class Constraints:
+    """Those of one annotation."""
+
+    tests: tuple[Constraint, ...]
+    ignored: tuple[str, ...]
+    """The names of the metadata that has no translation."""
+
+
+def note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
+    """The metadata to add to these; None if they have no constraints, or have it already."""
+    start, before = 0, Constraints((), ())
+    for at, note in enumerate(notes, 1):  # msgspec keeps only the last, so that holds them all.
+        if isinstance(note, msgspec.Meta) and note.extra and KEY in note.extra:
+            start, before = at, note.extra[KEY]
+    options = list(_options(notes[start:]))
+    tests, ignored = list(before.tests), list(before.ignored)
+    for name, bound in options:
+        if name in TESTS:
+            tests.append(Constraint(name, bound))
+        elif name not in HARMLESS:
+            ignored.append(name)
+    found = Constraints(tuple(tests), tuple(ignored))
+    return msgspec.Meta(extra={KEY: found}) if options and (tests or ignored) else None
+
+
+def _options(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
+    for note in notes:
+        name, library = note.__class__.__name__, note.__class__.__module__.partition(".")[0]
+        if getattr(note, "__is_annotated_types_grouped_metadata__", False) is True:
+            yield from _options(note)
+        elif library not in LIBRARIES or (name == "Timezone" and note.tz is ...):
+            continue
+        elif name == "FieldInfo":
+            yield from _options(note.metadata)
+        elif name == "Predicate":
+            yield "predicate", note.func
+        elif name == "_PydanticGeneralMetadata":
+            yield from (
+                item for item in cast(dict[str, Any], note.__dict__).items() if item[1] is not None
+            )
+        else:
+            known = (each for each in (*TESTS, *HARMLESS) if hasattr(note, each))
+            option = next(known, name)
+            yield option, getattr(note, option, None)
+
+
+class Member(NamedTuple):
+    """One alternative of a type."""
+
+    info: inspect.Type
+    constraints: tuple[Constraints, ...]
+
+
+def extra_of(info: inspect.Type) -> dict[str, Any]:
+    """What the `msgspec.Meta` notes on a type hold as `extra`."""
+    return getattr(info, "extra", None) or {}
+
+
+def members(info: inspect.Type, outer: tuple[Constraints, ...] = ()) -> list[Member]:
+    """The alternatives of a union, or else just the type. None is exempt from constraints."""
+    if own := extra_of(info).get(KEY):
+        outer = (*outer, own)
+    info = expanded(info)
+    if isinstance(info, inspect.UnionType):
+        return [member for inner in info.types for member in members(inner, outer)]
+    return [Member(info, () if isinstance(info, inspect.NoneType) else outer)]
+
+
+def _parts(info: inspect.Type) -> list[inspect.Type]:
+    if hint := table_hint(info):
+        return list(inspect.multi_type_info(list(get_args(hint))))
+    match info:
+        case inspect.DataclassType():
+            return [field.type for field in info.fields]
+        case inspect.DictType():
+            return [info.key_type, info.value_type]
+        case inspect.TupleType():
+            return list(info.item_types)
+        case inspect.CollectionType():
+            return [info.item_type]
+        case _:
+            return []
+
+
+def all_members(info: inspect.Type) -> Iterator[Member]:
+    """Those of a type, and of every type inside it."""
+    waiting, seen = [info], set[object]()
+    while waiting:
+        for member in members(waiting.pop()):
+            yield member
+            cls = member.info.cls if isinstance(member.info, inspect.DataclassType) else None
+            if cls is None or cls not in seen:
+                seen.add(cls)
+                waiting += _parts(member.info)
+
+
+def _tests(member: Member, with_limits: bool = False) -> list[Constraint]:
+    limits = (Constraint(name, getattr(member.info, name, None)) for name in TESTS if with_limits)
+    tests = [test for constraints in member.constraints for test in constraints.tests]
+    return tests + [limit for limit in limits if limit.bound is not None]
+
+
+def _first(checks: list[Check]) -> Check:
+    if len(checks) == 1:
+        return checks[0]
+    return lambda value: next(filter(None, (check(value) for check in checks)), None)
+
+
+def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
+    """Runs the check of the alternative that a value belongs to, or will be converted to."""
+    pairs = [
+        (class_of_values(member.info), check)
+        for member, check in zip(choices, checks, strict=True)
+        if not isinstance(member.info, inspect.NoneType)
+    ]
+
+    def check_member(value: Any) -> str | None:
+        if value is None:
+            return None
+        fitting = (check for cls, check in pairs if isinstance(value, cls))
+        numeric = (check for cls, check in pairs if cls in (float, Decimal))
+        check = pairs[0][1] if len(pairs) == 1 else next(fitting, next(numeric, None))
+        return check and check(value)
+
+    return check_member
+
+
+@lru_cache(CLASSES_MAX)
+def checker(cls: type, with_limits: bool = False) -> Check | None:
+    """Checks an instance, at any depth; None if its class has no constraints. `with_limits`: also
+    those of `msgspec.Meta`, for values that have not been decoded."""
+    return _Compiler(with_limits).check(inspect.type_info(cls))
+
+
+@attrs.define
+class _Compiler:
+    with_limits: bool
+    _classes: dict[type, list[Check | None]] = attrs.Factory(dict[type, list[Check | None]])
+
+    def check(self, info: inspect.Type) -> Check | None:
+        if not any(_tests(member, self.with_limits) for member in all_members(info)):
+            return None
+        choices = members(info)
+        return _by_member(choices, [self._member(member) for member in choices])
+
+    def _member(self, member: Member) -> Check | None:
+        info, tests = member.info, _tests(member, self.with_limits)
+        if not isinstance(info, inspect.DataclassType):
+            inner = [self.check(part) for part in _parts(info)]
+        elif (inner := self._classes.get(info.cls)) is None:
+            inner = self._classes[info.cls] = []  # The class may hold itself.
+            inner += [self.check(part) for part in _parts(info)]
+
+        def check(value: Any) -> str | None:
+            for test in tests:
+                if problem := test.violation(value):
+                    return f" {problem}"
+            for step, part, check_part in _items(info, value, inner) if any(inner) else ():
+                if check_part and (problem := check_part(part)):
+                    is_field = isinstance(info, inspect.DataclassType)
+                    return f".{step}{problem}" if is_field else f"[{shown(step)}]{problem}"
+            return None
+
+        return check
+
+
+def _items(info: Any, value: Any, checks: list[Any]) -> Iterator[tuple[Any, Any, Check | None]]:
+    """The parts of a value, each with its name or key and its check. A value of the wrong type
+    has none: that is for others to refuse."""
+    if isinstance(info, inspect.DataclassType):
+        is_dict = isinstance(info, TypedDictType) and hasattr(value, "get")
+        for field, check in zip(info.fields, checks, strict=True):
+            part: Any = value.get(field.name) if is_dict else getattr(value, field.name, None)
+            yield field.name, part, check
+    elif isinstance(value, dict | Table):
+        for key, item in dict[Any, Any](value.items()).items():  # pyright: ignore[reportUnknownArgumentType]
+            yield from ((key, key, checks[0]), (key, item, checks[-1]))
+    elif hasattr(value, "__len__"):
+        each = checks if isinstance(info, inspect.TupleType) else repeat(checks[0])
+        yield from zip(range(len(value)), value, each, strict=False)
+
+
+def are_enforced() -> bool:
+    """Whether the running entry's cluster version has constraints."""
+    return RUNNING_ENTRY.rules.constraints_checked
+
+
+class StateCheck:
+    """The constraints on one place in the state, which check_value.c calls for each value written.
+
+    After a wrong write, whole actors are checked to find its path. They may hold older values that
+    violate a constraint, so such a check applies only the constraints that `searching` names.
+    """
+
+    violated: ClassVar["StateCheck | None"] = None
+    _sought: ClassVar[Callable[["StateCheck"], bool] | None] = None
+
+    def __init__(self, choices: list[Member]) -> None:
+        checks = [[test.violation for test in _tests(member)] for member in choices]
+        self._check = _by_member(choices, [_first(each) if each else None for each in checks])
+
+    def __call__(self, value: object, is_whole: bool) -> None:
+        sought = StateCheck._sought
+        applies = are_enforced() and (not is_whole or (sought and sought(self)))
+        if applies and (problem := self._check(value)):
+            StateCheck.violated = self
+            raise ValueError(f"it {problem}")
+
+    @staticmethod
+    @contextmanager
+    def searching(sought: Callable[["StateCheck"], bool]) -> Generator[None]:
+        """Apply these constraints in checks of whole actors."""
+        StateCheck._sought = sought
+        try:
+            yield
+        finally:
+            StateCheck._sought = StateCheck.violated = None

@@ -1,0 +1,336 @@
+"""Which fields messages and actors may have; checked when the class is defined.
+
+msgspec encodes attrs classes and dataclasses, but not losslessly: it skips
+converters, and decodes an instance of a subclass as its base class. Such fields are refused here,
+with a remedy, before anything is written. A class with forward references is checked again when the
+App is created.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from typing import Any, get_args, get_origin, get_type_hints
+
+import attrs
+import msgspec.inspect
+
+from ..class_scope import own_annotations
+from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
+from ..codec.field_types import FIELD_TYPES, SCALARS
+from ..codec.records import is_frozen
+from ..codec.unions import expanded
+from ..errors import DefinitionError
+from ..protocol.rules import Definitions
+from ..table import Table, table_hint
+from .annotations import GENERIC, generic_field, prepare_annotations
+from .default_values import DefaultValue, can_change
+from .refusals import going_on, refuse
+
+LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
+
+REMEDIES: dict[str, str] = {
+    "AnyType": "Any and object lose the type; name the type",
+    "StructType": "use a dataclass or a @state class instead of a msgspec.Struct",
+    "BaseModel": "use a dataclass with Annotated constraints, or a pydantic dataclass as an argument",
+    "ByteArrayType": "use bytes",
+    "MemoryViewType": "use bytes",
+    "frozendict": "use a dict",
+    "FrozenDictType": "use a dict",
+    "Template": "a t-string holds arbitrary objects; use a str",
+    "OrderedDict": "use a dict, which keeps its order",
+}
+ANY_REMEDY = (
+    "use numbers, text, bytes, datetime, list, tuple, dict, set, dataclasses or @state classes"
+)
+MERGED_KEYS_REMEDY = "Use strings as the enum's values"
+SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
+NO_MEMBERS = tuple(
+    row.info for row in FIELD_TYPES if not row.can_be_member and row.cls is not Table
+)
+
+
+def check_body(cls: type, kind: str) -> None:
+    """Refuse what attrs would silently accept or drop, before attrs sees the class."""
+    name = cls.__qualname__
+    if "__attrs_attrs__" in vars(cls):
+        raise DefinitionError(f"{name}: @{kind} applies attrs itself; remove attrs' decorator")
+    if "__del__" in vars(cls):
+        raise DefinitionError(f"{name}: __del__ runs at moments that differ; remove it")
+    annotations = own_annotations(cls)
+    for attribute, value in vars(cls).items():
+        if attribute.startswith(("__", "_abc_")) or attribute in annotations:
+            continue
+        if _is_constant(cls, attribute):
+            continue
+        if callable(value) or hasattr(value, "__get__"):
+            continue
+        refuse(
+            f"{name}.{attribute} has no annotation, so it would not be encoded; "
+            f"write `{attribute}: <type> = ...`, or ClassVar for a constant"
+        )
+
+
+def _is_constant(cls: type, name: str) -> bool:
+    """Whether an attribute without an annotation is meant for the class: a base declares it as a
+    ClassVar, or none declares it and its name is in capitals."""
+    inherited = (own_annotations(base) for base in cls.__mro__[1:])
+    hint = next((hints[name] for hints in inherited if name in hints), None)
+    return name.isupper() if hint is None else "ClassVar" in str(hint)
+
+
+def check_fields(cls: type, owner: str) -> None:
+    """Refuse attrs fields that do not survive serialization. `owner` is for the error message."""
+    if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
+        refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
+    if "__del__" in vars(cls):
+        refuse(f"{owner}: __del__ runs at moments that differ; remove it")
+    for field in attrs.fields(cls):
+        where = f"{owner}.{field.name}"
+        if field.converter is not None:
+            refuse(f"{where}: converters do not run on decoding; convert outside")
+        # attrs has the same type for a field that is annotated with `None`.
+        if field.type is None and all(field.name not in own_annotations(c) for c in cls.__mro__):
+            refuse(f"{where} has no annotation; write `{field.name}: <type>`")
+        if Definitions.are_checked and can_change(field.default):
+            refuse(
+                f"{where}: all objects would share this default; make the class with @state, or write "
+                f"attrs.field(factory=...)"
+            )
+        if not field.init:
+            refuse(f"{where}: init=False is reset on decoding; remove it")
+
+
+def check_nothing_cached(cls: type) -> None:
+    """Refuse a cached property: a restored replica would recompute it."""
+    for base in cls.__mro__:
+        for name, value in vars(base).items():
+            if isinstance(value, cached_property):
+                refuse(
+                    f"{cls.__qualname__}.{name}: a cached value is not kept, so replicas would "
+                    "differ; use @property, or a field"
+                )
+
+
+def _check_dataclass(cls: Any) -> None:
+    owner = cls.__qualname__
+    check_nothing_cached(cls)
+    if "__del__" in vars(cls):
+        refuse(f"{owner}: __del__ runs at moments that differ; remove it")
+
+
+@going_on()
+def check_types(cls: type, *, is_last_try: bool = False) -> None:
+    """Check the types of all fields, recursively. Until the last try, some may be undefined."""
+    seen: set[type] = set()
+    try:
+        prepare_annotations(cls)
+        info = msgspec.inspect.type_info(cls)
+        _check_type(info, cls.__qualname__, seen)
+    except NameError as error:
+        if not is_last_try:
+            return
+        raise DefinitionError(
+            f"{cls.__qualname__}: a field's type is not defined at module level: {error}; define "
+            "or import it there, and not only for type checkers"
+        ) from error
+    except (DefinitionError, TypeError) as error:
+        if where := generic_field(cls):
+            raise DefinitionError(f"{where}: {GENERIC}") from error
+        if isinstance(error, DefinitionError):
+            raise
+        raise DefinitionError(
+            f"{_culprit(cls)}: {error}; wrap the alternatives in classes, or hold them in two "
+            "fields of which one is None"
+        ) from error
+    if Table in seen and "__message_id__" in vars(cls):
+        raise DefinitionError(f"{cls.__qualname__}: a Table is for state; in a message, use a dict")
+
+
+def _culprit(cls: type) -> str:
+    """The field whose type msgspec rejects, or else the class."""
+    with suppress(NameError, TypeError):
+        for name, hint in get_type_hints(cls, include_extras=True).items():
+            try:
+                msgspec.inspect.type_info(hint)
+            except TypeError:
+                return f"{cls.__qualname__}.{name}"
+    return cls.__qualname__
+
+
+def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
+    is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
+    info = expanded(info)
+    if isinstance(info, LEAVES):
+        return
+    if isinstance(info, NamedTupleType | TypedDictType):
+        if get_origin(info.cls):
+            raise DefinitionError(f"{where}: {GENERIC}")
+        if isinstance(info, NamedTupleType) and _holds(info, info.cls):
+            raise DefinitionError(f"{where}: a NamedTuple cannot hold itself; use a dataclass")
+        for field in () if info.cls in seen else info.fields:
+            seen.add(info.cls)
+            _check_field(info.cls, field, seen)
+        return
+    if isinstance(info, msgspec.inspect.DataclassType):
+        if info.cls in seen:
+            return
+        seen.add(info.cls)
+        if get_origin(info.cls) and not attrs.has(info.cls):
+            raise DefinitionError(f"{where}: {GENERIC}")
+        if attrs.has(info.cls):
+            check_fields(info.cls, info.cls.__qualname__)
+        else:
+            _check_dataclass(info.cls)
+        for field in info.fields:
+            if table_hint(field.type) and _makes_dict(field.default_factory):
+                raise DefinitionError(
+                    f"{info.cls.__qualname__}.{field.name}: the default is a dict; write `= Table()`"
+                )
+            _check_field(info.cls, field, seen)
+        return
+    if isinstance(info, SETS):
+        _check_type(info.item_type, where, seen)
+        _check_member(info.item_type, where, ())
+    if isinstance(info, msgspec.inspect.DictType) and isinstance(
+        expanded(info.key_type), NamedTupleType
+    ):
+        _check_type(info.key_type, where, seen)
+    if isinstance(info, msgspec.inspect.DictType) and not _is_key(info.key_type):
+        raise DefinitionError(
+            f"{where}: a key cannot be a union of classes, a dataclass or a set; use a tuple"
+        )
+    if isinstance(info, MappingType) and (problem := merged_keys(info.key_type)):
+        raise DefinitionError(f"{where}: {problem}. {MERGED_KEYS_REMEDY}")
+    if is_custom and not table_hint(info):
+        _check_plain_keys(info, where, set())
+    if hint := table_hint(info):
+        if len(get_args(hint)) != 2 or get_args(hint)[0] not in (str, bytes, int):
+            raise DefinitionError(f"{where}: write Table[K, V], with str, bytes or int for K")
+        if isinstance(get_args(hint)[1], str):
+            raise DefinitionError(f'{where}: put the whole type in quotes, "Table[K, V]"')
+        seen.add(Table)
+        info = msgspec.inspect.type_info(hint)
+    parts = list(_parts(info))
+    if not parts:
+        name = type(info).__name__
+        if isinstance(info, msgspec.inspect.CustomType):
+            name = getattr(get_origin(info.cls) or info.cls, "__name__", name)
+        is_model = hasattr(getattr(info, "cls", None), "model_fields")
+        remedy = REMEDIES.get("BaseModel" if is_model else name, ANY_REMEDY)
+        raise DefinitionError(f"{where}: {name.removesuffix('Type')} is refused: {remedy}")
+    for part in parts:
+        _check_type(part, where, seen)
+
+
+@going_on()
+def _check_field(cls: type, field: msgspec.inspect.Field, seen: set[type]) -> None:
+    where = f"{cls.__qualname__}.{field.name}"
+    try:
+        _check_type(field.type, where, seen)
+    except DefinitionError as error:
+        if not get_origin(cls) and generic_field(cls) == where:
+            raise DefinitionError(f"{where}: {GENERIC}") from error
+        raise
+
+
+def _holds(info: msgspec.inspect.Type, cls: type, above: tuple[object, ...] = ()) -> bool:
+    """Whether this class is inside a type, other than within a record or a TypedDict."""
+    for part in map(expanded, _parts(info)):
+        own = part.cls if isinstance(part, NamedTupleType) else None
+        if own is cls or (own not in above and _holds(part, cls, (*above, own) if own else above)):
+            return True
+    return False
+
+
+def _check_member(info: msgspec.inspect.Type, where: str, ancestors: tuple[type, ...]) -> None:
+    """Refuse set members that are mutable or have no order (codec/set_order.py)."""
+    info = expanded(info)
+    if isinstance(info, msgspec.inspect.DataclassType) and not isinstance(info, TypedDictType):
+        cls = get_origin(info.cls) or info.cls
+        if not is_frozen(cls) or cls.__eq__ is object.__eq__:
+            raise DefinitionError(
+                f"{where}: the members of a set must be frozen and compare by value; make "
+                f"{cls.__qualname__} a @dataclass(frozen=True), or use a list"
+            )
+        for field in () if cls in ancestors else info.fields:
+            _check_member(field.type, where, (*ancestors, cls))
+    elif isinstance(info, NO_MEMBERS):
+        name = type(info).__name__.removesuffix("Type")
+        raise DefinitionError(
+            f"{where}: sets are kept sorted, and a {name} has no reliable order; use a list, or "
+            "members such as int, str, enums and tuples of them"
+        )
+    else:
+        for part in _parts(info):
+            _check_member(part, where, ancestors)
+
+
+def _is_key(info: msgspec.inspect.Type) -> bool:
+    """Upcasters and large integers need the state as plain values, where an object cannot be a key.
+    attrs classes are still allowed, because existing applications may use them.
+    """
+    is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
+    info = expanded(info)
+    if isinstance(info, msgspec.inspect.DataclassType):
+        return attrs.has(info.cls)
+    is_plain = not (is_custom and any(_parts(info))) and not isinstance(info, SETS)
+    return is_plain and all(map(_is_key, _parts(info)))
+
+
+def merged_keys(key: msgspec.inspect.Type) -> str | None:
+    """Which two keys of this type, if any, become one when they are decoded without types."""
+    parts = [expanded(part) for part in _parts(expanded(key))]
+    members = parts if isinstance(expanded(key), msgspec.inspect.UnionType) else []
+    kinds = set(map(type, members))
+    literals = (part.values for part in members if isinstance(part, msgspec.inspect.LiteralType))
+    truths = [value for values in literals for value in values if type(value) is bool]
+    truths += [False, True] if msgspec.inspect.BoolType in kinds else []
+    for enum in (part.cls for part in parts if isinstance(part, msgspec.inspect.EnumType)):
+        for member in () if issubclass(enum, int) else enum:  # An IntEnum's are one key already.
+            if type(member.value) is int and msgspec.inspect.FloatType in kinds:
+                return f"the keys {member} and {member.value}.0 can become one"
+            if member.value in truths:
+                return f"the keys {member} and {bool(member.value)} can become one"
+    return next(filter(None, map(merged_keys, parts)), None)
+
+
+def _has_class(info: msgspec.inspect.Type) -> bool:
+    info = expanded(info)
+    return isinstance(info, msgspec.inspect.DataclassType) or any(map(_has_class, _parts(info)))
+
+
+def _check_plain_keys(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
+    """The members of a union and the items of a `Collection` are first decoded without types, where
+    an object cannot be a key."""
+    info = described(getattr(info, "type", info))
+    if isinstance(info, NamedTupleType) and _holds(info, info.cls):
+        return  # `_check_type` refuses it.
+    if isinstance(info, msgspec.inspect.DictType) and _has_class(info.key_type):
+        raise DefinitionError(
+            f"{where}: inside a union of classes or a `collections` type, use a tuple as a dict's key"
+        )
+    if isinstance(info, msgspec.inspect.DataclassType) and info.cls not in seen:
+        seen.add(info.cls)
+        for field in info.fields:
+            _check_plain_keys(field.type, f"{info.cls.__qualname__}.{field.name}", seen)
+    for part in _parts(info):
+        _check_plain_keys(part, where, seen)
+
+
+def _makes_dict(factory: Any) -> bool:
+    if isinstance(factory, DefaultValue):
+        return isinstance(factory(), dict)
+    return dict in (factory, get_origin(factory))
+
+
+def _parts(info: msgspec.inspect.Type) -> Iterator[msgspec.inspect.Type]:
+    """The types inside a container type; nothing for a type that is refused."""
+    if isinstance(info, msgspec.inspect.UnionType):
+        yield from info.types
+    elif isinstance(info, (msgspec.inspect.ListType, msgspec.inspect.VarTupleType, *SETS)):
+        yield info.item_type
+    elif isinstance(info, msgspec.inspect.TupleType):
+        yield from info.item_types
+    elif isinstance(info, msgspec.inspect.DictType):
+        yield info.key_type
+        yield info.value_type

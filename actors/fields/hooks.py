@@ -1,0 +1,235 @@
+"""A class's `__post_init__`, which runs again when an instance is decoded or changed.
+
+From cluster version 7 on, it does not undo what a handler wrote to a field that it merely initializes:
+one with `init=False`, which it assigns without reading. And it does not run on a snapshot of the same
+build, whose objects are restored exactly. transaction/hook_runs.py says when it runs in a command.
+"""
+
+import dataclasses
+import dis
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping
+from contextlib import contextmanager
+from enum import Enum, auto
+from functools import cached_property, partial
+from types import FunctionType, MemberDescriptorType, MethodType
+from typing import Any, ClassVar, NoReturn, cast
+
+import attrs
+
+from .. import _native
+from ..app_warnings import warn
+from ..codec.integers import decoder, encode
+from ..codec.records import HOOKS, field_names
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.plain_text import shown
+from .default_values import can_change
+
+UNSET: Any = object()
+
+
+class Source(Enum):
+    """What is being decoded."""
+
+    SNAPSHOT = auto()  # of the same build
+    OTHER_BUILD = auto()
+    CLIENT = auto()  # A client must not get around what the hook computes.
+    OTHER = auto()
+
+
+class Decoding:
+    """Class variables are safe: one thread runs all handlers of a process."""
+
+    source: ClassVar[Source] = Source.OTHER
+    stored: ClassVar[Mapping[str, Collection[str]]] = {}
+    """By name of class, the fields that another build has written. Any others are new."""
+
+
+@contextmanager
+def decoding_other_build(schema: Mapping[str, Any]) -> Generator[None]:
+    """The state that is decoded in this block was written by a build with this schema."""
+    before, classes = (Decoding.source, Decoding.stored), schema.get("classes", {})
+    Decoding.source = Source.OTHER_BUILD
+    Decoding.stored = {
+        name: {field["name"] for field in body["fields"]} for name, body in classes.items()
+    }
+    try:
+        yield
+    finally:
+        Decoding.source, Decoding.stored = before
+
+
+def decoding_from(source: Source, decode: Callable[[Any], Any], body: Any) -> Any:
+    """`decode(body)`, for objects from this source."""
+    if Decoding.source is Source.OTHER_BUILD:
+        return decode(body)
+    before, Decoding.source = Decoding.source, source
+    try:
+        return decode(body)
+    finally:
+        Decoding.source = before
+
+
+def state_decoder(hint: Any) -> Callable[[Any], Any]:
+    """Reads values of this type as they were stored."""
+    return partial(decoding_from, Source.SNAPSHOT, decoder(hint))
+
+
+class _Unreadable:
+    """Stands in for a field's value, to find out whether a hook uses it."""
+
+    def _refuse(self, *_: object) -> NoReturn:
+        raise TypeError("the hook reads this field")
+
+    __bool__ = __eq__ = __ne__ = __repr__ = __getattribute__ = _refuse
+
+
+def _has_other_slots(cls: type) -> bool:
+    attributes = (item for base in cls.__mro__ for item in vars(base).items())
+    slots = {name for name, value in attributes if isinstance(value, MemberDescriptorType)}
+    return not slots <= {*field_names(cls)}
+
+
+class Hook:
+    """The hook of one class."""
+
+    def __init__(self, cls: type, function: Callable[[Any], None]) -> None:
+        self.cls, self.function, self.names = cls, function, field_names(cls)
+        fields = () if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
+        self.computed = {field.name: field.default for field in fields if not field.init}
+        """The fields with `init=False`, and their defaults."""
+        code = dis.get_instructions(function) if isinstance(function, FunctionType) else ()
+        self.assigned = {each.argval for each in code if each.opname == "STORE_ATTR"}
+        """The attributes that it is known to assign."""
+        self.is_needed = (attrs.has(cls) and cls.__dictoffset__ != 0) or _has_other_slots(cls)
+        """Whether it may compute attributes that are not fields, which no snapshot holds."""
+
+    @cached_property
+    def decode(self) -> Callable[[Any], Any]:
+        """Reads an instance as it was stored."""
+        return state_decoder(self.cls)
+
+    def values(self, instance: object) -> dict[str, Any]:
+        """The fields of an instance."""
+        return {name: getattr(instance, name, UNSET) for name in self.names}
+
+    def run(self, instance: object, is_kept: Callable[[str], bool]) -> dict[str, Any]:
+        """Run it, and undo its initialization of the fields that are to be kept. Returns the former
+        values of the fields that it has changed."""
+        before = self.values(instance)
+        self.function(instance)
+        changed: dict[str, Any] = {}
+        for name, now in self.values(instance).items():
+            old = before[name]
+            if old is now:
+                continue
+            self.assigned.add(name)
+            if old == now:
+                if name in self.computed and can_change(old) and encode(old) == encode(now):
+                    object.__setattr__(instance, name, old)  # Other references may lead to it.
+                continue
+            may_keep = name in self.computed and old is not UNSET and is_kept(name)
+            if may_keep and self._initializes(instance, name):
+                object.__setattr__(instance, name, old)
+            else:
+                changed[name] = old
+        return changed
+
+    def _initializes(self, instance: object, name: str) -> bool:
+        before, unreadable = self.values(instance), _Unreadable()
+        object.__setattr__(instance, name, unreadable)
+        try:
+            self.function(instance)
+            return getattr(instance, name) is not unreadable
+        except (TypeError, AttributeError, ValueError):
+            return False
+        finally:
+            for other, value in before.items():
+                if value is not UNSET:
+                    object.__setattr__(instance, other, value)
+
+    def on_decoding(self, instance: object) -> None:
+        """What msgspec calls in its place."""
+        source, rules = Decoding.source, RUNNING_ENTRY.rules
+        if rules.hooks_keep_writes and source is Source.SNAPSHOT and not self.is_needed:
+            return
+        if not rules.hooks_keep_writes or not self.computed:
+            self.function(instance)
+        elif source is Source.CLIENT:
+            for name, sent in self.run(instance, lambda _: False).items():
+                if sent is not UNSET and self.computed.get(name, sent) != sent:
+                    self.warn_of_overwriting(instance, name, sent, "a client sent")
+        else:
+            self.run(instance, Decoding.stored.get(self.cls.__name__, self.names).__contains__)
+
+    def warn_of_overwriting(self, instance: object, name: str, old: object, origin: str) -> None:
+        """It has replaced a value that somebody chose."""
+        warn(
+            "W104",
+            f"{self.function.__qualname__} ran again, and replaced the {name} that {origin}, "
+            f"{shown(old)}, with {shown(getattr(instance, name, None))}",
+            "Set a starting value where the object is created, and limit a value where it is written",
+            at=self.function,
+            about=name,
+        )
+
+    def warn_of_removing(self, name: str, count: int) -> None:
+        """It has removed items from a container in place."""
+        warn(
+            "W104",
+            f"{self.function.__qualname__} ran again, and removed {count} of the items in {name}",
+            "Limit a container where it is written, or use a deque with a maxlen",
+            at=self.function,
+            about=name,
+        )
+
+
+def hook_of(cls: type) -> Hook | None:
+    """The hook of a record class, if it has one."""
+    if "__hook__" not in vars(cls):
+        name = next((name for name in HOOKS if hasattr(cls, name)), None)
+        if name is None:
+            return None
+        function = getattr(cls, name)
+        cast(Any, cls).__hook__ = Hook(cls, getattr(function, "written", function))
+    return vars(cls)["__hook__"]
+
+
+class _HookMethod(staticmethod):  # pyright: ignore[reportMissingTypeArgument]
+    """Replaces a hook in its class. `__init__` gets it from the instance, and msgspec from the class.
+    It is a `staticmethod` so that whatever reads the app's code finds the function."""
+
+    def __get__(self, instance: object, owner: Any = None) -> Any:
+        function: Any = cast(Any, self).__func__
+        if instance is not None:
+            return MethodType(partial(_on_construction, function), instance)
+        decoded: Any = partial(_on_decoding, function, owner)
+        decoded.written, decoded.__qualname__ = function, function.__qualname__
+        decoded.__name__ = function.__name__
+        return decoded
+
+
+def _on_construction(function: Any, instance: object, *arguments: Any, **named: Any) -> Any:
+    runs = _native.hook_runs()
+    if runs is None:
+        return function(instance, *arguments, **named)
+    return runs.construct(instance, partial(function, instance, *arguments, **named))
+
+
+def _on_decoding(function: Any, owner: type, instance: object, *arguments: Any) -> Any:
+    hook = hook_of(owner)
+    if hook is None or type(instance) is not owner:  # The hook of a subclass calls this one.
+        return function(instance, *arguments)
+    return hook.on_decoding(instance)
+
+
+def divert_hooks(classes: Iterable[type]) -> bool:
+    """Have decoding go through `Hook.on_decoding`. Returns whether a class has computed fields."""
+    has_computed = False
+    for cls in classes:
+        name = HOOKS[0] if attrs.has(cls) else HOOKS[1]
+        owner = next((base for base in cls.__mro__ if name in vars(base)), None)
+        if owner is not None and (hook := hook_of(cls)) is not None:
+            has_computed |= bool(hook.computed)
+            if isinstance(function := vars(owner)[name], FunctionType):
+                setattr(owner, name, _HookMethod(function))
+    return has_computed

@@ -1,0 +1,92 @@
+"""Actors whose keys are tuples, or members of an enum of strings.
+
+Such a key is a string everywhere but in Python: an enum's value, or a tuple's items as compact JSON,
+such as `["EURUSD",3]`. So the log, the protocols and the tools need no further type of key.
+"""
+
+from datetime import date
+from enum import Enum
+from typing import Any, get_origin
+from uuid import UUID
+
+import attrs
+import msgspec
+from msgspec import inspect
+
+from ..codec.containers import is_named_tuple
+from ..codec.field_types import scalar_class
+from ..codec.unions import expanded
+from ..errors import DefinitionError
+
+Key = str | int | bytes | UUID
+PARTS = (str, int, UUID, date)
+
+
+def text_of_key(key: Any) -> Any:
+    """The string for a tuple or an enum's member. Any other key is returned as it is."""
+    if isinstance(key, Enum):
+        return key.value if type(key.value) is str else key
+    return msgspec.json.encode(key).decode() if isinstance(key, tuple) else key
+
+
+@attrs.frozen
+class TextKey:
+    """The type of one actor class's keys."""
+
+    hint: Any
+
+    @property
+    def name(self) -> str:
+        """As its class declares it."""
+        return str(self.hint) if get_origin(self.hint) else self.hint.__qualname__
+
+    def decode(self, text: str) -> Any:
+        """Raises ValueError unless this is the one spelling of a key."""
+        try:
+            is_enum = hasattr(self.hint, "__members__")
+            key: Any = self.hint(text) if is_enum else msgspec.json.decode(text, type=self.hint)
+        except ValueError:
+            raise ValueError(f"the key must be a {self.name}, and {text} is not") from None
+        if (spelled := text_of_key(key)) != text:
+            raise ValueError(f"the key {text} must be written {spelled}")
+        return key
+
+    def text(self, key: Any) -> str:
+        """The string for a key, which may be that string. Raises TypeError for another type."""
+        text = text_of_key(key)
+        try:
+            self.decode(text if isinstance(text, str) else repr(text))
+        except ValueError as error:
+            raise TypeError(str(error)) from None
+        return text
+
+
+def text_key_for(hint: Any, actor: str) -> TextKey | None:
+    """None unless the hint is a tuple or an enum."""
+    if isinstance(hint, type) and issubclass(hint, Enum):
+        if not all(type(member.value) is str for member in hint):
+            raise DefinitionError(f"{actor}: an enum as a key needs strings as its values")
+        return TextKey(hint)
+    if get_origin(hint) is not tuple and not is_named_tuple(hint):
+        return None
+    info = expanded(inspect.type_info(hint))
+    parts = map(expanded, info.item_types if isinstance(info, inspect.TupleType) else [info])
+    choices = inspect.EnumType | inspect.LiteralType
+    if not all(scalar_class(part) in PARTS or isinstance(part, choices) for part in parts):
+        raise DefinitionError(
+            f"{actor}: a tuple as a key has a fixed length, and holds str, int, UUID, date or enums"
+        )
+    return TextKey(hint)
+
+
+def text_key_of(actor: object) -> TextKey | None:
+    """That of an actor class, if it has one."""
+    key = getattr(actor, "__key_type__", None)
+    return key if isinstance(key, TextKey) else None
+
+
+def key_as_sent(message: type, key: Any) -> Any:
+    """A key for this class of messages, as a str, an int, bytes or a UUID if it stands for one."""
+    if text_key := text_key_of(getattr(message, "__method__", [None])[0]):
+        return text_key.text(key)
+    return text_of_key(key) if isinstance(key, Enum) and isinstance(key, str) else key

@@ -1,0 +1,9 @@
+"""Indexes over actors' fields, and the lookups that use them.
+
+indexes.py       `index`, and the order-preserving encoding of values
+index.c          keeps an index up to date, in the tree of sorted_entries.c
+lookups.py       `all`, `find` and `count`, and their choice of an index
+criteria.py      the conditions and the order of a lookup
+index_paths.py   the ranges of an index that some conditions select
+domains.py       warns of a lookup by a value that its field cannot hold
+"""

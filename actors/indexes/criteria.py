@@ -1,0 +1,135 @@
+"""The conditions and the order of a lookup, as they are defined without any index."""
+
+import operator
+from collections import deque
+from collections.abc import Callable, Sequence
+from enum import Enum
+from typing import Any, NamedTuple
+
+from ..errors import ContextMisuse
+from ..fields.text_keys import text_of_key
+from ..protocol.plain_text import shown
+from .indexes import is_nan
+
+IN = "in"
+ORDERED_AS_THEY_ARE = frozenset({int, str, bytes, bool})
+OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
+    "": operator.eq,
+    "gt": operator.gt,
+    "gte": operator.ge,
+    "lt": operator.lt,
+    "lte": operator.le,
+}
+
+
+class Condition(NamedTuple):
+    """`field__operator=value`. For IN, the value is a tuple of `comparable` values."""
+
+    field: str
+    operator: str
+    value: Any
+
+    @property
+    def choices(self) -> tuple[Any, ...] | None:
+        """The values that it admits; None for a range."""
+        return self.value if self.operator == IN else None if self.operator else (self.value,)
+
+    def holds_for(self, actor: object) -> bool:
+        """None never matches a range, and NaN matches nothing."""
+        value = comparable(getattr(actor, self.field))
+        sample = next(iter(self.value), None) if self.operator == IN else self.value
+        if _is_container(value) and not _is_container(sample) and sample is not None:
+            raise ContextMisuse(
+                f"find compares the whole of {self.field}, not its items: to look actors up by an "
+                "item such as a tag, keep their keys in an actor for that tag"
+            )
+        if self.operator == IN:
+            return not is_nan(value) and value in self.value
+        if (value is None and self.operator) or is_nan(value) or is_nan(self.value):
+            return False
+        if self.operator:
+            check_has_order(self.field, value)
+        try:
+            return OPERATORS[self.operator](value, comparable(self.value))
+        except TypeError as error:
+            raise incomparable(self.field, self.value, error) from None
+
+
+class Cursor(NamedTuple):
+    """The last actor of the page before."""
+
+    values: Sequence[Any]
+    """One for each field of the order."""
+    key: Any
+
+
+class Order(NamedTuple):
+    """By these fields, and then by key."""
+
+    fields: tuple[str, ...]
+    descending: tuple[bool, ...]
+    """For each field, and for the key."""
+
+    def sorted(self, actors: list[Any], after: Cursor | None = None) -> list[Any]:
+        """Those that follow the cursor, in order."""
+        columns = [[getattr(actor, field) for actor in actors] for field in (*self.fields, "key")]
+        if after is not None:
+            for column, value in zip(columns, (*after.values, after.key), strict=True):
+                column.append(value)
+        *columns, keys = columns
+        ranks = [*zip(*map(_ranks, self.fields, columns), map(text_of_key, keys), strict=True)]
+        try:
+            ranked = [*zip(ranks, actors, strict=False)]
+            if after is not None:
+                ranked = [pair for pair in ranked if self._follows(pair[0], ranks[-1])]
+            if len(set(self.descending)) == 1:
+                ranked.sort(key=operator.itemgetter(0), reverse=self.descending[0])
+            else:
+                for at, is_descending in reversed([*enumerate(self.descending)]):
+                    ranked.sort(key=lambda pair, at=at: pair[0][at], reverse=is_descending)
+        except TypeError as error:
+            field = ", ".join(self.fields)
+            raise ContextMisuse(f"find: cannot order by {field or 'key'}: {error}") from None
+        return [actor for _, actor in ranked]
+
+    def is_after(self, actor: object, cursor: Cursor) -> bool:
+        """Whether the actor belongs to a later page."""
+        return bool(self.sorted([actor], cursor))
+
+    def _follows(self, rank: tuple[Any, ...], last: tuple[Any, ...]) -> bool:
+        for ours, theirs, is_descending in zip(rank, last, self.descending, strict=True):
+            if ours != theirs:
+                return ours < theirs if is_descending else ours > theirs
+        return False
+
+
+def _ranks(field: str, values: list[Any]) -> list[Any]:
+    """Values that compare as the field's do, with None first."""
+    if {*map(type, values)} <= ORDERED_AS_THEY_ARE:
+        return values
+    for value in values:
+        check_has_order(field, value)
+    return [(value is not None, comparable(value)) for value in values]
+
+
+def incomparable(field: str, value: object, error: Exception) -> ContextMisuse:
+    """The error for a value of the wrong type."""
+    return ContextMisuse(f"find: {field} cannot be compared with {shown(value)}: {error}")
+
+
+def check_has_order(field: str, value: object) -> None:
+    """Python compares NaN and sets without an error, but not in a total order."""
+    if is_nan(value) or issubclass(type(value), set | frozenset):
+        raise ContextMisuse(
+            f"find: {shown(value)} has no place in an order by {field}: use another field, or store "
+            "None for an unknown number"
+        )
+
+
+def comparable(value: Any) -> Any:
+    """An enum compares as its value does."""
+    return value.value if isinstance(value, Enum) else value
+
+
+def _is_container(value: object) -> bool:
+    return isinstance(value, list | tuple | set | frozenset | dict | deque)

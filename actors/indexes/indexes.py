@@ -1,0 +1,325 @@
+"""Indexes on the fields of plain actors: how they are declared, and how their values are ordered.
+
+An index holds each actor's (values, key) in an order-preserving encoding. None sorts first, strings
+sort by their UTF-8, enums by their values, and ties by key. It is rebuilt from the state whenever a
+machine is created, so snapshots do not contain it. index.c keeps it up to date.
+"""
+
+from collections.abc import Callable
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from math import ceil, floor, inf, isnan
+from operator import attrgetter
+from struct import pack
+from types import NoneType
+from typing import Any, TypeVar, cast, overload
+from uuid import UUID
+
+import attrs
+from msgspec import inspect
+
+from .. import _native
+from ..codec.field_types import scalar_class
+from ..codec.message_codec import KINDS
+from ..errors import DefinitionError, IndexViolated, Rejected
+from ..fields.constraints import members
+from ..machine_state.state import State
+from ..protocol.failure import WrongValue
+from ..protocol.plain_text import shown
+from ..schema.routes import ActorType, decode_key
+from ..table import Table
+from ..transaction.shapes import converter, hint_of, slot_owner
+
+T = TypeVar("T")
+ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
+"""The first byte of None, that of most other values, and a bound above all entries."""
+MICROSECOND = timedelta(microseconds=1)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+DUPLICATES_SHOWN_MAX = 5
+INVERTED = bytes(range(255, -1, -1))
+
+
+@attrs.frozen
+class Options:
+    """The metadata that `index` attaches to a field."""
+
+    is_unique: bool
+    is_ordered: bool
+
+
+@overload
+def index(default: T, *, unique: bool = False, ordered: bool = False) -> T: ...
+@overload
+def index(*, unique: bool = False, ordered: bool = False) -> Any: ...
+def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool = False) -> Any:
+    """Declare a field by which `find` looks actors up without a scan.
+
+        class Wallet(Actor[str]):
+            email: str | None = index(None, unique=True)
+            cents: int = index(0, ordered=True)
+
+    `unique`: a command that leaves two actors with the same value, other than None, is rejected.
+    `ordered`: the index also serves ranges and `order_by`.
+    Each class that inherits the field has its own index.
+    """
+    return attrs.field(default=default, metadata={Options: Options(unique, ordered)})
+
+
+@attrs.frozen(init=False)
+class Index:
+    """A compound index: it serves equality on its first fields, and a range or an order on the next.
+
+        class Bet(Actor[int], indexes=[Index("market", "placed")]):
+            market: str = ""
+            placed: int = 0
+
+    `unique`: a command that leaves two actors with the same values is rejected, unless one of the
+    values is None. Subclasses inherit the index.
+    """
+
+    fields: tuple[str, ...]
+    unique: bool
+
+    def __init__(self, *fields: str, unique: bool = False) -> None:
+        object.__setattr__(self, "fields", fields)
+        object.__setattr__(self, "unique", unique)
+
+
+@attrs.frozen
+class IndexedField:
+    """One field of an index."""
+
+    name: str
+    kind: type
+    """The type of its values; for an enum, the type of the members' values."""
+    convert: Callable[[Any], Any]
+    where: str
+
+    def encode(self, value: Any) -> bytes:
+        """Encode a value. No encoding is a prefix of another."""
+        if value is None:
+            return ABSENT
+        if type(value) is not self.kind:
+            value = self.convert(value)
+        try:
+            return ENCODERS[self.kind](value.value if isinstance(value, Enum) else value)
+        except ValueError as error:
+            raise WrongValue(f"{self.where} has an index, and {error}") from None
+
+    def bounds(self, value: Any) -> tuple[bytes, bytes]:
+        """Where the entries with this value start and end. It may lie between two integers."""
+        if self.kind is int and isinstance(value, float | Decimal):
+            if abs(value) == inf:
+                return (END, END) if value > 0 else (PRESENT, PRESENT)
+            return _integer(ceil(value)), _integer(floor(value) + 1)
+        encoded = self.encode(value)
+        return encoded, _prefix_end(encoded)
+
+
+@attrs.frozen
+class DeclaredIndex:
+    """One index of an actor class."""
+
+    fields: tuple[IndexedField, ...]
+    names: tuple[str, ...]
+    is_unique: bool
+    is_ordered: bool
+
+    def encode(self, values: tuple[Any, ...]) -> bytes:
+        """Encode the values of a compound index."""
+        return b"".join(map(IndexedField.encode, self.fields, values))
+
+
+def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
+    """The indexes that a class declares, by the names of their fields: first those of `index`.
+    Raises DefinitionError."""
+    wanted = {
+        (field.name,): options
+        for field in attrs.fields(cls)
+        if (options := field.metadata.get(Options))
+    }
+    for base in reversed(cls.__mro__):
+        for compound in vars(base).get("__indexes__", ()):
+            _check_compound(cls, compound)
+            is_unique = compound.fields in wanted and wanted[compound.fields].is_unique
+            wanted[compound.fields] = Options(is_unique or compound.unique, is_ordered=True)
+    if not wanted:
+        return {}
+    if not issubclass(cls, _native.ActorBase):
+        raise DefinitionError(f"{cls.__qualname__}: index() is for the fields of an Actor subclass")
+    infos = {
+        field.name: field.type
+        for field in cast(inspect.DataclassType, inspect.type_info(cls)).fields
+    }
+    return {
+        ", ".join(names): DeclaredIndex(
+            tuple(_indexed_field(cls, name, infos[name]) for name in names),
+            names,
+            options.is_unique,
+            options.is_ordered,
+        )
+        for names, options in wanted.items()
+    }
+
+
+def _check_compound(cls: type, compound: object) -> None:
+    name = cls.__qualname__
+    if not isinstance(compound, Index):
+        raise DefinitionError(f'{name}: write indexes=[Index("first", "second")], not {compound!r}')
+    known = attrs.fields_dict(cls)
+    for field in compound.fields:
+        if field not in known:
+            raise DefinitionError(
+                f"{name} has no field {field!r} for its Index: name any of {', '.join(known)}. "
+                "An index serves both directions, and ends with the key."
+            )
+    if not 1 <= len({*compound.fields}) == len(compound.fields) <= _native.INDEX_FIELDS_MAX:
+        raise DefinitionError(
+            f"{name}: an Index takes 1 to {_native.INDEX_FIELDS_MAX} different fields"
+        )
+
+
+def _indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
+    where = f"{cls.__qualname__}.{name}"
+    kinds = {kind for member in members(info) for kind in _kinds(member.info)} - {NoneType}
+    if len(kinds) != 1 or not kinds <= ENCODERS.keys():
+        raise DefinitionError(
+            f"{where}: an index needs a single type that has an order, such as int, str, "
+            "datetime or an enum, with or without `| None`. For a tuple, make a field of each "
+            'part, and write indexes=[Index("first", "second")]'
+        )
+    return IndexedField(name, kinds.pop(), converter(hint_of(info), is_state=False), where)
+
+
+def _kinds(info: inspect.Type) -> set[type]:
+    if isinstance(info, inspect.EnumType):
+        return {member.value.__class__ for member in info.cls}
+    if isinstance(info, inspect.LiteralType):
+        return set(map(type, info.values))
+    return {scalar_class(info) or object}
+
+
+def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
+    """The instances to index. Replicas may disagree about those that are quarantined."""
+    instances = state.actors.get(actor.id) or Table[bytes, object]()
+    if actor.indexes and any(id == actor.id for id, _ in state.quarantined):
+        return Table(
+            item for item in instances.items() if (actor.id, item[0]) not in state.quarantined
+        )
+    return instances
+
+
+def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, _native.Index]:
+    """The indexes of one actor type. With `checks`, raises IndexViolated if its data does not fit."""
+    instances = in_service(actor, state)
+    built: dict[str, _native.Index] = {}
+    for name, declared in cast(dict[str, DeclaredIndex], actor.indexes).items():
+        slots = tuple(
+            (slot_owner(actor.cls, field.name), field.name, KINDS.get(field.kind, 0))
+            for field in declared.fields
+        )
+        refuse = partial(_refuse, f"another {actor.name} has this {name.replace(', ', ' and ')}")
+        field = declared.fields[0]
+        encode = declared.encode if len(slots) > 1 else field.encode
+        built[name] = _native.Index(slots, declared.is_unique, actor.key is int, encode, refuse)
+        try:
+            duplicates = built[name].fill(instances)
+        except TypeError as error:
+            raise IndexViolated(f"{error}: correct the data with the present build") from error
+        if duplicates and checks:
+            pairs = [
+                f"{decode_key(actor.key, first)!r} and {decode_key(actor.key, second)!r} both have "
+                f"{shown(attrgetter(*declared.names)(instances[first]))}"
+                for first, second in duplicates[:DUPLICATES_SHOWN_MAX]
+            ]
+            more = len(duplicates) - len(pairs)
+            where = field.where if len(slots) == 1 else f"{actor.name}({name})"
+            raise IndexViolated(
+                f"{where} is to be unique, but {'; '.join(pairs)}"
+                f"{f'; and {more} more' if more else ''}: correct the data with the present build"
+            )
+    return built
+
+
+def _refuse(reason: str) -> None:
+    raise Rejected(reason)
+
+
+def is_nan(value: object) -> bool:
+    """Whether it is a float or a Decimal that has no order, and does not equal itself."""
+    return (
+        value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
+    )
+
+
+def sortable_key(kind: type, key: bytes) -> bytes:
+    """The bytes of a key as they follow the value in an entry."""
+    return bytes([key[-1] ^ 0x80]) + key[-2::-1] if kind is int else key
+
+
+def _prefix_end(prefix: bytes) -> bytes:
+    """The smallest byte string that is greater than every string with this prefix."""
+    kept = prefix.rstrip(END)
+    return kept[:-1] + bytes([kept[-1] + 1])
+
+
+def _integer(number: int) -> bytes:
+    """0x80 plus the length (minus, for a negative number), then the two's complement."""
+    length = ((~number | 1 if number < 0 else number).bit_length() + 7) // 8
+    digits = (number % (1 << 8 * length)).to_bytes(length)
+    if length <= 8:
+        return bytes([0x80 - length if number < 0 else 0x80 + length]) + digits
+    head = b"\x89" + pack(">I", length)
+    return (head.translate(INVERTED) if number < 0 else head) + digits
+
+
+def _bytes(data: bytes) -> bytes:
+    return PRESENT + data.replace(b"\0", b"\0\xff") + b"\0\0"
+
+
+def _float(number: float) -> bytes:
+    if isnan(number):
+        raise ValueError("NaN has no order")
+    bits = pack(">d", abs(number))
+    return b"\1" + bits.translate(INVERTED) if number < 0 else b"\2" + bits
+
+
+def _decimal(number: Decimal) -> bytes:
+    if number.is_nan():
+        raise ValueError("NaN has no order")
+    if not number:
+        return b"\2"
+    size = END
+    if number.is_finite():
+        digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
+        size = _integer(number.adjusted()) + digits.encode() + b"\0"
+    return b"\1" + size.translate(INVERTED) if number.is_signed() else b"\3" + size
+
+
+def _datetime(moment: datetime) -> bytes:
+    if moment.tzinfo is None:
+        raise ValueError("a datetime needs a time zone")
+    return _integer((moment - EPOCH) // MICROSECOND)
+
+
+def _time(moment: time) -> bytes:
+    if moment.tzinfo is not None:
+        raise ValueError("a time cannot have a time zone")
+    return _datetime(datetime.combine(EPOCH, moment, UTC))
+
+
+ENCODERS: dict[type, Callable[[Any], bytes]] = {
+    bool: _integer,
+    int: _integer,
+    float: _float,
+    str: lambda text: _bytes(text.encode()),
+    bytes: _bytes,
+    Decimal: _decimal,
+    date: lambda day: _integer(day.toordinal()),
+    datetime: _datetime,
+    time: _time,
+    timedelta: lambda span: _integer(span // MICROSECOND),
+    UUID: lambda id: PRESENT + id.bytes,
+}

@@ -1,0 +1,356 @@
+"""`all`, `find` and `count` of plain actors: which index serves a lookup, and how far it may scan.
+
+The result of `find` is defined without indexes (criteria.py). An index only affects how many actors
+are examined. The choice depends on counts alone, so that all replicas reach the limit alike.
+Quarantined actors are never found, since replicas may disagree about them.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, islice
+from typing import Any, NamedTuple, cast
+
+from attrs import define
+
+from .. import _native
+from ..errors import ContextMisuse, LimitExceeded
+from ..fields.text_keys import text_of_key
+from ..machine_state.state import State
+from ..schema.routes import ActorType
+from ..transaction.shapes import field_names
+from .criteria import IN, OPERATORS, Condition, Cursor, Order, check_has_order, comparable
+from .index_paths import Exhausted, Path, exact_prefix, path_of
+from .indexes import END
+
+SCAN_MAX = 100_000
+"""The most actors that one lookup may examine. Changing it needs a new rule."""
+FEW = 256
+"""Up to this many actors with one value are sorted instead of scanning the `order_by` index."""
+COUNT_MAX = 1 << 62
+"""For lookups without a limit, such as those of invariants."""
+BY_KEY = Order((), (False,))
+
+OrderBy = str | Sequence[str] | None
+
+
+class Search(NamedTuple):
+    """The arguments of `find`."""
+
+    conditions: list[Condition]
+    order: Order
+    limit: int | None
+    after: Cursor | None
+
+    def matches(self, actor: object) -> bool:
+        """Whether it meets all conditions."""
+        return all(test.holds_for(actor) for test in self.conditions)
+
+
+@define
+class Lookup:
+    """The lookups of one actor type in the running transaction."""
+
+    actor: ActorType
+    state: State
+    indexes: dict[str, _native.Index]
+    scan_max: int
+    is_planned: bool
+    """The rule `lookups_planned`."""
+
+    def all(self) -> list[Any]:
+        """All actors, in creation order."""
+        instances, quarantined = self.state.actors[self.actor.id], self.state.quarantined
+        if len(instances) > self.scan_max:
+            raise self._too_many()
+        keys = list(instances)
+        if quarantined:
+            keys = [key for key in keys if (self.actor.id, key) not in quarantined]
+        return _native.reach_actors(self.actor.cls, keys)
+
+    def find(
+        self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
+    ) -> list[Any]:
+        """See `Actor.find`."""
+        if after is None and self.is_planned:
+            keys = self._keys_without_plan(filters, order_by, limit)
+            if keys is not None and len(keys) <= self.scan_max:
+                return _native.reach_actors(self.actor.cls, keys)
+        conditions = self._conditions(filters)
+        order = self.order(order_by)
+        if limit is not None and limit < 0:
+            raise ContextMisuse("find: the limit is 0 or more")
+        search = Search(conditions, order, limit, self._cursor(order, order_by, after))
+        try:
+            return self._planned(search) if self.is_planned else self._unplanned(search)
+        except Exhausted:
+            raise self._too_many() from None
+
+    def count(self, filters: dict[str, Any]) -> int:
+        """See `Actor.count`."""
+        if not self.is_planned:
+            raise AttributeError("count needs cluster version 7: upgrade all replicas")
+        conditions = self._conditions(filters)
+        if not conditions:
+            return len(self.state.actors[self.actor.id]) - sum(
+                id == self.actor.id and key in self.state.actors[id]
+                for id, key in self.state.quarantined
+            )
+        for path in self._paths(conditions):
+            if path.is_exact:
+                return path.count(len(self.state.actors[self.actor.id]))
+        try:
+            return len(self._planned(Search(conditions, BY_KEY, None, None)))
+        except Exhausted:
+            raise self._too_many() from None
+
+    # Arguments
+
+    def order(self, order_by: OrderBy) -> Order:
+        """Ties are ordered by key, in the direction of the last field."""
+        if order_by is None:
+            return BY_KEY
+        is_several = self.is_planned and not isinstance(order_by, str)
+        terms = cast(Sequence[str], order_by if is_several else [order_by or ""])
+        fields, descending = list[str](), list[bool]()
+        for term in terms:
+            descending.append(term.startswith("-"))
+            if (field := term.removeprefix("-")) == "key":
+                return Order(tuple(fields), tuple(descending))
+            self._check_field(field)
+            fields.append(field)
+        return Order(tuple(fields), (*descending, descending[-1])) if fields else BY_KEY
+
+    def _cursor(self, order: Order, order_by: OrderBy, after: Any) -> Cursor | None:
+        if after is None:
+            return None
+        if order.fields:
+            field = ", ".join(order.fields)
+            if not _is_sequence(after, len(order.fields) + 1):
+                raise ContextMisuse(
+                    f"find: `after` is ({field}, key) of the last actor of the page before"
+                )
+            for name, value in zip(order.fields, after, strict=False):
+                check_has_order(name, value)
+            return Cursor(after[:-1], after[-1])
+        if self.actor.has_text_keys:
+            after = text_of_key(after)  # A key may be a pair itself.
+        if order_by is not None and _is_sequence(after, 2):
+            after = after[1]
+        if type(after) in (tuple, list):
+            raise ContextMisuse("find: without `order_by`, `after` is the last actor's key alone")
+        return None if after is None else Cursor((), after)
+
+    def _conditions(self, filters: dict[str, Any]) -> list[Condition]:
+        conditions = list[Condition]()
+        for name, value in filters.items():
+            conditions.append(test := self._condition(name, value))
+            if domain := self.actor.domains.get(test.field):
+                for choice in test.choices or ():
+                    domain.check(choice)
+        return conditions
+
+    def _condition(self, name: str, value: Any) -> Condition:
+        field, _, suffix = name.rpartition("__")
+        if field and suffix == IN and self.is_planned and name not in field_names(self.actor.cls):
+            self._check_field(field)
+            if isinstance(value, str | bytes) or not isinstance(value, Iterable):
+                raise ContextMisuse(f"find: {name} needs a list or a set of values")
+            return Condition(field, IN, tuple(map(comparable, cast(Iterable[Any], value))))
+        if not field or suffix not in OPERATORS:
+            field, suffix = name, ""
+        self._check_field(field)
+        if suffix and value is None:
+            raise ContextMisuse(f"find: {name} needs a value other than None")
+        return Condition(field, suffix, value)
+
+    def _check_field(self, name: str) -> None:
+        if name not in field_names(self.actor.cls):
+            raise ContextMisuse(
+                f"find: {self.actor.name} has no field {name}; write field=value, or "
+                "field__gt, __gte, __lt or __lte"
+                + (", or field__in=[...]" if self.is_planned else "")
+            )
+
+    # Plans
+
+    def _keys_without_plan(
+        self, filters: dict[str, Any], order_by: OrderBy, limit: int | None
+    ) -> list[bytes] | None:
+        """The most common lookups are one read of an index: of a value, or from either end of
+        the entries whose first fields are given."""
+        if limit is None:
+            limit = (min(COUNT_MAX, self.scan_max)) + 1
+        elif type(limit) is not int or not 0 < limit <= self.scan_max:
+            return None
+        if order_by is None and len(filters) == 1:
+            ((name, value),) = filters.items()
+            index = self.indexes.get(name)
+            keys = None if index is None else index.keys_of(value, limit)
+            if not keys and (domain := self.actor.domains.get(name)):
+                domain.check(value)
+            return keys
+        if type(order_by) is str and (last := order_by.removeprefix("-")) != "key":
+            name = ", ".join(names := (*filters, last))
+            declared = self.actor.indexes.get(name)
+            if declared and declared.is_ordered and declared.names == names:
+                start = exact_prefix(declared, filters.values())
+                if start is not None:  # If there are none, the plan checks the values.
+                    return (
+                        self.indexes[name].keys(start, start + END, last != order_by, limit) or None
+                    )
+        return None
+
+    def _planned(self, search: Search) -> list[Any]:
+        """Read an index that has the order, or else sort the smallest set of candidates."""
+        ordered = list[Path]()
+        narrowed = list[Path]()
+        for path in self._paths(search.conditions, search.order):
+            if path.is_exact and path.has_whole(search.order):
+                return self._in_order(path, search, self.scan_max)
+            if path.sorted_fields(search.order):
+                ordered.append(path)
+            if path.is_narrowed:
+                narrowed.append(path)
+        # An index with only a part of the order, or with further fields, must read all ties.
+        ordered.sort(key=lambda path: not path.has_whole(search.order))
+        if exact := next((path for path in ordered if path.is_exact), None):
+            return self._in_order(exact, search, self.scan_max)
+        size, smallest = self._smallest(narrowed)
+        ordered_size, in_order = self._smallest(ordered)
+        if in_order and (smallest is None or size > self.scan_max or ordered_size <= size):
+            return self._in_order(in_order, search, self.scan_max)
+        if in_order and size > FEW and search.limit is not None:
+            # If the matches are dense, the page fills sooner than all of them could be sorted.
+            try:
+                return self._in_order(in_order, search, size)
+            except Exhausted:
+                pass
+        if smallest and size > self.scan_max:
+            raise Exhausted
+        return self._by_sorting(smallest, search)
+
+    def _unplanned(self, search: Search) -> list[Any]:
+        """Up to cluster version 6: the same results, but other lookups reach the limit."""
+        conditions, field = search.conditions, "".join(search.order.fields)
+        declared = self.actor.indexes
+
+        def is_ordered(name: str) -> bool:
+            return name in declared and declared[name].is_ordered
+
+        def is_few(test: Condition) -> bool:
+            return self._path(test.field, [test]).count(FEW + 1) <= FEW
+
+        equal = [test for test in conditions if not test.operator and test.field in declared]
+        best = max(equal, key=lambda test: declared[test.field].is_unique, default=None)
+        if best and not field:
+            return self._in_order(self._path(best.field, conditions), search, self.scan_max)
+        if is_ordered(field) and not (best and is_few(best)):
+            return self._in_order(self._path(field, conditions), search, self.scan_max)
+        narrowing = best or next((test for test in conditions if is_ordered(test.field)), None)
+        return self._by_sorting(narrowing and self._path(narrowing.field, conditions), search)
+
+    def _path(self, name: str, conditions: list[Condition]) -> Path:
+        return path_of(self.actor, self.actor.indexes[name], self.indexes[name], conditions)
+
+    def _paths(self, conditions: list[Condition], order: Order = BY_KEY) -> Iterator[Path]:
+        """Through the indexes that may help, those of several fields first."""
+        named = {*(test.field for test in conditions), *order.fields[:1]}
+        for name, declared in reversed(self.actor.indexes.items()):
+            if declared.names[0] in named:
+                yield self._path(name, conditions)
+
+    def _smallest(self, paths: list[Path]) -> tuple[int, Path | None]:
+        """A size above the limit stands for any larger one."""
+        size, smallest = min(self.scan_max, COUNT_MAX) + 1, None
+        for path in paths:
+            if (count := path.count(size)) < size or smallest is None:
+                size, smallest = count, path
+        return size, smallest
+
+    # Reading
+
+    def _by_sorting(self, path: Path | None, search: Search) -> list[Any]:
+        budget = [self.scan_max]
+        walks = (path.walk(within, budget) for within in path.ranges) if path else [self.all()]
+        # First the conditions, which may exclude values that have no order.
+        matching = [*filter(search.matches, chain.from_iterable(walks))]
+        return search.order.sorted(matching, search.after)[: search.limit]
+
+    def _in_order(self, path: Path, search: Search, examined_max: int) -> list[Any]:
+        """The first actors of each range, merged."""
+        _, order, limit, after = search
+        first, last = path.sorted_fields(order) or (0, 0)
+        is_total = path.has_whole(order)
+        is_backward, budget, found = order.descending[0], [examined_max], list[Any]()
+        for within in path.ranges:
+            if after is not None:
+                cursor = Cursor(after.values[: last - first], after.key)
+                within = path.beyond(within, first, cursor, is_backward, by_key=is_total)
+            actors = path.walk(within, budget, is_backward, limit)
+            if not (path.is_exact and self.is_planned):
+                actors = filter(search.matches, actors)
+            if is_total:
+                found += islice(actors, limit)
+                continue
+            if after is not None:
+                actors = (actor for actor in actors if order.is_after(actor, after))
+            found += _with_ties(actors, limit, _values_of(order.fields[: last - first]))
+        return found if is_total and len(path.ranges) == 1 else order.sorted(found)[:limit]
+
+    def _too_many(self) -> LimitExceeded:
+        return LimitExceeded(
+            f"this lookup would scan more than {self.scan_max:,} actors of {self.actor.name}: declare an "
+            "index() on the field that it filters or sorts by, and page with `limit` and `after`"
+            + (", or declare a compound Index of those fields" if self.is_planned else "")
+        )
+
+
+def _is_sequence(value: Any, length: int) -> bool:
+    return type(value) in (tuple, list) and len(value) == length
+
+
+def _values_of(fields: Sequence[str]) -> Callable[[Any], object]:
+    return lambda actor: [getattr(actor, field) for field in fields]
+
+
+def _with_ties(
+    actors: Iterator[Any], limit: int | None, rank: Callable[[Any], object]
+) -> list[Any]:
+    """The first actors, and all that rank as the last of them does: later fields decide those."""
+    taken = [*islice(actors, limit)]
+    for actor in actors if taken else ():
+        if rank(actor) != rank(taken[-1]):
+            break
+        taken.append(actor)
+    return taken
+
+
+@define
+class CombinedLookup:
+    """The lookups of a base class that the App does not list: those of its subclasses, merged."""
+
+    parts: list[Lookup]
+
+    def all(self) -> list[Any]:
+        """Class by class, in the App's order."""
+        return [actor for part in self.parts for actor in part.all()]
+
+    def find(
+        self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
+    ) -> list[Any]:
+        """See `Actor.find`."""
+        filters = _repeatable(filters)
+        found = [one for part in self.parts for one in part.find(filters, order_by, limit, after)]
+        return self.parts[0].order(order_by).sorted(found)[:limit]
+
+    def count(self, filters: dict[str, Any]) -> int:
+        """See `Actor.count`."""
+        filters = _repeatable(filters)
+        return sum(part.count(filters) for part in self.parts)
+
+
+def _repeatable(filters: dict[str, Any]) -> dict[str, Any]:
+    """`__in` may be given a generator."""
+    return {
+        name: [*cast(Iterator[Any], value)] if isinstance(value, Iterator) else value
+        for name, value in filters.items()
+    }

@@ -1,0 +1,48 @@
+"""Tells a tool about the executions that neither an entry's slots nor its replies describe.
+
+A timer has no slot and no reply, and a command inside a system request is answered in that request's
+terms. A witness only listens: nothing that it does may change the state or the outputs. Replicas use
+this class, which ignores everything; those that take notes are in tools/history.
+"""
+
+from collections.abc import Sequence
+
+from ...context import Output
+from ...machine_state.timers import Timer
+from ...post import EncodedCommand
+from ...protocol.slot_layout import Status
+from ...schema.routes import Route
+
+Position = tuple[int, int]
+
+
+class Witness:
+    """A timer or a result has succeeded unless `failed` follows at the same position."""
+
+    def command(
+        self,
+        position: Position,
+        command: EncodedCommand,
+        cause: object,
+        answer: tuple[int, int, bytes],
+    ) -> None:
+        """A will, or a command inside a system request, has been answered."""
+
+    def timer(self, position: Position, timer: Timer, is_scheduled: bool) -> None:
+        """A timer is about to run."""
+
+    def result(
+        self, position: Position, actor_type: int, key: bytes, message: object, result: object
+    ) -> None:
+        """An actor is about to get the result of an effect, or a returned post."""
+
+    def committing(self, position: Position, outputs: Sequence[Output]) -> None:
+        """A step has succeeded, and these outputs are about to take effect. A step that sets and
+        cancels no timers may not be reported."""
+
+    def migrated(self, position: Position, routes: Sequence[Route]) -> None:
+        """These migrations have run, as one transaction."""
+
+    def failed(self, position: Position, status: Status, reason: object) -> None:
+        """What is at this position did not take effect. Only the first call for it names the
+        cause: an importer's request also passes on the failure of its command."""

@@ -1,0 +1,188 @@
+"""What an upgrade would break although the new build can read the state: methods that clients can no
+longer call, and upcasters that compute with or compare the text of a Decimal.
+
+The results depend on the code of the two builds alone, so all replicas agree on them.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any, NoReturn, cast
+
+from ...app import App
+from ...app_warnings import warn
+from ...codec.records import field_names, is_record
+from ...codec.unions import TAG
+from ...errors import UpcastFailed
+from ...message import message_versions
+from ...schema.compatibility import compare
+from ...schema.field_compatibility import Schema
+from ...schema.schema import split_type
+from ...versions import Versions
+
+DECIMAL = "7531"
+"""Every Decimal in a sample. Multiplying it, or adding two, repeats this text."""
+SCALARS: dict[str, object] = {
+    "None": None,
+    "int": 2,
+    "float": 2.5,
+    "str": "a",
+    "bytes": b"a",
+    "Decimal": DECIMAL,
+    "UUID": "00000000-0000-4000-8000-000000000000",
+    "datetime": datetime(2020, 1, 2, tzinfo=UTC),
+    "date": "2020-01-02",
+    "time": "12:00:00",
+    "timedelta": "PT1S",
+}
+VARIANTS = 8
+"""Samples of each class. They differ in their booleans, enums and unions, to reach more branches."""
+DEPTH_MAX = 6
+
+
+class _Compared(Exception):
+    """An upcaster has asked which of two texts is greater."""
+
+
+class _DecimalText(str):
+    """Stands in for the text of a Decimal, to find out whether an upcaster orders it."""
+
+    def _refuse(self, other: object) -> NoReturn:
+        raise _Compared if isinstance(other, str) else TypeError
+
+    __lt__ = __le__ = __gt__ = __ge__ = _refuse
+
+
+def check_upcasters(old: App, new: App, *, may_refuse: bool) -> None:
+    """Warn of an upcaster that would corrupt its data, or with `may_refuse` raise UpcastFailed."""
+    schema = old.schema()
+    remedy = 'Name the type of that field, as in @upcast(..., types={"euros": Decimal})'
+    for was, now in _versioned(schema, new):
+        if step := _repeating_step(schema, was, now):
+            problem = (
+                f"{step[0]} multiplies or adds the text of a Decimal, so 2 * 10 would become 1010"
+            )
+            if may_refuse:
+                raise UpcastFailed(f"{problem}. {remedy}")
+            warn("W205", problem, remedy, at=step[1])
+        elif step := _comparing_step(schema, was, now):
+            problem = f"{step[0]} compares the text of a Decimal, so 9 would be greater than 10"
+            warn("W205", problem, remedy, at=step[1])
+
+
+def warn_of_broken_methods(old: App, new: App) -> None:
+    """Call it when `new` has become active."""
+    for change in compare(old.schema(), new.schema()):
+        was = (old.commands | old.queries).get(change.id)
+        if change.breaks and change.kind == "message" and was and not was.method.internal:
+            now = (new.commands | new.queries).get(change.id, was)
+            warn(
+                "W206",
+                f"The new build breaks older clients. {change.sentence.removesuffix('.')}",
+                "Otherwise update every client that calls it",
+                at=now.method.function,
+                about=change.sentence,
+            )
+
+
+def _versioned(old: Schema, new: App) -> Iterator[tuple[Schema, Versions]]:
+    """The classes that the new build upcasts, each with its old description."""
+    versions = {
+        "actors": {id: actor.versions for id, actor in new.actor_types.items()},
+        "messages": {id: message_versions(cls) for id, cls in new.messages.items()},
+    }
+    for table, by_id in versions.items():
+        for id, was in old[table].items():
+            if (now := by_id.get(int(id))) and now.oldest <= was["version"] < now.current:
+                yield was, now
+
+
+def _repeating_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, object] | None:
+    for variant in range(VARIANTS):
+        fields = _record(schema, was, variant, 0)
+        with suppress(UpcastFailed):  # It need not cope with a sample.
+            for step in range(was["version"], now.current):
+                fields = now.lift_once(step, fields)
+                if _repeats(fields, 0):
+                    return now.steps[step]
+    return None
+
+
+def _comparing_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, object] | None:
+    for variant in range(VARIANTS):
+        fields = _record(schema, was, variant, 0)
+        for step in range(was["version"], now.current):
+            typed = getattr(now.steps[step][1], "__converts__", ())
+            watched = {n: each if n in typed else _watched(each) for n, each in fields.items()}
+            try:
+                now.lift_once(step, watched)
+                fields = now.lift_once(step, fields)
+            except UpcastFailed as failure:
+                if isinstance(failure.__cause__, _Compared):
+                    return now.steps[step]
+                break
+    return None
+
+
+def _watched(value: Any, depth: int = 0) -> Any:
+    """A copy of a sample, in which the text of each Decimal notices a comparison."""
+    if value.__class__ is dict and depth < 2 * DEPTH_MAX:
+        return {key: _watched(item, depth + 1) for key, item in value.items()}
+    if value.__class__ is list and depth < 2 * DEPTH_MAX:
+        return [_watched(item, depth + 1) for item in value]
+    return _DecimalText(value) if value.__class__ is str and value == DECIMAL else value
+
+
+def _record(schema: Schema, record: Schema, variant: int, depth: int) -> dict[str, Any]:
+    fields = record["fields"]
+    return {field["name"]: _sample(schema, field["type"], variant, depth + 1) for field in fields}
+
+
+def _sample(schema: Schema, type_: Any, variant: int, depth: int) -> object:
+    """A value of this type, as an upcaster gets it."""
+
+    def sample(inner: Any) -> Any:
+        return _sample(schema, inner, variant, depth + 1) if depth < DEPTH_MAX else None
+
+    def choice(options: list[Any]) -> Any:
+        return options[variant % len(options)] if options else None
+
+    kind, inner, _ = split_type(type_)
+    match kind:
+        case "list" | "sequence" | "set" | "frozenset":
+            return [sample(inner), sample(inner)]
+        case "tuple":
+            return [*map(sample, inner)]
+        case "dict":
+            key = sample(inner[0])
+            return {key if type(key) in (str, int, bytes) else "a": sample(inner[1])}
+        case "union":
+            return sample(choice(inner))
+        case "literal":
+            return choice(inner)
+        case "enum":
+            return choice([*schema["enums"][inner].values()])
+        case "class":
+            fields = (
+                _record(schema, schema["classes"][inner], variant, depth)
+                if depth < DEPTH_MAX
+                else {}
+            )
+            return fields | {TAG: inner.partition("~")[0]}
+        case "bool":
+            return choice([True, False])
+        case _:
+            return SCALARS.get(kind)
+
+
+def _repeats(value: object, depth: int) -> bool:
+    """Whether a value shows the repeated text, also after a conversion to a number."""
+    if isinstance(value, dict | list | tuple):
+        parts = cast(Any, value).values() if isinstance(value, dict) else cast(Any, value)
+        return depth < 2 * DEPTH_MAX and any(_repeats(part, depth + 1) for part in parts)
+    if is_record(type(value)):
+        return _repeats([getattr(value, name, None) for name in field_names(type(value))], depth)
+    with suppress(ValueError):  # An integer of thousands of digits.
+        return isinstance(value, str | int | Decimal) and DECIMAL * 2 in str(value)
+    return False

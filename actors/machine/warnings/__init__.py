@@ -1,0 +1,8 @@
+"""Finds code that would not do what its author expects. Nothing here changes the state or a reply.
+
+declaration_warnings.py  declared types that do not mean what they appear to
+hidden_state.py          state outside the fields
+second_references.py     one object in two places
+lost_writes.py           writes by nested queries, and to deleted actors
+strict_mode.py           for tests: state that no snapshot would keep
+"""

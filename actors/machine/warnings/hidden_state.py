@@ -1,0 +1,257 @@
+"""Warns of state outside the fields, which a restart would change and a rollback would miss.
+
+Caches on methods and values made at import are found by reading the app. Class attributes, globals
+and closures are watched instead, since most are constants: `Folded` compares them around each entry,
+and a replica a few times a second. Of a large value, only the size and the ends are compared.
+"""
+
+import dis
+import itertools
+from collections import deque
+from collections.abc import Callable, Iterator
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from random import Random
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple, cast
+
+from ... import _native
+from ...app import App
+from ...app_warnings import UNKNOWN, Place, warn
+from ...codec.records import field_names, is_frozen, is_record
+from ...determinism.import_values import values_made_at_import
+from ...fields.default_values import defaults_of
+from ...lazy_imports import names_in
+from ...plain.mentions import is_library, packages_of, reached_from
+from ...table import Table
+from ...transaction.conversion import has_own_behavior
+
+END_ITEMS, DEPTH_MAX = 8, 3
+KEEP_IN_FIELD = "Keep it in a field of an actor"
+
+
+class Variable(NamedTuple):
+    """Something outside the state that a handler can reach."""
+
+    description: str
+    name: str
+    read: Callable[[], object]
+
+
+class HiddenState:
+    """What the code of one App could keep outside its fields."""
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self._owned: dict[type, bool] = {}
+        routes = (*app.commands.values(), *app.queries.values())
+        roots = [*app.shapes.classes, *(route.method.function for route in routes)]
+        self._packages = {name for name in packages_of(roots) if not name.startswith("leftfold")}
+        reached = reached_from(filter(self._is_own, roots))
+        self._functions = [f for f in reached if isinstance(f, FunctionType) and self._is_own(f)]
+        classes = (base for cls in reached if isinstance(cls, type) for base in cls.__mro__)
+        self._classes = [cls for cls in dict.fromkeys(classes) if self._is_own(cls)]
+        self._findings = [*self._caches(reached), *self._lossy_defaults(), *self._import_values()]
+        self._variables = [*{each.description: each for each in self._find_variables()}.values()]
+        self._prints = self._fingerprints()
+
+    @staticmethod
+    def of(app: App) -> "HiddenState":
+        """That of this App, which is searched once."""
+        known = vars(app.written)
+        return known.get("_hidden") or known.setdefault("_hidden", HiddenState(app))
+
+    def __deepcopy__(self, _memo: object) -> "HiddenState":
+        return self  # Old logs hold the error that a handler got from copying its context.
+
+    def _is_own(self, thing: object) -> bool:
+        return not is_library(thing, self._packages)
+
+    # What the code shows
+
+    def report_definitions(self) -> None:
+        """Warn of what can be seen without running a handler."""
+        for report in self._findings:
+            report()
+
+    def _caches(self, reached: list[object]) -> Iterator[Callable[[], None]]:
+        """The cached functions whose arguments do not show when their result changes."""
+        methods = {
+            id(member.fget if isinstance(member, property) else member)
+            for cls in self._app.shapes.classes
+            if not (is_frozen(cls) and cls.__eq__ is not object.__eq__)
+            for base in cls.__mro__
+            for member in vars(base).values()
+        }
+        for cached in reached:
+            function = getattr(cached, "__wrapped__", None) if _is_cache(cached) else None
+            if isinstance(function, FunctionType) and (
+                id(cached) in methods or _names_actors(function)
+            ):
+                problem = f"{function.__qualname__} is cached, so it misses changes until a restart"
+                yield partial(warn, "W107", problem, "Remove the cache", at=function)
+
+    def _lossy_defaults(self) -> Iterator[Callable[[], None]]:
+        shapes = self._app.shapes
+        for cls in shapes.classes:
+            for name, default in defaults_of(cls).items():
+                if has_own_behavior(default) and not shapes.declares(cls, name, default):
+                    kind, field = type(default).__name__, f"{cls.__qualname__}.{name}"
+                    problem = f"The default of {field} is a {kind}, unlike its type"
+                    remedy = f"Declare a {kind}, or write a default of the declared type"
+                    yield partial(warn, "W102", problem, remedy, at=cls, about=name)
+
+    def _import_values(self) -> Iterator[Callable[[], None]]:
+        kept = [*self._app.shapes.classes, *self._app.messages.values()]
+        modules = {thing.__module__ for thing in kept if self._is_own(thing)}
+        names = {part for thing in kept for part in thing.__qualname__.split(".")[-2:]}
+        for module in sorted(modules):
+            for place, user, call, remedy in values_made_at_import(module, names):
+                problem = f"{user} gets a value from {call} at import, so each restart changes it"
+                yield partial(warn, "W108", problem, f"In a handler, {remedy}", at=place)
+
+    # What is watched
+
+    def _find_variables(self) -> Iterator[Variable]:
+        for cls in self._classes:
+            if not issubclass(cls, Enum):
+                yield Variable(f"the class {cls.__qualname__}", "", partial(_attributes, cls))
+        for function in self._functions:
+            names, where = dict.fromkeys(names_in(function.__code__)), function.__qualname__
+            spaces = [function.__globals__]
+            modules = (function.__globals__.get(name) for name in names)
+            spaces += (vars(each) for each in modules if self._is_own_module(each))
+            for space, name in itertools.product(spaces, names):
+                is_shared = (
+                    space is not function.__globals__
+                )  # It can be assigned without `global`.
+                if (
+                    name in space
+                    and _is_data(space[name])
+                    and (is_shared or self._may_change(space[name]))
+                ):
+                    description = f"the global {space['__name__']}.{name}"
+                    yield Variable(description, name, partial(space.get, name))
+            for name, cell in zip(
+                function.__code__.co_freevars, function.__closure__ or (), strict=True
+            ):
+                if _is_data(_contents(cell)):
+                    yield Variable(
+                        f"{name} in the closure of {where}", name, partial(_contents, cell)
+                    )
+            if "__leftfold__" not in vars(function):  # A handler gets copies of its defaults.
+                if any(map(self._may_change, function.__defaults__ or ())):
+                    read = partial(getattr, function, "__defaults__")
+                    yield Variable(f"a default argument of {where}", function.__name__, read)
+                if function.__name__ in names:
+                    yield Variable(f"the function {where}", "", partial(_attributes, function))
+
+    def _is_own_module(self, value: object) -> bool:
+        return isinstance(value, ModuleType) and self._is_own(value)
+
+    def _may_change(self, value: object) -> bool:
+        return type(self._fingerprint(value, DEPTH_MAX)) is list
+
+    def _fingerprint(self, value: Any, depth: int) -> object:
+        """A list, if the value is mutable. Objects of libraries, such as loggers, are ignored."""
+        cls = cast(type[Any], type(value))
+        if issubclass(cls, Random):
+            return [hash(Random.getstate(value))]
+        if cls is itertools.count or cls is bytearray:
+            return [repr(value)[:100]]
+        if issubclass(cls, dict | Table):
+            items = value.items() if cls is Table else dict[Any, Any].items(value)
+        elif issubclass(cls, list | set | deque | tuple):
+            items = value
+        elif cls.__module__ in ("builtins", "decimal", "datetime", "uuid"):
+            if isinstance(value, Decimal) and value.is_snan():  # Comparing it would raise.
+                return id(value)
+            return value if cls.__eq__ is not object.__eq__ and value == value else id(value)  # noqa: PLR0124
+        elif self._is_own_class(cls):
+            names = field_names(cls) if is_record(cls) else getattr(value, "__dict__", ())
+            value = items = [getattr(value, name, None) for name in names]
+        else:
+            return id(value)
+        ends = [*itertools.islice(items, END_ITEMS)] if depth else []
+        if depth and len(value) > END_ITEMS and not issubclass(cls, set | Table):
+            ends += itertools.islice(reversed(items), END_ITEMS)
+        prints = [self._fingerprint(item, depth - (type(item) is not tuple)) for item in ends]
+        is_constant = issubclass(cls, tuple) and list not in map(type, prints)
+        return (len(value), *prints) if is_constant else [len(value), *prints]
+
+    def _is_own_class(self, cls: type) -> bool:
+        if cls not in self._owned:
+            self._owned[cls] = self._is_own(cls) and not issubclass(cls, Enum | type)
+        return self._owned[cls]
+
+    def _fingerprints(self) -> list[Any]:
+        prints: list[Any] = []
+        for variable in self._variables:
+            value: Any = variable.read()
+            if variable.name:
+                prints.append({variable.name: self._fingerprint(value, DEPTH_MAX)})
+            else:
+                prints.append({n: self._fingerprint(item, DEPTH_MAX) for n, item in value.items()})
+        return prints
+
+    def forget_changes(self) -> None:
+        """No handler has made the changes so far."""
+        self._prints = self._fingerprints()
+
+    def report_changes(self) -> None:
+        """Warn of what has changed since the last call."""
+        former, self._prints = self._prints, self._fingerprints()
+        for variable, old, new in zip(self._variables, former, self._prints, strict=True):
+            for name in () if old == new else sorted({*old, *new}):
+                if old.get(name, old) != new.get(name, new):
+                    what = (
+                        variable.description
+                        if variable.name
+                        else f"{name} of {variable.description}"
+                    )
+                    problem = f"A handler has changed {what}, which a restart resets"
+                    warn("W109", problem, KEEP_IN_FIELD, at=self._line_of(name), about=what)
+
+    def _line_of(self, name: str) -> object:
+        """A line that assigns to this name, or else one that uses it."""
+        uses = [
+            (not each.opname.startswith("STORE"), Place(code.co_filename, each.positions.lineno))
+            for function in self._functions
+            for code in _codes(function.__code__)
+            for each in dis.get_instructions(code)
+            if each.argval == name and each.positions and each.positions.lineno
+        ]
+        return min(uses)[1] if uses else UNKNOWN
+
+
+def _codes(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _codes(constant)
+
+
+def _is_cache(thing: object) -> bool:
+    return not isinstance(thing, type) and hasattr(type(thing), "cache_info")
+
+
+def _names_actors(function: FunctionType) -> bool:
+    values = (function.__globals__.get(name) for name in names_in(function.__code__))
+    return any(isinstance(cls, type) and issubclass(cls, _native.ActorBase) for cls in values)
+
+
+def _is_data(value: object) -> bool:
+    is_code = callable(value) or hasattr(type(value), "__get__")
+    return not is_code and not isinstance(value, ModuleType)
+
+
+def _attributes(owner: object) -> dict[str, object]:
+    return {n: value for n, value in vars(owner).items() if n[:2] != "__" and _is_data(value)}
+
+
+def _contents(cell: Any) -> object:
+    try:
+        return cell.cell_contents
+    except ValueError:  # It has no value yet.
+        return None

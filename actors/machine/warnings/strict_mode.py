@@ -1,0 +1,115 @@
+"""Strict mode, for tests: finds state that a snapshot would not keep, at the command that made it.
+
+After each command every actor that it touched is encoded, decoded and compared, value by value and
+type by type. This finds True in an int field, a tuple in a list field, a value of a subclass, and
+one mutable object in two places. Replies and events are decoded as a client would decode them. The
+cost grows with the size of the actor, so production runs without it.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import is_dataclass
+from typing import Any, cast
+
+from ...app import App
+from ...codec.message_codec import KINDS
+from ...codec.records import field_names, is_record
+from ...codec.set_order import in_order
+from ...errors import StrictViolation
+from ...indexes.indexes import is_nan
+from ...machine_state.state import State
+from ...schema.routes import ActorType, encode_body
+from ...snapshot.round_trip import class_of, parts_of, shared
+from ...table import Table
+
+Touched = tuple[ActorType, bytes]
+
+
+def encoded(actor: ActorType, key: bytes, instance: Any) -> bytes:
+    """The actor's bytes. Raises StrictViolation if it cannot be encoded."""
+    if instance is None:
+        return b""
+    try:
+        return encode_body(instance)
+    except Exception as error:
+        raise StrictViolation(f"{actor.name} {key!r} cannot be encoded: {error}") from error
+
+
+def check_command(
+    app: App, state: State, direct: Touched, sent_to: Iterable[Touched], reply: Any
+) -> None:
+    """Check every actor that a command touched, and its reply."""
+    for actor, key in (direct, *sent_to):
+        check_instance(actor, key, state.actors[actor.id][key])
+    if reply is not None:
+        id, body = app.encode(reply)
+        check_decodes(app, id, body, reply)
+
+
+def check_committed(
+    app: App, state: State, touched: Iterable[Touched], reply_id: int, reply: bytes
+) -> None:
+    """The same after a transaction, which has checked all writes but those that bypass its log."""
+    for actor, key in touched:
+        if key in state.actors[actor.id]:
+            check_instance(actor, key, state.actors[actor.id][key])
+    if reply_id:
+        check_decodes(app, reply_id, reply)
+
+
+def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
+    """Check that an actor survives serialization unchanged."""
+    where = f"{actor.name} {key!r}"
+    body = encoded(actor, key, instance)
+    try:
+        decoded = actor.decode(body)
+    except Exception as error:
+        raise StrictViolation(f"{where} cannot be decoded again: {error}") from error
+    _compare(instance, decoded, where)
+    if aliasing := shared(instance, where, {}):
+        raise StrictViolation(aliasing)
+
+
+def check_decodes(app: App, id: int, body: bytes, original: Any = None) -> None:
+    """Check that a client can decode a reply or an event."""
+    name = app.message_for(id).__qualname__
+    try:
+        decoded = app.decode(id, body)
+    except Exception as error:
+        raise StrictViolation(f"{name} cannot be decoded by its receiver: {error}") from error
+    if original is not None:
+        _compare(original, decoded, name)
+
+
+def _compare(live: Any, decoded: Any, where: str) -> None:
+    if type(live) in KINDS and type(live) is type(decoded) and live == decoded:
+        return  # Most values are like this, and need none of the checks below.
+    cls = class_of(live)
+    if cls is not type(decoded):
+        raise StrictViolation(
+            f"{where} is {cls.__name__} {live!r} and comes back as "
+            f"{type(decoded).__name__} {decoded!r}"
+        )
+    if is_record(cls) or issubclass(cls, dict | Table | list | tuple | set | frozenset | deque):
+        parts, decoded_parts = _all_parts(live), _all_parts(decoded)
+        paths, decoded_paths = ([path for path, _ in side] for side in (parts, decoded_parts))
+        if paths != decoded_paths:
+            raise StrictViolation(f"{where} has {paths} and comes back with {decoded_paths}")
+        for (path, part), (_, decoded_part) in zip(parts, decoded_parts, strict=True):
+            _compare(part, decoded_part, where + path)
+    elif not (is_nan(live) or live == decoded):
+        raise StrictViolation(f"{where} is {live!r} and comes back as {decoded!r}")
+
+
+def _all_parts(value: Any) -> list[tuple[str, Any]]:
+    """`parts_of`, with the members of a set, and with a dataclass's attributes that are not fields,
+    which a snapshot drops."""
+    if isinstance(value, set | frozenset):
+        members = in_order(list(cast(set[Any], value)))
+        return [(f": member {number}", member) for number, member in enumerate(members)]
+    parts, cls = list(parts_of(value)), class_of(value)
+    if is_dataclass(cls):
+        attributes: dict[str, Any] = getattr(value, "__dict__", {})
+        fields = field_names(cls)
+        parts += [(f".{name}", item) for name, item in attributes.items() if name not in fields]
+    return parts

@@ -1,0 +1,31 @@
+"""The rules of the entry that is being applied, for code that cannot be given them as an argument.
+
+Factories of defaults, msgspec's hooks and intercepted built-in functions are called by code that
+knows nothing of a machine. One thread runs all handlers of a process, so they read `RUNNING_ENTRY`.
+A machine sets it before each entry, which lets several machines take turns in one process.
+"""
+
+from attrs import define
+
+from .rules import NEWEST, Rules
+
+
+@define
+class EntryRules:
+    """The defaults are those of a client, which has no machine."""
+
+    rules: Rules = Rules(NEWEST)  # noqa: RUF009 (it is frozen)
+    sorts_sets: bool = False
+    """Whether sets are encoded in sorted order, which only an app that declares one needs."""
+    encodes_deques: bool = True
+    """Under older rules, a deque where none is declared fails its command."""
+    encodes_object_keys: bool = True
+
+    def become(self, other: "EntryRules") -> None:
+        """Take all of another's values."""
+        self.rules, self.sorts_sets = other.rules, other.sorts_sets
+        self.encodes_deques = other.encodes_deques
+        self.encodes_object_keys = other.encodes_object_keys
+
+
+RUNNING_ENTRY = EntryRules()

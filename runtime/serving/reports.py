@@ -1,0 +1,29 @@
+"""Paces a server's reports of who is connected, so that their wills do not run too early."""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from ...actors.limits import SECOND_NS
+
+REPORTS_PER_GRACE = 3
+REPORTS_IN_FLIGHT_MAX = 8 * REPORTS_PER_GRACE
+
+
+def reported_grace_ns(grace_s: float) -> int:
+    """The grace period from a report, which may precede the disconnect by a whole interval."""
+    return round(grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
+
+
+async def keep_reporting(report: Callable[[], Coroutine[Any, Any, None]], grace_s: float) -> None:
+    """Call `report` at intervals until cancelled, without waiting for the previous reply.
+
+    Log time passes while a slow disk or handler delays that reply, so waiting would make everyone
+    who is connected leave.
+    """
+    room = asyncio.Semaphore(REPORTS_IN_FLIGHT_MAX)
+    async with asyncio.TaskGroup() as reports:
+        while True:
+            await asyncio.sleep(grace_s / REPORTS_PER_GRACE)
+            await room.acquire()
+            reports.create_task(report()).add_done_callback(lambda _: room.release())

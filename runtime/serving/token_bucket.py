@@ -1,0 +1,31 @@
+"""Limits a rate, and allows for bursts. No I/O."""
+
+from attrs import define, field
+
+
+@define(eq=False)
+class Bucket:
+    """A token bucket that starts full."""
+
+    size: float
+    per_s: float
+    _used: float = field(default=0.0, init=False)
+    _updated_s: float = field(default=0.0, init=False)
+
+    def take(self, now_s: float) -> bool:
+        """Take one token, if there is one."""
+        if self.borrow(1, now_s) == 0:
+            return True
+        self._used -= 1
+        return False
+
+    def is_empty(self, now_s: float) -> bool:
+        """Whether `take` would fail."""
+        self.borrow(0, now_s)
+        return self._used + 1 > self.size
+
+    def borrow(self, count: float, now_s: float) -> float:
+        """Take tokens even if there are too few. Returns the seconds until the debt is paid."""
+        self._used = max(0.0, self._used - (now_s - self._updated_s) * self.per_s) + count
+        self._updated_s = now_s
+        return max(0.0, self._used - self.size) / self.per_s

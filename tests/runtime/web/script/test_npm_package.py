@@ -1,0 +1,172 @@
+"""The npm package, as a React app uses it: packed, installed, type-checked, built by Vite and run."""
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from browsers.chromium import browser
+from documentation.browsers_guide import examples, lamps, save_files
+from paths import APPS
+from processes.replica import replica
+from processes.web_server import web_server
+
+from leftfold.runtime.web.script.npm_package import write_package
+from leftfold.tools.cli import call
+
+PACKAGES = (
+    *("vite@6.4.6", "typescript@5.9.3", "react@19.3.1", "react-dom@19.3.1"),
+    *("@types/react@19.3.4", "@types/react-dom@19.3.0"),
+)
+MAIN = """
+import { StrictMode, useState } from "react";
+import { createRoot } from "react-dom/client";
+import { connect } from "leftfold";
+import { useEvents, useLive, useStatus } from "leftfold/react";
+
+const app = connect({ token: async () => "ann" });
+
+function Chat() {
+  const [room, setRoom] = useState("hall");
+  const [texts, setTexts] = useState<string[]>([]);
+  const { state, caller } = useStatus(app);
+  const { data } = useLive(app.Room(room), "CountOf");
+  const { error } = useLive(data && app.Room(room), "Sum", { numbers: [] });
+  useEvents(app.Room, "Said", ({ text }, _, key) => setTexts(before => [...before, `${key}:${text}`]), { last: 9 });
+  const said: number | string = data === undefined ? "loading" : data?.said ?? "empty";
+  return <>
+    <p id="shown">{[state, caller, room, said, texts.join(), error?.name].join("|")}</p>
+    <button id="say" onClick={() => app.Room(room).ask("Say", { text: "hi" })} />
+    <button id="move" onClick={() => setRoom("attic")} />
+  </>;
+}
+
+createRoot(document.querySelector("main")!).render(<StrictMode><Chat /></StrictMode>);
+"""
+MISTAKES = """
+import { connect } from "leftfold";
+import { useEvents, useLive, usePresence } from "leftfold/react";
+
+const room = connect().Room("hall");
+// @ts-expect-error
+useLive(room, "CountOff");
+// @ts-expect-error
+useLive(room, "Sum");
+// @ts-expect-error
+useLive(room, "CountOf").data?.heard;
+// @ts-expect-error
+useEvents(room, "Said", ({ words }) => words);
+usePresence(room, "Say", "Leave", { enterFields: { text: "hi" } });
+// @ts-expect-error
+usePresence(room, "Say", "Leave", { enterFields: { words: "hi" } });
+// @ts-expect-error
+room.presence("Say", "CountOf");
+"""
+GUIDE_MAIN = """
+import { createRoot } from "react-dom/client";
+import { Lot } from "./lot.jsx";
+
+window.bid = cents => fetch("/ask/Lot/lamp/bid", { method: "POST", body: JSON.stringify({ cents }) });
+createRoot(document.querySelector("main")).render(<Lot id="lamp" />);
+"""
+OPTIONS = {
+    "strict": True,
+    "noEmit": True,
+    "jsx": "react-jsx",
+    "target": "es2022",
+    "moduleResolution": "bundler",
+    "module": "esnext",
+}
+
+
+def run(directory: Path, *command: str) -> "subprocess.CompletedProcess[str]":
+    return subprocess.run(
+        command, cwd=directory, capture_output=True, text=True, timeout=200, check=False
+    )
+
+
+def succeed(directory: Path, *command: str) -> None:
+    done = run(directory, *command)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A directory in which the package, React and Vite are installed."""
+    directory = tmp_path_factory.mktemp("react")
+    if not shutil.which("npm") or run(directory, "node", "--version").stdout < "v18":
+        pytest.skip("needs npm, and Node.js 18")
+    (directory / "package.json").write_text('{"type": "module"}')
+    write_package(archive := directory / "leftfold.tgz")
+    npm_flags = (
+        "--no-audit",
+        "--no-fund",
+        "--ignore-scripts",
+        "--prefer-offline",
+        "--fetch-retries=0",
+        "--fetch-timeout=30000",
+    )
+    if (installed := run(directory, "npm", "install", *npm_flags, *PACKAGES)).returncode:
+        pytest.skip(f"needs the npm registry: {installed.stderr[-200:]}")
+    succeed(directory, "npm", "install", *npm_flags, str(archive))
+    return directory
+
+
+@pytest.mark.campaign
+def test_a_react_app_is_checked_built_and_run(
+    project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (project / "main.tsx").write_text(MAIN)
+    (project / "mistakes.ts").write_text(MISTAKES)
+    (project / "index.html").write_text(
+        '<main></main><script type="module" src="/main.tsx"></script>'
+    )
+    monkeypatch.chdir(APPS)
+    assert call(["types", "whispers:app", "--output", str(project / "app.d.ts")]) == 0
+    for files, paths in (
+        (["main.tsx", "mistakes.ts"], {"leftfold": ["./app.d.ts"]}),
+        (["main.tsx"], {}),
+    ):
+        config = {"compilerOptions": OPTIONS | {"paths": paths}, "files": files}
+        (project / "tsconfig.json").write_text(json.dumps(config))
+        succeed(project, "node_modules/.bin/tsc")
+    monkeypatch.setenv("NODE_ENV", "development")  # Only then does StrictMode run effects twice.
+    succeed(project, "node_modules/.bin/vite", "build")
+
+    options = ("--static", str(project / "dist"), "--caller", "whispers:who")
+    with (
+        replica(tmp_path / "data", "whispers:app") as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", *options, app="whispers:app") as server,
+        browser() as chromium,
+    ):
+        page = chromium.open(server.url)
+        page.wait("shown.textContent === 'live|ann|hall|empty||'")
+        page.run("say.click()")
+        page.wait("shown.textContent === 'live|ann|hall|1|hall:hi|Rejected'")
+        page.run("move.click()")
+        page.wait("shown.textContent === 'live|ann|attic|empty|hall:hi|'")
+
+        assert page.errors == []
+
+
+@pytest.mark.campaign
+def test_the_component_of_the_guide_shows_the_price(project: Path, tmp_path: Path) -> None:
+    save_files(tmp_path)
+    (component,) = examples("jsx")
+    (root := project / "guide").mkdir()
+    (root / "lot.jsx").write_text(component)
+    (root / "main.jsx").write_text(GUIDE_MAIN)
+    (root / "index.html").write_text('<main></main><script type="module" src="/main.jsx"></script>')
+    (root / "vite.config.js").write_text('export default { esbuild: { jsx: "automatic" } };')
+    succeed(project, "node_modules/.bin/vite", "build", "guide")
+
+    with lamps(tmp_path, "--static", str(root / "dist")) as server, browser() as chromium:
+        page = chromium.open(server.url)
+        page.wait("document.body.innerText.trim() === '0 (live)'")
+        page.run("bid(300)")
+        page.wait("document.body.innerText.trim() === '300 (live)'")
+        page.run("bid(400)")  # The subscription is certain to precede this bid.
+        page.wait("document.title === 'a guest leads'")
+
+        assert page.errors == []
