@@ -19,7 +19,7 @@ from attrs import frozen
 
 FIRST = 1
 """The cluster version of the first release."""
-NEWEST = 7
+NEWEST = 8
 """This release knows the versions from FIRST to NEWEST."""
 
 
