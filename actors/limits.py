@@ -29,6 +29,9 @@ HOLD_BYTES, HOLD_AGE_NS = 256 << 20, 7 * 86_400 * SECOND_NS
 """The default limits of a hold."""
 HOLD_BYTES_MAX = 4 << 30
 
+ANSWER_BYTES_MAX = 8 << 20
+"""The answer to a query. It is not in the log, so changing this needs no rule."""
+
 
 @frozen(kw_only=True)
 class Limits:

@@ -544,7 +544,8 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
         Py_XDECREF(new_error);
     } else if (encoded.length > self->reply_bytes_max) {
         new_answer = make_answer_from(self, execution,
-                                      PyObject_CallMethod(self->executor, "refuse_answer", "n", (Py_ssize_t)encoded.length));
+                                      PyObject_CallMethod(self->executor, "checked_answer", "HHy#", query->tag, encoded.id,
+                                                          encoded.text, (Py_ssize_t)encoded.length));
     } else {
         new_answer = make_answer(self, execution, STATUS_OK, encoded.id, encoded.text, encoded.length);
     }

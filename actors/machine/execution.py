@@ -28,7 +28,7 @@ from ..codec.message_codec import codec_for
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
 from ..errors import Rejected, StrictViolation
-from ..limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
+from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Timer
@@ -416,9 +416,14 @@ class Executor(ABC):
             text += f" (at {file_name(file)}:{line})"
         return self._text(Status.FAILED, text)
 
-    def refuse_answer(self, length: int) -> Answer:
-        """The replacement for an answer that is too large."""
-        return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes" % length
+    def checked_answer(self, id: int, reply_id: int, body: bytes) -> Answer:
+        """The answer to a query, unless it is too large. execution.c skips this for small ones."""
+        if len(body) <= ANSWER_BYTES_MAX:
+            return OK, reply_id, body
+        size = b"the answer has %d bytes" % len(body)
+        name = self._queries[id].route.method.name
+        remedy = f", and {ANSWER_BYTES_MAX} are allowed: let {name} return one page at a time"
+        return Status.REPLY_TOO_LARGE, 0, size + remedy.encode()
 
     # What depends on the cluster version
 

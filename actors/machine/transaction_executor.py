@@ -335,9 +335,7 @@ class TransactionExecutor(Executor):
             reply_id, body = self._read(run, target.route.method.name)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self.end_query(error, target.route.message_id)
-        if len(body) > self._limits.reply_bytes_max:
-            return self.refuse_answer(len(body))
-        return OK, reply_id, body
+        return self.checked_answer(target.route.message_id, reply_id, body)
 
     def read(self, function: Callable[[], T]) -> T:
         limit, self.context._scan_max = self.context._scan_max, sys.maxsize  # No client waits.

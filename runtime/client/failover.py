@@ -22,7 +22,7 @@ from attrs import frozen
 
 from ..protocol import client_frames as frames
 from .reconnect import Addresses
-from .session import DRAINING, MEMORY_FULL, NOT_LEADER, why
+from .session import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, why
 
 RETRIES_MAX = 3
 """How often a replica that is not ready is retried before the client tries another one."""
@@ -78,7 +78,7 @@ def on_rejection(
     """
     if frame.reason == NOT_LEADER and (has_alternatives or frame.hint):
         return Redirect(why(frame), frame.hint)
-    if frame.reason == MEMORY_FULL:
+    if frame.reason in (MEMORY_FULL, ANSWERS_UNREAD):
         return Retry()
     if has_alternatives and (frame.reason == DRAINING or retries >= RETRIES_MAX):
         return TryNext(why(frame))

@@ -29,6 +29,7 @@ clients own the sockets, the clock, the backoff and the choice of a replica.
 """
 
 import secrets
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
@@ -53,7 +54,7 @@ from .request import Request, Settle
 from .session_resume import PROBE, Resumption
 from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
 
-NOT_LEADER, NOT_READY, DISK_FULL, DRAINING, MEMORY_FULL = 1, 2, 3, 4, 5
+NOT_LEADER, NOT_READY, DISK_FULL, DRAINING, MEMORY_FULL, ANSWERS_UNREAD = 1, 2, 3, 4, 5, 7
 """Reasons of REFUSED. They repeat runtime/protocol/slots.h, which is compiled only for Linux."""
 
 REFUSAL_REASONS = {
@@ -62,6 +63,7 @@ REFUSAL_REASONS = {
     DISK_FULL: "the replica's disk is full",
     DRAINING: "the replica is stopping",
     MEMORY_FULL: "the replica's memory is full",
+    ANSWERS_UNREAD: "earlier large answers have not been read yet",
 }
 
 
@@ -111,6 +113,9 @@ class Session(SessionCore):
         """Whether memory, rather than the disk, was the last thing to be full."""
         self._replaced: dict[int, Request] = {}
         """The commands for which an empty one stands in, by number."""
+        self._postponed = deque[int]()
+        """The queries whose large answers found no room. They are sent again one at a time."""
+        self._resent_query = 0
         self._keys = KeyChecks()
         self._out: list[bytes] = []
         self.subscriptions = Subscriptions(self.id, self._out)
@@ -267,6 +272,8 @@ class Session(SessionCore):
         self.refusal = None
         self._out.clear()
         self._keys = KeyChecks()
+        self._postponed.clear()
+        self._resent_query = 0
         self._returned.clear()
         self._early.intersection_update([n for n in self._early if n > self.answered])
         self._in_flight = 0
@@ -284,6 +291,9 @@ class Session(SessionCore):
             self.admit()
         if self.refusal is not None or not self.connected_now:
             return b""
+        while self._postponed and self._resent_query not in self._queries:
+            self._resent_query = self._postponed.popleft()
+            self._unsent_queries.append(self._resent_query)
         out, keys = self._out, self._keys
         if self._open_confirmed and not (self.opened and self.subscriptions.starting):
             # While refused requests wait to be sent again, a new one would only be out of order.
@@ -567,6 +577,10 @@ class Session(SessionCore):
 
     def _take_refused(self, frame: frames.Refused) -> None:
         kind = frame.refused_type
+        if frame.reason == ANSWERS_UNREAD:
+            is_again = frame.request == self._resent_query
+            (self._unsent_queries if is_again else self._postponed).append(frame.request)
+            return
         if kind == SlotType.COMMAND and frame.request == PROBE and not self._probed:
             self._request_open()
         elif kind == SlotType.COMMAND:

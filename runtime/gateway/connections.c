@@ -176,6 +176,7 @@ void connection_release(struct gateway *gateway, struct connection *connection)
 {
     connection_consume_output(gateway, connection,
                               connection->output_end - connection->output_start);
+    connection_drop_parts(gateway, connection);
     free(connection->leftover);
     free(connection->output);
     if (connection->protocol->release)

@@ -191,10 +191,13 @@ struct connection {
     uint8_t forget, shut;
     uint8_t token;                       /* 1 + the index of the token that it presented, or 0 */
     uint8_t reads_details;               /* it gets the class and the fields of a rejection */
+    uint8_t reads_parts;                 /* it gets large answers */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
     uint8_t *output;
     uint32_t output_start, output_end, output_capacity;
+    uint32_t parts_bytes;
+    struct queued_frame *first_part, *last_part;  /* of large answers; not yet in `output` */
     uint64_t since_ns;                   /* when it was accepted; while CLOSING, when that began */
     uint64_t received_ns;
     uint64_t event_serial;               /* the last event that was sent on it */
@@ -223,6 +226,8 @@ struct gateway {
     uint64_t now_ns;
     uint64_t retained_bytes;  /* retained events for one subscriber, still to come */
     uint32_t retained_number, retained_generation;
+    struct connection *parts_receiver;  /* of the large answer that is arriving; NULL: it is dropped */
+    uint32_t parts_generation;
     int epoll;
 };
 
@@ -266,4 +271,12 @@ int connection_has_unread(struct gateway *gateway, struct connection *connection
 void connection_consume_output(struct gateway *gateway, struct connection *connection,
                                uint64_t bytes);
 void connection_release(struct gateway *gateway, struct connection *connection);
+
+/* answer_parts.c */
+
+/* Returns 0, or -1: the slot is malformed. */
+int gateway_deliver_part(struct gateway *gateway, const uint8_t *slot);
+/* Move queued parts to the output, as far as that stays short. */
+void connection_send_parts(struct gateway *gateway, struct connection *connection);
+void connection_drop_parts(struct gateway *gateway, struct connection *connection);
 #endif

@@ -115,6 +115,10 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
                 return -1;
             route_answer(gateway, slot);
             break;
+        case WIRE_ANSWER_PART:
+            if (gateway_deliver_part(gateway, slot) != 0)
+                return -1;
+            break;
         case WIRE_REFUSED:
         case WIRE_EVENTS_LOST:
             if (wire_length(slot) < WIRE_REFUSED_BYTES)

@@ -27,6 +27,7 @@ static void pong(struct gateway *gateway, struct connection *connection, const u
 {
     uint8_t answer[WIRE_PING_BYTES];
     connection->reads_details |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_DETAILS) != 0;
+    connection->reads_parts |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PARTS) != 0;
     memcpy(answer, frame, sizeof answer);
     wire_header(answer, sizeof answer, WIRE_PONG, wire_u16(frame + WIRE_TAG_AT));
     connection_send(gateway, connection, answer, sizeof answer);
@@ -154,4 +155,5 @@ static uint32_t write_error(uint8_t *at, int error, const char *reason)
 
 const struct client_protocol frame_protocol = {.take = take,
                                                .deliver = deliver,
-                                               .write_error = write_error};
+                                               .write_error = write_error,
+                                               .output_sent = connection_send_parts};

@@ -56,6 +56,7 @@ void gateway_free(struct gateway *gateway)
         if (connection->state == CONNECTION_FREE)
             continue;
         close_socket(connection);
+        connection_drop_parts(gateway, connection);
         free(connection->leftover);
         free(connection->output);
         if (connection->protocol->release)

@@ -38,6 +38,7 @@ from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
 from ..builds.import_effects import in_child
 from ..errors import BuildUnavailable, OperatorError
 from ..protocol import slots
+from ..protocol.answer_parts import PART_BYTES
 from ..protocol.build_names import Build
 from ..protocol.build_slots import ActiveBuild, pack_active_build, pack_offered_build
 from ..protocol.digests import (
@@ -449,7 +450,8 @@ class Logic:
             if kind != slots.QUERY:
                 yield kind, tag, slot
             elif not self.verdict.is_wrong:  # Otherwise the client retries after our restart.
-                answers, done = self.query_guard.answer(self.machine, run)
+                part_bytes = min(PART_BYTES, self.egress.capacity // 4)
+                answers, done = self.query_guard.answer(self.machine, run, part_bytes)
                 self._write(self.egress, answers)
             run = run[done:]
 

@@ -13,9 +13,14 @@ from types import FrameType
 from attrs import define
 
 from ...actors.machine.machine import Machine
+from ...actors.message import message_version
+from ...actors.protocol.slot_layout import COMMAND
+from ...actors.system_messages.system_requests import SYSTEM
+from ...actors.system_messages.web_requests import TrackQuery
 from ...shm import monotonic_ns
 from ..builds.code_hash import OWN, SHIPPED
 from ..protocol import slots
+from ..protocol.answer_parts import PART_BYTES, split
 from ..replica.running_command import (
     IDLE,
     OVERDUE,
@@ -51,9 +56,11 @@ class QueryGuard:
         """Handle the supervisor's signal."""
         signal.signal(signal.SIGUSR2, self._interrupt)
 
-    def answer(self, machine: Machine, run: memoryview) -> tuple[bytes, int]:
-        """Answer a batch of the queries at the start of a run. Returns the ANSWER slots, and how many
-        bytes of the run were consumed. C answers the common case (query_loop.c)."""
+    def answer(
+        self, machine: Machine, run: memoryview, part_bytes: int = PART_BYTES
+    ) -> tuple[bytes, int]:
+        """Answer a batch of the queries at the start of a run. Returns the ANSWER slots or their parts,
+        and how many bytes of the run were consumed. C answers the common case (query_loop.c)."""
         running, due_ns = self.running, monotonic_ns() + ANSWERS_NS
         watch = running.words[RUNNING : RUNNING + 1], QUERYING, running.query
         answers, at = b"", 0
@@ -74,6 +81,8 @@ class QueryGuard:
                 raise error
             elif not done:
                 batch, done = self.answer_one(machine, run[at : at + length]), slots.padded(length)
+            if len(batch) > part_bytes and _is_for_the_app(run[at:]):
+                batch = split(batch, part_bytes)
             answers, at = answers + batch, at + done
             if len(answers) >= ANSWERS_BYTES or monotonic_ns() >= due_ns:
                 break
@@ -106,3 +115,9 @@ class QueryGuard:
         module = str(frame.f_globals.get("__name__"))
         if module.partition(".")[0] != OWN or module.startswith(_SHIPPED):
             raise QueryInterrupted
+
+
+def _is_for_the_app(query: memoryview) -> bool:
+    """The machine's own answers stay whole, since older clients read all of them."""
+    _, _, id, *_, version = COMMAND.unpack_from(query)
+    return id != SYSTEM or version == message_version(TrackQuery)

@@ -30,11 +30,14 @@ from ...actors.protocol.slot_layout import (
     parse_event,
 )
 from ..errors import LeftfoldError
+from .answer_parts import Joiner
 
 PROTOCOL_VERSION = 1
 MAGIC = b"leftfold"
 READS_DETAILS = 0x8000
 """The client can read the details of a rejection (actors/protocol/rejection.py)."""
+READS_PARTS = 0x4000
+"""The client can join the parts of a large answer (answer_parts.py)."""
 ANY_CLUSTER = bytes(16)
 FRAME_BYTES_MAX = 16 * 1024 * 1024
 """The longest frame that a client accepts. The gateway's own limit is in its WELCOME."""
@@ -187,7 +190,8 @@ class Lost:
 class Refused:
     """The replica did not add the request to the log.
 
-    `reason` is 1 not leader, 2 not ready, 3 disk full, 4 draining, 5 memory full.
+    `reason` is 1 not leader, 2 not ready, 3 disk full, 4 draining, 5 memory full, 7 the client
+    has yet to read earlier large answers.
     """
 
     reason: int
@@ -227,6 +231,7 @@ class Decoder:
 
     frame_bytes_max: int = FRAME_BYTES_MAX
     _buffer: bytearray = field(factory=bytearray, init=False)
+    _joiner: Joiner = field(factory=lambda: Joiner(FRAME_BYTES_MAX), init=False)
 
     def receive(self, data: bytes) -> list[Frame]:
         """Add bytes from the socket and return the frames that are now complete.
@@ -247,10 +252,14 @@ class Decoder:
             if end - at < length:
                 break
             try:
-                frame = decode(bytes(buffer[at : at + length]))
+                whole = bytes(buffer[at : at + length])
+                if kind == SlotType.ANSWER_PART:
+                    whole = self._joiner.add(whole)
+                frame = None if whole is None else decode(whole)
             except (ValueError, ArithmeticError) as error:
                 raise ProtocolError(f"a frame of type {kind} that cannot be decoded") from error
-            yield frame
+            if frame is not None:
+                yield frame
             at = take(buffer, at + length)
         del buffer[:at]
 
@@ -321,7 +330,8 @@ def hello(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
 def greeting(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
     """HELLO, and then the features that this client supports. They are in the tag of a PING, which
     older gateways ignore."""
-    return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, READS_DETAILS, 0)
+    features = READS_DETAILS | READS_PARTS
+    return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, features, 0)
 
 
 def open_session(session: bytes, caller: bytes = b"") -> bytes:

@@ -4,7 +4,7 @@
  * runtime/ defines them only here: C includes this file, and slots.py reads it through `_native`.
  * The structs of slots.py, client_frames.py and raft_messages.py describe the fields after the
  * header, and check their sizes against these. actors/protocol/slot_layout.py describes the types from 1 to
- * 24, which clients and actors use too.
+ * 25, which clients and actors use too.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -30,6 +30,7 @@ enum wire_type {
     WIRE_REFUSED = 22,
     WIRE_ERROR = 23,
     WIRE_PONG = 24,
+    WIRE_ANSWER_PART = 25,
     /* between the processes of a replica */
     WIRE_ENTRY = 32,
     WIRE_HARD_STATE = 33,
@@ -84,7 +85,9 @@ enum refusal_reason {
     REFUSED_MEMORY_FULL = 5,
     /* The request is in the log of a leader that has stepped down, so it may yet be applied. Only the gateway sees
      * this: a client with a session gets REFUSED_NOT_LEADER, and resends. */
-    REFUSED_DEPOSED = 6
+    REFUSED_DEPOSED = 6,
+    /* The gateway has dropped a large answer, because the client has yet to read earlier ones. */
+    REFUSED_ANSWERS_UNREAD = 7
 };
 
 /* The kinds of log entries; EntryKind in actors/protocol/slot_layout.py says what each does to the state. */
@@ -158,9 +161,12 @@ enum {
     WIRE_VERSION_AT = 38,
     WIRE_STATUS_AT = 44,       /* in a REPLY or an ANSWER */
     WIRE_STATUS_REJECTED = 1,
+    WIRE_STATUS_REPLY_TOO_LARGE = 12,
     WIRE_STATUS_FORBIDDEN = 15,
     WIRE_DETAILS_FOLLOW = 0xff,  /* in a rejection, after the reason (actors/protocol/rejection.py) */
     WIRE_READS_DETAILS = 0x8000, /* in the tag of a PING: the client wants them */
+    WIRE_READS_PARTS = 0x4000,   /* likewise: it can join the parts of a large answer */
+    WIRE_FIRST_PART = 1,         /* in the tag of an ANSWER_PART */
     WIRE_SUBSCRIBE_KEY_LENGTH_AT = 50,
     WIRE_SUBSCRIBE_FLAGS_AT = 52,
     WIRE_SUBSCRIBE_FROM_NOW = 1,

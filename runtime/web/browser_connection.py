@@ -23,7 +23,7 @@ from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...actors.system_messages.web_requests import SetWill
 from .._native import lib
 from ..client import tracing
-from ..client.session import MEMORY_FULL
+from ..client.session import ANSWERS_UNREAD, MEMORY_FULL
 from ..protocol import client_frames as frames
 from .actor_quota import Sent
 from .browser_protocol import (
@@ -59,6 +59,7 @@ from .live_queries import WRAPPER_BYTES, Request
 from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
 from .page_spans import PageSpans
 from .presence import owner_of, page_owners
+from .quotas import BYTES_PER_REQUEST
 from .websocket import WebSocket
 
 if TYPE_CHECKING:
@@ -299,6 +300,10 @@ class BrowserConnection:
     async def _take_frames(self, requests: list[Frame]) -> None:
         server = self.server
         denied: set[Sent] = set()
+        if wait_s := self.charge_answer(
+            0
+        ):  # Large answers may have arrived since the last request.
+            await asyncio.sleep(wait_s)
         if self._spans is not None:
             for frame in requests:
                 self._spans.begin(server.exposure, frame.kind, frame.message_id, frame.number)
@@ -497,6 +502,20 @@ class BrowserConnection:
                     SlotType.REPLY, number, (index, ordinal), status, 0, 0, reason.encode()
                 )
         self.send_frame(frame)
+
+    def send_query_answer(self, frame: bytes) -> None:
+        """Send the answer to a query. If it is large, and the browser has yet to read earlier output,
+        the page is told to ask again."""
+        if len(frame) >= BYTES_PER_REQUEST:
+            self.charge_answer(len(frame))
+            if not self._has_room:
+                size, tag = frames.REFUSED.size, SlotType.QUERY << 8 | ANSWERS_UNREAD
+                frame = HEADER.pack(size, SlotType.REFUSED, tag) + frame[HEADER.size : size]
+        self.send_frame(frame)
+
+    def charge_answer(self, size: int) -> float:
+        """Count a large answer against the caller's rate. Returns the seconds until it is paid for."""
+        return self._quota.charge_answer(size, asyncio.get_running_loop().time())
 
     def send_answer(self, number: int, frame: bytes) -> None:
         """Send the answer of a live query with the next flush, unless a newer one comes first."""

@@ -20,6 +20,7 @@ from ..client.reconnect import Address, Addresses
 from ..client.session import why
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
+from ..protocol.answer_parts import Joiner
 
 OUTPUT_BYTES_MAX = 1024 * 1024
 """Once this much is queued for the leader, the server stops reading from browsers."""
@@ -52,6 +53,7 @@ class _Connection(asyncio.Protocol):
         self.link = link
         self.transport: asyncio.Transport | None = None
         self.partial = b""
+        self.joiner = Joiner(frames.FRAME_BYTES_MAX)
         self.departure: failover.Departure | None = None
         """Why the connection ends; the first cause takes precedence."""
         self.retries = 0
@@ -81,10 +83,13 @@ class _Connection(asyncio.Protocol):
                 return
             if len(data) - at < length:
                 break
-            batch.append((kind, data[at : at + length]))
-            at += length
+            frame, at = data[at : at + length], at + length
+            if kind != SlotType.ANSWER_PART:
+                batch.append((kind, frame))
+            elif answer := self.joiner.add(frame):
+                batch.append((SlotType.ANSWER, answer))
         self.partial = data[at:]
-        if batch:
+        if at:
             self.link.received(self, batch)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -199,7 +199,11 @@ class HttpApi:
         message = message_of_parameters(route.message, request.query.items())
         command, caller = self._encoded(route, key, message), client.login.caller.encode()
         arguments = command.message_id, command.version, key, command.body
-        return _outcome(await self._server.calls.query(*arguments, caller))
+        answer = await self._server.calls.query(*arguments, caller)
+        if client.account:
+            quota = self._server.quotas.of(client.account)
+            quota.charge_answer(len(answer.body), asyncio.get_running_loop().time())
+        return _outcome(answer)
 
     async def _ask(
         self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str

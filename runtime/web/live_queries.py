@@ -6,9 +6,11 @@ last. The cluster reports what each run has read, and which actors have changed 
 every query depends on everything.
 
 All answers arrive on one connection, in the order of their indexes. So a query that is answered after
-a report of changes has seen them, and one that was answered before is compared with them.
+a report of changes has seen them, and one that was answered before is compared with them. Only a large
+answer can be overtaken by reports, and it is compared with those when it arrives.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
@@ -21,10 +23,19 @@ from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...actors.system_messages.web_requests import Changes, Outcome, TrackQuery
 from ..protocol import client_frames as frames
 from ..serving.token_bucket import Bucket
+from .browser_protocol import TOO_MANY_REQUESTS
 from .cluster_calls import RETRY_S, system_reply
+from .quotas import BYTES_PER_REQUEST
 
 INTERVAL_S = 0.05
 """The minimum time between two runs of one query."""
+BYTES_PER_S_MAX = 4 << 20
+"""A query with a large answer is rerun less often, so that its answers stay below this rate."""
+KEPT_BYTES_MAX = 1 << 30
+"""The last answers of all queries. Beyond this, a large one is replaced by an error."""
+NO_ROOM = b"the web server holds too many large live answers: try again later"
+NO_ROOM_RETRY_S = 30.0
+REPORTS_KEPT = 64
 CLOCK_S = 1.0
 """How often a query that reads the time is rerun."""
 IN_FLIGHT_MAX = 128
@@ -63,6 +74,11 @@ class LiveQuery:
     reads: tuple[Dependency, ...] = ()
     due_s: float = 0.0
 
+    @property
+    def answer_bytes(self) -> int:
+        """The size of the last answer."""
+        return 0 if self.outcome is None else len(self.outcome.body)
+
 
 @define(eq=False)
 class LiveQueries:
@@ -74,6 +90,12 @@ class LiveQueries:
     count_max: int
     index: int = 0
     """Changes are known up to here."""
+    charge: Callable[[Watcher, int], float] = lambda watcher, size: 0.0
+    """Counts a large answer against a caller's rate, and returns the seconds until it is paid for."""
+    _reports: deque[tuple[int, list[Dependency]]] = field(
+        factory=lambda: deque(maxlen=REPORTS_KEPT), init=False
+    )
+    """The last reports of changes, without a gap: the index that each follows, and what it touched."""
     _is_tracking: bool = field(default=True, init=False)
     _by_request: dict[Request, LiveQuery] = field(factory=dict[Request, LiveQuery], init=False)
     _watched: dict[Watcher, LiveQuery] = field(factory=dict[Watcher, LiveQuery], init=False)
@@ -87,6 +109,7 @@ class LiveQueries:
     )
     """By number, with whether the run is tracked."""
     _runs: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
+    _kept_bytes: int = field(default=0, init=False)
     _last_number: int = field(default=0, init=False)
     _ticked_s: float = field(default=0.0, init=False)
 
@@ -121,6 +144,7 @@ class LiveQueries:
             del self._by_request[query.request]
             self._stale.pop(query, None)
             self._set_reads(query, ())
+            self._kept_bytes -= query.answer_bytes
 
     def valid_until(self, watcher: Watcher) -> int:
         """The index up to which the page's last answer is known to be valid."""
@@ -132,8 +156,9 @@ class LiveQueries:
         """Apply the changes between `self.index` and `index`; None if they are unknown."""
         if index == self.index:
             return
-        self.index = index
+        after, self.index = self.index, index
         if changes is None:
+            self._reports.clear()
             self._invalidate(self._by_request.values(), index)
             return
         touched = [ANYTHING, *(("type", id) for id in changes.actor_types)]
@@ -141,6 +166,7 @@ class LiveQueries:
             touched += (("near", id) for id in changes.actor_types)
         else:
             touched += (("actor", actor) for actor in changes.actors)
+        self._reports.append((after, touched))
         for dependency in touched:
             self._invalidate(self._readers.get(dependency, ()), index)
 
@@ -207,10 +233,31 @@ class LiveQueries:
             reads += [TIME] * tracked.reads_time
         self._set_reads(query, tuple(dict.fromkeys(reads)))
         query.index = frame.index
+        if self._is_outdated(query):
+            self._stale[query] = None
+        if (size := len(frame.body)) >= BYTES_PER_REQUEST:
+            debt_s = self.charge(next(iter(query.watchers)), size)
+            query.due_s = now_s + max(size / BYTES_PER_S_MAX, debt_s)
+            if self._kept_bytes - query.answer_bytes + size > KEPT_BYTES_MAX:
+                outcome, self._stale[query] = Outcome(TOO_MANY_REQUESTS, 0, 0, NO_ROOM), None
+                query.due_s += NO_ROOM_RETRY_S
         if outcome != query.outcome:
+            self._kept_bytes += len(outcome.body) - query.answer_bytes
             query.outcome = outcome
             for watcher in [*query.watchers]:
                 self.deliver(watcher, outcome, frame.index)
+
+    def _is_outdated(self, query: LiveQuery) -> bool:
+        """Whether a report that has overtaken the query's answer may concern it."""
+        if query.index >= self.index:
+            return False
+        reads = {*query.reads}
+        for after, touched in reversed(self._reports):
+            if not reads.isdisjoint(touched):
+                return True
+            if after <= query.index:
+                return False
+        return True
 
     def repeat_answers(self) -> None:
         """Send every page its last answers again."""

@@ -65,7 +65,11 @@ class WebServer:
         self.calls = ClusterCalls(self.link.send)
         self.feed = EventFeed(self.exposure, config, self.link.send, self.may_skip, self._caught_up)
         self.live = LiveQueries(
-            secrets.token_bytes(16), self.link.send, self._send_live, self.limits.live_queries_max
+            secrets.token_bytes(16),
+            self.link.send,
+            self._send_live,
+            self.limits.live_queries_max,
+            charge=lambda watcher, size: watcher[0].charge_answer(size),
         )
         self.logins = Logins(config, self.warn)
         self.quotas = Quotas(self.limits)
@@ -302,8 +306,10 @@ class WebServer:
         if status or not self.exposure.is_current(id, version):
             outcome = Outcome(status, id, version, frame[REPLY.size :])
             visible = self._visible(kind, number, (index, ordinal), outcome)
-        if visible:
-            (connection.send_reply if kind == SlotType.REPLY else connection.send_frame)(visible)
+        if visible and kind == SlotType.REPLY:
+            connection.send_reply(visible)
+        elif visible:
+            connection.send_query_answer(visible)
 
     def _run_live(self) -> None:
         self.live.run_due(asyncio.get_running_loop().time())

@@ -155,9 +155,7 @@ class QuarantiningExecutor(Executor):
             return self.end_query(error, target.route.message_id)
         finally:
             context._mode = "handler"
-        if len(text) > self._limits.reply_bytes_max:
-            return self.refuse_answer(len(text))
-        return OK, reply_id, text
+        return self.checked_answer(target.route.message_id, reply_id, text)
 
     def read(self, function: Callable[[], T]) -> T:
         return function()

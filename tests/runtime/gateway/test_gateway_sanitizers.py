@@ -23,6 +23,7 @@ SOURCES = c_sources(
     "sockets",
     "session_routes",
     "event_subscribers",
+    "answer_parts",
 )
 
 

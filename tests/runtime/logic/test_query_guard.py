@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from leftfold import App, Command, Context, Rejected, actor, handler, message, query
-from leftfold.actors.limits import Limits
+from leftfold.actors.limits import ANSWER_BYTES_MAX, Limits
 from leftfold.actors.machine.machine import Machine, Outputs
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -64,6 +64,8 @@ class Box:
                 decimal.getcontext().prec = 3
             case "large":
                 return Text("x" * (Limits().reply_bytes_max + 1))
+            case "too large":
+                return Text("x" * ANSWER_BYTES_MAX)
             case "wrong reply":
                 return Put()
             case "interrupt":
@@ -126,6 +128,7 @@ def test_a_batch_gets_the_same_answers_as_in_python(guard: QueryGuard) -> None:
         ]
         usual = inspect(number, behavior, rng.randrange(9), rng.choice((b"", b"ann")))
         queries.append(rng.choice(unusual) if rng.random() < 0.05 else usual)
+    queries.append(inspect(1500, "too large"))
     native, python = machine_with_boxes(), machine_with_boxes(watch=lambda _: None)
     before, native_reads, python_reads = native.state_digest(), set(), set()
     native.observe(reads=native_reads)

@@ -23,6 +23,7 @@ from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.gateway.listeners import listen
 from leftfold.runtime.gateway.process import Gateway, Identity
+from leftfold.runtime.protocol.answer_parts import split
 from leftfold.runtime.replica.config import GatewayLimits
 from leftfold.shm import (
     DOORBELL_BYTES,
@@ -100,7 +101,7 @@ class Fold:
         for slot in rest:
             kind = struct.unpack_from("<H", slot, 4)[0]
             if kind == 5:
-                out += self.machine.query(slot, self.index)
+                out += split(self.machine.query(slot, self.index))
             elif kind == 6:
                 out += self.machine.subscribe(slot)
             else:

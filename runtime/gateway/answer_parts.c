@@ -1,0 +1,122 @@
+/* answer_parts: sends large answers, which arrive in parts (runtime/protocol/answer_parts.py). See connections.h.
+ *
+ * The parts wait in a queue beside the connection's output, and enter it only as fast as the client reads. So other
+ * replies and events overtake them. While the queue is long, a further answer is dropped, and its query is refused: the
+ * client asks again. A client that has not said that it reads parts gets REPLY_TOO_LARGE.
+ */
+#include "connections.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { AHEAD_BYTES_MAX = 256 * 1024, ANSWER_BYTES_MAX = 9 << 20 };
+
+struct queued_frame {
+    struct queued_frame *next;
+    uint8_t bytes[];
+};
+
+/* No answer is added to a queue of this size. */
+static uint64_t full_bytes(const struct gateway *gateway) { return 2 * (uint64_t)gateway->limits.output_bytes_max; }
+
+static void drop_first(struct gateway *gateway, struct connection *connection)
+{
+    struct queued_frame *first = connection->first_part;
+    connection->first_part = first->next;
+    connection->parts_bytes -= wire_length(first->bytes);
+    gateway->report.output_bytes -= wire_length(first->bytes);
+    free(first);
+}
+
+void connection_drop_parts(struct gateway *gateway, struct connection *connection)
+{
+    while (connection->first_part)
+        drop_first(gateway, connection);
+}
+
+void connection_send_parts(struct gateway *gateway, struct connection *connection)
+{
+    uint32_t half = gateway->limits.output_bytes_max / 2, ahead_max = half < AHEAD_BYTES_MAX ? half : AHEAD_BYTES_MAX;
+    while (connection->first_part && connection->state == CONNECTION_OPEN) {
+        const uint8_t *frame = connection->first_part->bytes;
+        uint32_t waiting = connection->output_end - connection->output_start;
+        if (waiting && waiting + wire_length(frame) > ahead_max)
+            return;
+        connection_send(gateway, connection, frame, wire_length(frame));
+        drop_first(gateway, connection);
+    }
+}
+
+static void enqueue(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
+{
+    uint32_t length = wire_length(frame);
+    /* Only refusals can take the queue this far. */
+    if (connection->parts_bytes > full_bytes(gateway) + ANSWER_BYTES_MAX) {
+        connection_fail(gateway, connection, WIRE_SLOW_READER);
+        return;
+    }
+    struct queued_frame *last = malloc(sizeof *last + length);
+    if (!last) {
+        connection_fail(gateway, connection, WIRE_OUT_OF_MEMORY);
+        return;
+    }
+    last->next = NULL;
+    memcpy(last->bytes, frame, length);
+    *(connection->first_part ? &connection->last_part->next : &connection->first_part) = last;
+    connection->last_part = last;
+    connection->parts_bytes += length;
+    gateway->report.output_bytes += length;
+    connection_send_parts(gateway, connection);
+}
+
+/* The refusal waits behind the parts, so that the queue has room when the client asks again. */
+static void refuse_for_now(struct gateway *gateway, struct connection *connection, const uint8_t *answer)
+{
+    uint8_t refusal[WIRE_REFUSED_BYTES];
+    memcpy(refusal, answer, sizeof refusal);
+    wire_header(refusal, sizeof refusal, WIRE_REFUSED, WIRE_QUERY << 8 | REFUSED_ANSWERS_UNREAD);
+    enqueue(gateway, connection, refusal);
+}
+
+static void refuse_as_too_large(struct gateway *gateway, struct connection *connection, const uint8_t *answer)
+{
+    uint8_t refusal[WIRE_REPLY_BYTES + 128];
+    const uint16_t status_and_version[2] = {WIRE_STATUS_REPLY_TOO_LARGE, 0};
+    int length = snprintf((char *)refusal + WIRE_REPLY_BYTES, sizeof refusal - WIRE_REPLY_BYTES,
+                          "the answer has %u bytes, too many for this client: use one of leftfold 0.3 or later",
+                          wire_length(answer) - WIRE_REPLY_BYTES);
+    memcpy(refusal, answer, WIRE_REPLY_BYTES);
+    wire_header(refusal, WIRE_REPLY_BYTES + (uint32_t)length, WIRE_ANSWER, 0);
+    memcpy(refusal + WIRE_STATUS_AT, status_and_version, sizeof status_and_version);
+    connection->protocol->deliver(gateway, connection, refusal);
+}
+
+/* Choose the connection for all parts of an answer. Its session may move to another one before the last arrives. */
+static void begin_answer(struct gateway *gateway, const uint8_t *answer)
+{
+    struct route *route = routes_find(&gateway->routes, answer + WIRE_SESSION_OFFSET);
+    struct connection *connection = route ? &gateway->connections[route->connection] : NULL;
+    gateway->parts_receiver = NULL;
+    if (!connection) {
+        gateway->report.unrouted++;
+    } else if (!connection->reads_parts) {
+        refuse_as_too_large(gateway, connection, answer);
+    } else if (connection->state == CONNECTION_OPEN && connection->parts_bytes >= full_bytes(gateway)) {
+        refuse_for_now(gateway, connection, answer);
+    } else {
+        gateway->parts_receiver = connection;
+        gateway->parts_generation = connection->generation;
+    }
+}
+
+int gateway_deliver_part(struct gateway *gateway, const uint8_t *slot)
+{
+    int is_first = wire_u16(slot + WIRE_TAG_AT) & WIRE_FIRST_PART;
+    if (is_first && wire_length(slot) < WIRE_HEADER_BYTES + WIRE_REPLY_BYTES)
+        return -1;
+    if (is_first)
+        begin_answer(gateway, slot + WIRE_HEADER_BYTES);
+    struct connection *connection = gateway->parts_receiver;
+    if (connection && connection->generation == gateway->parts_generation && connection->state == CONNECTION_OPEN)
+        enqueue(gateway, connection, slot);
+    return 0;
+}
