@@ -313,11 +313,11 @@ static int add_executor(struct command_loop *self, PyObject *executor)
     for (size_t at = 0; at < sizeof attributes / sizeof *attributes; at++)
         if (!(*attributes[at].destination = PyObject_GetAttrString(executor, attributes[at].name)))
             return 0;
-    if (!PyList_Check(self->outputs) || !PyDict_Check(self->quarantined) || !PyDict_Check(self->timers) ||
+    if (!PyList_Check(self->outputs) || !PyDict_Check(self->quarantined) || !PyObject_TypeCheck(self->timers, timer_table_type) ||
         (self->holds != Py_None && !PyDict_Check(self->holds)) || Py_TYPE(self->handlers) != handler_times_type ||
         (self->transaction != Py_None && Py_TYPE(self->transaction) != transaction_type)) {
         PyErr_SetString(PyExc_TypeError,
-                        "outputs is a list, quarantined, timers and holds are dicts, and handlers a HandlerTimes");
+                        "outputs is a list, quarantined and holds are dicts, timers a TimerTable, and handlers a HandlerTimes");
         return 0;
     }
     if (!read_size(executor, "timers_max", &self->timers_max) || !read_size(executor, "holds_max", &self->holds_max) ||

@@ -69,7 +69,7 @@ static int find_deadline(struct entry_loop *loop)
 {
     struct sessions_object *sessions = loop->commands->sessions;
     const struct session *oldest = sessions_oldest(&sessions->table);
-    int is_of_sessions = oldest && !PyDict_Size(loop->commands->timers);
+    int is_of_sessions = oldest && !count_timers(loop->commands->timers);
     int64_t expiry_ns = oldest ? session_expiry_ns(oldest, sessions->timeout_ns) : 0;
     loop->knows_deadline &= !loop->commands->ran_system_request;
     loop->commands->ran_system_request = 0;

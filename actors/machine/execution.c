@@ -256,22 +256,26 @@ static int emit(struct command_loop *self, const struct execution *execution, ui
     return done;
 }
 
-/* Apply the handler's outputs: here if all of them are events, otherwise in Python. */
+/* Apply the handler's outputs: here if all of them are events and timers, otherwise in Python. */
 static int commit(struct command_loop *self, const struct execution *execution)
 {
+    struct transaction *transaction = self->transaction == Py_None ? NULL : (struct transaction *)self->transaction;
     Py_ssize_t count = PyList_Size(self->outputs);
     for (Py_ssize_t at = 0; at < count; at++) {
-        PyObject *audience;
-        if (!event_in(PyList_GetItem(self->outputs, at), &audience)) {
+        PyObject *audience, *output = PyList_GetItem(self->outputs, at);
+        if (!event_in(output, &audience) && !(transaction && is_timer_output(transaction, output))) {
             self->context_target = NULL; /* a delivery sets the context */
             PyObject *new_none = PyObject_CallFunctionObjArgs(self->commit, NULL);
             Py_XDECREF(new_none);
             return new_none != NULL;
         }
     }
-    for (Py_ssize_t at = 0; at < count; at++)
-        if (!emit(self, execution, (uint32_t)at + 1, PyList_GetItem(self->outputs, at)))
+    uint32_t events = 0;
+    for (Py_ssize_t at = 0; at < count; at++) {
+        PyObject *audience, *output = PyList_GetItem(self->outputs, at);
+        if (!(event_in(output, &audience) ? emit(self, execution, ++events, output) : commit_timer(transaction, output)))
             return 0;
+    }
     return PyList_SetSlice(self->outputs, 0, count, NULL) == 0;
 }
 
@@ -427,7 +431,7 @@ static int run_transaction(struct command_loop *self, const struct execution *ex
 
 static int is_at_shared_limit(const struct command_loop *self)
 {
-    return PyDict_Size(self->timers) >= self->timers_max ||
+    return count_timers(self->timers) >= self->timers_max ||
            (self->holds != Py_None && PyDict_Size(self->holds) >= self->holds_max);
 }
 

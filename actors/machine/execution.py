@@ -190,6 +190,12 @@ class Executor(ABC):
         """See `Machine.follow_changes`. Without commits, an execution ends where the next begins."""
         self._watch = lambda _: on_change()
 
+    def report_to(self, witness: Witness) -> None:
+        """See `Machine.report_to`."""
+        self.witness = witness
+        if self.transaction is not None:
+            self.transaction.set_witnessed(type(witness) is not Witness)
+
     def collect_garbage(self, generation: int) -> None:
         """See `Machine.collect_garbage`."""
         gc.collect(generation)
@@ -309,6 +315,11 @@ class Executor(ABC):
             target = self._timers[timer.message_id]
             if failure := self._run_without_reply(target, timer.key, timer.body, timer):
                 self.park(timer, failure)
+
+    def run_plain_timers(self, due: list[Timer], ordinal: int) -> int:
+        """Remove and run the due timers from this one on, as long as C can. Returns the ordinal of
+        the next."""
+        return ordinal
 
     def park(self, timer: Timer, failure: Failure | None) -> None:
         """Keep a timer or an effect whose method has failed or rejected it, for a retry."""

@@ -162,7 +162,7 @@ class Machine:
             drops=self.drops,
         )
         self._executor.observe(self._reads, self._changed)
-        self._executor.witness = self._witness
+        self._executor.report_to(self._witness)
         is_watched = self._watch is not None
         if self._on_change is not None:
             self._executor.follow_changes(self._on_change)
@@ -472,7 +472,8 @@ class Machine:
 
     def report_to(self, witness: Witness) -> None:
         """Tell this witness what runs from now on (witness.py)."""
-        self._witness = self._executor.witness = witness
+        self._witness = witness
+        self._executor.report_to(witness)
 
     @property
     def context(self) -> Context:
@@ -600,28 +601,28 @@ class Machine:
         return inspection.describe(actor, actor.encode_key(key), self.state)
 
     def _fire_timers(self) -> None:
-        state, timers = self.state, self.state.timers
+        state = self.state
         waiting = state.quarantined if self.active_rules.differences_settled else ()
-        due = timers.due(state.time_ns, self.limits.timers_per_entry, waiting)
-        self.fired = [timers.by_id[id] for id in due]
+        due = self.fired = state.timers.due(state.time_ns, self.limits.timers_per_entry, waiting)
         is_observed = bool(self._skips) or type(self._witness) is not Witness
-        for ordinal, id in enumerate(due):
-            timer = timers.by_id.get(id)
-            if timer is None:
-                continue
-            if not (is_observed or timer.message_id == EFFECT or id in timers.schedules):
-                timers.take(id)
-                self._executor.run_timer(ordinal, timer)
-                continue
-            position = state.index, ordinal
-            if timer.message_id != EFFECT or position in self._skips:
-                self._witness.timer(position, timer, id in timers.schedules)
-            if position in self._skips:
-                take_run(state, timer, self.active_rules)
-                self._witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
-            elif timer.message_id == EFFECT:
-                self._executor.begin(ordinal, EFFECT)
-                Effects(self.app, state, self._executor).fire(timer)
-            else:
-                take_run(state, timer, self.active_rules)
-                self._executor.run_timer(ordinal, timer)
+        ordinal = 0
+        while ordinal < len(due):
+            end = ordinal if is_observed else self._executor.run_plain_timers(due, ordinal)
+            if end == ordinal and (timer := state.timers.by_id.get(due[ordinal].id)):
+                self._fire_timer(ordinal, timer)
+            ordinal = max(end, ordinal + 1)
+
+    def _fire_timer(self, ordinal: int, timer: Timer) -> None:
+        state = self.state
+        position = state.index, ordinal
+        if timer.message_id != EFFECT or position in self._skips:
+            self._witness.timer(position, timer, timer.id in state.timers.schedules)
+        if position in self._skips:
+            take_run(state, timer, self.active_rules)
+            self._witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
+        elif timer.message_id == EFFECT:
+            self._executor.begin(ordinal, EFFECT)
+            Effects(self.app, state, self._executor).fire(timer)
+        else:
+            take_run(state, timer, self.active_rules)
+            self._executor.run_timer(ordinal, timer)

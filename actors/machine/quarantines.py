@@ -153,7 +153,7 @@ def with_state(actor: ActorType, state: State, key: bytes) -> QuarantineRecord |
     if len(encoded) > STATE_BYTES_MAX:
         return None
     quarantine = evolve(quarantine, code=str(Code.DIFFERENT))
-    timers = tuple(_timers_of(state, actor.id, key))
+    timers = tuple(state.timers.of_actor(actor.id, key))
     schedules = tuple(filter(None, (state.timers.schedules.get(timer.id) for timer in timers)))
     record = QuarantineRecord(actor.id, key, quarantine, actor.version, encoded, timers, schedules)
     return record if len(record.encode()) <= STATE_BYTES_MAX else None
@@ -169,14 +169,9 @@ def unsettled(app: App, state: State) -> list[QuarantineRecord]:
     return [record for record in records if record is not None]
 
 
-def _timers_of(state: State, actor_type: int, key: bytes) -> list[Timer]:
-    timers = state.timers.by_id.values()
-    return [timer for timer in timers if (timer.actor_type, timer.key) == (actor_type, key)]
-
-
 def _replace_timers(state: State, record: QuarantineRecord) -> None:
     """Replace the actor's timers with those in the record."""
-    for timer in _timers_of(state, record.actor_type, record.key):
+    for timer in state.timers.of_actor(record.actor_type, record.key):
         state.timers.take(timer.id)
     for timer in record.timers:
         if timer.id not in state.timers.by_id:

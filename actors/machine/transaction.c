@@ -196,8 +196,7 @@ PyObject *run_route(struct transaction *self, const struct route *route, PyObjec
     return call_handler(self->times, route->row, route->call, (PyObject *[]){instance, message, self->context}, 3, NULL);
 }
 
-/* The same, and the reply must be one that the message promises. */
-static PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
+PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
     PyObject *new_reply = run_route(self, route, key, NULL, message);
     if (new_reply && !look_up_class(self, route->replies, (PyObject *)Py_TYPE(new_reply))) {
@@ -669,6 +668,10 @@ static PyMethodDef methods[] = {
     {"prepare", prepare, METH_NOARGS, "Deliver the sends, and check what was written."},
     {"commit", commit, METH_NOARGS, "Keep the changes. The outputs are left to the caller."},
     {"roll_back", roll_back_all, METH_NOARGS, "Undo the changes and drop the outputs, if the transaction is still open."},
+    {"fire", fire_timers, METH_VARARGS,
+     "(due timers, first ordinal, numbers of routes by message id, function that applies outputs): the ordinal at which it "
+     "stopped, and what that timer's handler raised, if it ran."},
+    {"set_witnessed", set_witnessed, METH_O, "Whether the commit of timers is left to Python, which tells a witness."},
     {"changes_count", changes_count, METH_NOARGS, "The length of the undo log."},
     {"delivering", delivering, METH_NOARGS, "The number of the route whose delivery has failed, or None."},
     {NULL, NULL, 0, NULL},

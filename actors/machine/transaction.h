@@ -8,6 +8,7 @@
 #pragma once
 #include "message_base.h"
 #include "shape.h"
+#include "timer_table.h"
 
 /* The limit on nested calls. It is replicated state, and far below Python's own limit, which is not. */
 enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8, SPENT_MAX = 4 };
@@ -68,13 +69,14 @@ struct output_class {
 
 /* What timer_calls.c needs. */
 struct timer_calls {
-    PyObject *all, *by_id; /* the `Timers` of the state, and its dict */
+    PyObject *all, *by_id, *parked, *schedules; /* the `Timers` of the state, and its parts */
+    int is_witnessed;                           /* Python has to see every output that is not an event */
     struct output_class timer, cancellation;
     PyTypeObject *delay_type;
     Py_buffer position;
     Py_ssize_t timers_max;
     int ordinal_shift, index_shift;
-    size_t time_at, index_at; /* slots of the context */
+    size_t time_at, index_at, cause_at; /* slots of the context */
 };
 
 /* What lifetime_calls.c needs. */
@@ -183,6 +185,8 @@ int note_decimal_context(struct transaction *self);
 int begin_transaction(struct transaction *self, int is_query);
 /* Run a handler. `instance` is its actor; NULL: it is looked up, or created. Returns its reply. */
 PyObject *run_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *instance, PyObject *message);
+/* The same, and the reply must be one that the message promises. */
+PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
 /* Deliver the sends, and check what was written. */
 int prepare_commit(struct transaction *self);
 /* If either of these two fails, the state is unusable. A commit leaves `events` and `outputs` to the caller. */
@@ -221,6 +225,11 @@ uint64_t indexed_slots(PyObject *indexes);
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type);
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
+/* Whether `commit_timer` can apply this output. */
+int is_timer_output(const struct transaction *self, PyObject *output);
+int commit_timer(struct transaction *self, PyObject *output);
+PyObject *fire_timers(PyObject *self, PyObject *arguments);
+PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed);
 
 /* lifetime_calls.c */
 

@@ -87,6 +87,7 @@ class TransactionExecutor(Executor):
         self._routes = [*called, *self._timers.values(), *self._results.values()]
         self._timer_codecs = {id: codec_for(route.message) for id, route in app.timers.items()}
         self._numbers = {target.route: number for number, target in enumerate(self._routes)}
+        self._timer_routes = {id: self._numbers[each.route] for id, each in self._timers.items()}
         self.transaction = self._transaction = _native.Transaction(
             context=self.context,
             outputs=self.outputs,
@@ -111,6 +112,8 @@ class TransactionExecutor(Executor):
             timers={
                 "all": state.timers,
                 "by_id": state.timers.by_id,
+                "parked": state.timers.parked,
+                "schedules": state.timers.schedules,
                 "timer": Timer,
                 "cancellation": CancelTimer,
                 "delay_type": type(MICROSECOND),
@@ -225,19 +228,35 @@ class TransactionExecutor(Executor):
                 decoded = None if codec is None else codec.decode(message)
                 message = self._decode(target, message) if decoded is None else decoded
             self._transact(target, key, message)
-        except FATAL:
-            raise
-        except Rejected as rejected:
-            self.note_failure(Status.REJECTED, rejected)
-            method, position = target.route.method, self.context.position
-            is_kept = method.kind != "on_timer" and self._rules.dropped_results_kept
-            drop = self._drops.add(
-                position, Code.DROPPED, method.name, target.actor, key, rejected, is_kept
-            )
-            return drop if is_kept else None
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
-            return self._record(error, target, key, is_parked=True)
+            return self._end_without_reply(error, target, key)
         return None
+
+    def _end_without_reply(
+        self, error: BaseException, target: Target, key: bytes
+    ) -> Failure | None:
+        """What is to be kept of a timer or a result that was rolled back."""
+        if isinstance(error, FATAL):
+            raise error
+        if not isinstance(error, Rejected):
+            return self._record(error, target, key, is_parked=True)
+        self.note_failure(Status.REJECTED, error)
+        method, position = target.route.method, self.context.position
+        is_kept = method.kind != "on_timer" and self._rules.dropped_results_kept
+        drop = self._drops.add(
+            position, Code.DROPPED, method.name, target.actor, key, error, is_kept
+        )
+        return drop if is_kept else None
+
+    def run_plain_timers(self, due: list[Timer], ordinal: int) -> int:
+        if self._strict or self._watch is not None:
+            return ordinal
+        ordinal, error = self._transaction.fire(due, ordinal, self._timer_routes, self.commit)
+        if error is None:
+            return ordinal
+        timer = due[ordinal]
+        self.park(timer, self._end_without_reply(error, self._timers[timer.message_id], timer.key))
+        return ordinal + 1
 
     def migrate(self, routes: Sequence[Route]) -> str:
         """Run these migrations as one transaction. Returns why it was rolled back, if it was."""

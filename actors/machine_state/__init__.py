@@ -4,6 +4,7 @@ state.py             `State`: the actors, and everything below
 sessions.py, .c      clients' sessions; each request is applied at most once
 session_table.c      the table of sessions as a Python object
 timers.py            messages scheduled for later
+timer_table.c        finds timers by id, actor and deadline
 pending_effects.py   effects that have no result yet
 streams.py           exporters' retention holds and importers' positions
 receipts.py          replies by idempotency key

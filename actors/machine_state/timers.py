@@ -5,17 +5,19 @@ Timers fire only in TIME entries. Logic reports the next deadline, and the leade
 entry when it is due, so an idle replica writes nothing, and the ordinals of an entry's commands are
 their positions. A command that arrives meanwhile may run first; its handler can tell from the time.
 
-A timer gets its id when a handler sets it, so the order is deterministic. The dict is the state.
-The heap is only an index, which is rebuilt after a restore; a cancelled timer, or a deadline that
-was moved, stays in it until it comes to the top.
+A timer gets its id when a handler sets it, so the order is deterministic. They are kept in a table
+that never pauses (timer_table.h), and that holds nothing of the app's code, so it passes from one
+build to the next as it is.
 """
 
-from collections.abc import Container
-from heapq import heapify, heappop, heappush
+from collections.abc import Container, Iterator, Mapping, ValuesView
+from itertools import chain
+from typing import Self
 
 import msgspec
-from attrs import Factory, define, evolve, field, frozen, setters
+from attrs import define, evolve, field, frozen, setters
 
+from .. import _native
 from .pending_effects import (
     CANCELLED_NS,
     EFFECT,
@@ -30,10 +32,7 @@ ORDINAL_SHIFT = 14
 """Enough bits for all the timers that one command can set."""
 INDEX_SHIFT = 13 + ORDINAL_SHIFT
 """Enough bits for all the commands in one entry."""
-ID_BITS = 80
-ID_MASK = (1 << ID_BITS) - 1
-STALE_MIN = 64
-"""The heap is rebuilt once its stale entries outnumber the timers by more than this."""
+PAGE_TIMERS = 256
 PARKED_RUNS_MAX = 100
 """Per schedule."""
 DROPPED_MAX = 1_000
@@ -85,25 +84,57 @@ class Schedule:
     """The ids of its runs that were parked."""
 
 
-@define
+class TimerTable(_native.TimerTable, Mapping[int, Timer]):
+    """Timers by id, in the order in which they were set. None may be added during a loop over it."""
+
+    __slots__ = ()
+
+    def __new__(cls) -> Self:
+        return super().__new__(cls, Timer)
+
+    def __iter__(self) -> Iterator[int]:
+        return (timer.id for timer in self.values())
+
+    def __repr__(self) -> str:
+        return repr({timer.id: timer for timer in self.values()})
+
+    def values(self) -> ValuesView[Timer]:
+        return _TimersView(self)
+
+    def pages(self) -> Iterator[list[Timer]]:
+        """All timers, a few at a time."""
+        page, position = self.page(0, PAGE_TIMERS)
+        while page:
+            yield page
+            page, position = self.page(position, PAGE_TIMERS)
+
+
+class _TimersView(ValuesView[Timer]):
+    _mapping: TimerTable
+
+    def __iter__(self) -> Iterator[Timer]:
+        return chain.from_iterable(self._mapping.pages())
+
+
+@define(repr=False)
 class Timers:
     """All timers of a machine."""
 
     next_id: int = 1
-    by_id: dict[int, Timer] = Factory(dict[int, Timer])
-    _heap: list[int] = Factory(list[int])
-    """Each entry is a deadline and an id in one integer, which compares faster than a pair."""
-    effects: EffectIndex = field(factory=EffectIndex, repr=False, eq=False)
-    schedules: dict[int, Schedule] = field(factory=dict[int, Schedule], repr=False, kw_only=True)
+    by_id: TimerTable = field(factory=TimerTable)
+    """Only the methods below and timer_calls.c change it."""
+    effects: EffectIndex = field(factory=EffectIndex, eq=False)
+    schedules: dict[int, Schedule] = field(factory=dict[int, Schedule], kw_only=True)
     """By timer id."""
-    parked: dict[int, Parked] = field(factory=dict[int, Parked], repr=False)
+    parked: dict[int, Parked] = field(factory=dict[int, Parked])
     """By timer id. These timers stay in `by_id`, and are never due."""
-    dropped: dict[int, Dropped] = field(factory=dict[int, Dropped], repr=False, kw_only=True)
+    dropped: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
     """By timer id, oldest first."""
-    _by_actor: dict[tuple[int, bytes], dict[int, None]] | None = field(
-        default=None, init=False, repr=False, eq=False
-    )
-    """The ids of each actor's timers. An app that deletes no actors never needs this index."""
+
+    def __repr__(self) -> str:
+        """It can reach a reply of an old cluster version, so it keeps its released form."""
+        heap = sorted(timer.deadline_ns << 80 | timer.id for timer in self.by_id.values())
+        return f"Timers(next_id={self.next_id}, by_id={self.by_id!r}, _heap={heap})"
 
     def reserve(self, position: tuple[int, int] | None = None) -> int:
         """The id of the next timer. Only a transaction that is rolled back gives its ids back.
@@ -129,7 +160,6 @@ class Timers:
         assert self.by_id[timer.id].message_id == EFFECT
         self.parked.pop(timer.id, None)
         self.restore(timer)
-        self._limit_heap()
 
     def park(self, timer: Timer, failure: str) -> None:
         """Keep a timer that was taken out, and let it wait for `unpark`."""
@@ -161,14 +191,11 @@ class Timers:
 
     def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
         """Remove a timer of this actor, if it has not fired. A string is the key of an effect."""
-        by_id = self.by_id
-        timer = by_id.get(self.effects.by_key.get(id, 0) if isinstance(id, str) else id)
+        timer = self.by_id.get(self.effects.by_key.get(id, 0) if isinstance(id, str) else id)
         if timer is None or timer.key != key or timer.actor_type != actor_type:
             return
         if timer.message_id != EFFECT:
             self.take(timer.id)
-            if len(self._heap) > STALE_MIN + 2 * len(by_id):  # As `_limit_heap`, without a call.
-                self._rebuild()
         elif isinstance(id, str):
             self._cancel_effect(timer)
 
@@ -185,80 +212,46 @@ class Timers:
 
     def of_actor(self, actor_type: int, key: bytes) -> list[Timer]:
         """The timers and effects of one actor."""
-        if self._by_actor is None:
-            self._by_actor = {}
-            for timer in self.by_id.values():
-                self._by_actor.setdefault((timer.actor_type, timer.key), {})[timer.id] = None
-        self._limit_heap()
-        return [self.by_id[id] for id in self._by_actor.get((actor_type, key), ())]
+        return self.by_id.of_actor(actor_type, key)
 
     def due(
         self, now_ns: int, maximum: int, waiting: Container[tuple[int, bytes]] = ()
-    ) -> list[int]:
-        """Take the ids of timers that are due, at most `maximum`, in the order they fire.
+    ) -> list[Timer]:
+        """Take the timers that are due, at most `maximum`, in the order they fire.
 
         They stay cancellable until `take`, since one that fires may cancel the next. Timers of the
         actors in `waiting` are kept, and fire after `wake`.
         """
-        ids: list[int] = []
-        heap, by_id, last = self._heap, self.by_id, None
-        end = (now_ns + 1) << ID_BITS
-        while heap and heap[0] < end and len(ids) < maximum:
-            entry = heappop(heap)
-            timer = by_id.get(id := entry & ID_MASK)
-            # An effect may have had the same deadline before, and be in the heap twice.
-            if timer is None or timer.deadline_ns != entry >> ID_BITS or id == last:
-                continue
-            if not waiting or (timer.actor_type, timer.key) not in waiting:
-                ids.append(last := id)
-        return ids
+        if not waiting:
+            return self.by_id.hold_due(now_ns, maximum)
+        due: list[Timer] = []
+        while held := self.by_id.hold_due(now_ns, maximum - len(due)):
+            due += (timer for timer in held if (timer.actor_type, timer.key) not in waiting)
+        return due
 
     def wake(self) -> None:
         """Release the timers that were waiting for their actors."""
-        self._rebuild()
+        self.by_id.wake()
 
     def take(self, id: int) -> Timer | None:
         """Remove and return a timer; None if it was already cancelled."""
-        timer = self.by_id.pop(id, None)
-        if self._by_actor is not None and timer is not None:
-            ids = self._by_actor[name := (timer.actor_type, timer.key)]
-            del ids[id]
-            if not ids:
-                del self._by_actor[name]
+        timer = self.by_id.take(id)
         if self.parked:
             self.parked.pop(id, None)
         if self.schedules:
             self.schedules.pop(id, None)
         if timer is not None and timer.message_id == EFFECT:
             self.effects.remove(timer.body)
-            self._limit_heap()
         return timer
 
     @property
     def next_deadline_ns(self) -> int | None:
         """When the first timer is due."""
-        heap = self._heap
-        while heap:
-            timer = self.by_id.get(heap[0] & ID_MASK)
-            if timer is not None and timer.deadline_ns == heap[0] >> ID_BITS:
-                return timer.deadline_ns
-            heappop(heap)
-        return None
+        return self.by_id.next_deadline_ns()
 
     def restore(self, timer: Timer, effect: PendingEffect | None = None) -> None:
         """Keep a timer whose id is reserved; those of a snapshot must come in its order. `effect` is
         the decoded body, if the caller has that."""
-        self.by_id[timer.id] = timer
-        if self._by_actor is not None:
-            self._by_actor.setdefault((timer.actor_type, timer.key), {})[timer.id] = None
-        heappush(self._heap, timer.deadline_ns << ID_BITS | timer.id)
+        self.by_id.put(timer)
         if timer.message_id == EFFECT:
             self.effects.add(timer.id, effect or decode_effect(timer.body))
-
-    def _limit_heap(self) -> None:
-        if len(self._heap) > STALE_MIN + 2 * len(self.by_id):
-            self._rebuild()
-
-    def _rebuild(self) -> None:
-        self._heap = [timer.deadline_ns << ID_BITS | id for id, timer in self.by_id.items()]
-        heapify(self._heap)

@@ -15,6 +15,7 @@
  *   call_with_stack determinism/stack_allowance.c     how deep a handler may recurse
  *   call_and_check  machine/legacy/nested_values.c           wrong values inside of an actor
  *   Sessions        machine_state/session_table.c     the session table; its rules are in machine_state/sessions.c
+ *   TimerTable      machine_state/timer_table.c       the timers
  *   RetainedEvents  machine_state/retained_events.c   the last events
  *   Table           table/table.c                     a dict for large state; machine/prefetch.c prefetches from it
  *   MessageCodec    codec/message_codec.c             reads and writes messages of simple fields
@@ -84,6 +85,7 @@ PyMODINIT_FUNC PyInit__native(void)
     if (module && prepare_typed_values() && add_client(module) && add_type(module, &slots_spec, &slots_type) && add_type(module, &sessions_spec, &sessions_type) &&
         add_type(module, &retained_events_spec, &retained_events_type) &&
         add_type(module, &table_spec, &table_type) && add_type(module, &table_iterator_spec, &table_iterator_type) &&
+        add_type(module, &timer_table_spec, &timer_table_type) &&
         add_type(module, &command_loop_spec, &command_loop_type) &&
         add_type(module, &message_codec_spec, &message_codec_type) &&
         add_type(module, &handler_times_spec, &handler_times_type) && add_type(module, &message_spec, &message_type) &&

@@ -26,7 +26,7 @@ from ..machine_state.retained_events import RetainedEvents
 from ..machine_state.sessions import Sessions
 from ..machine_state.state import State
 from ..machine_state.streams import Streams
-from ..machine_state.timers import Timers
+from ..machine_state.timers import Timers, TimerTable
 from ..schema.routes import encode_body
 from ..table import Table as StateTable
 from . import format as records
@@ -186,11 +186,10 @@ def _healthy_actors(state: State) -> dict[int, StateTable[bytes, object]]:
 def _timers(state: State) -> Timers:
     """The timers of actors that are not quarantined, without the id of the next one."""
     timers = state.timers
-    healthy = {
-        id: timer
-        for id, timer in timers.by_id.items()
-        if (timer.actor_type, timer.key) not in state.quarantined
-    }
+    healthy = TimerTable() if state.quarantined else timers.by_id
+    for timer in timers.by_id.values() if state.quarantined else ():
+        if (timer.actor_type, timer.key) not in state.quarantined:
+            healthy.put(timer)
     return Timers(
         0, healthy, schedules={id: s for id, s in timers.schedules.items() if id in healthy}
     )

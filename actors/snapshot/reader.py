@@ -254,18 +254,20 @@ class Reader:
             self.state.sessions.restore(id, last, floor, active_ns, replies, caller)
 
     def _timers(self, payload: memoryview) -> None:
+        timers, versions = self.state.timers, self._timer_versions
+        current = {id for id in versions if versions[id] == self.app.versions.get(id, 0)}
+        put = timers.by_id.put
         for timer in records.decode_timers(payload):
-            if timer.message_id == EFFECT:
+            id = timer.message_id
+            if id in current:
+                put(timer)
+            elif id == EFFECT:
                 effect = decode_effect(timer.body)
                 self.app.decode_effect(timer.actor_type, effect)
                 self._effects.add(effect.message_id)
-                self.state.timers.restore(timer)
-                continue
-            version = self._timer_versions[timer.message_id]
-            if version != self.app.versions.get(timer.message_id, 0):
-                body = self.app.lift(timer.message_id, version, timer.body)
-                timer = evolve(timer, body=body)
-            self.state.timers.restore(timer)
+                timers.restore(timer)
+            else:
+                put(evolve(timer, body=self.app.lift(id, versions[id], timer.body)))
 
     def _parked(self, payload: memoryview) -> None:
         self.state.timers.parked |= {

@@ -186,12 +186,11 @@ class Writer:
             types[id] = records.ActorTypeSummary(
                 actor.name, actor.key.__name__, version, counts[id]
             )
-        waiting = {(timer.message_id, timer.actor_type) for timer in state.timers.by_id.values()}
         timers = {
             id: records.TimerSummary(
                 app.messages[id].__qualname__, actor_type, app.versions.get(id, 0)
             )
-            for id, actor_type in sorted(waiting)
+            for id, actor_type in sorted(state.timers.by_id.kinds())
             if id != EFFECT
         }
         return Header(

@@ -1,6 +1,7 @@
 """Timers fire only in TIME entries, in (deadline, id) order, exactly once on every replica."""
 
 import random
+import sys
 
 import pytest
 from sample_bank import LIMITS, Account, Balance, Deposit, Hold, Misbehave, Unhold, app
@@ -21,7 +22,7 @@ def timer(id: int, deadline_ns: int, key: bytes = b"k") -> Timer:
 
 def fire(timers: Timers, now_ns: int, maximum: int = 1_000) -> list[int]:
     due = timers.due(now_ns, maximum)
-    return [fired.id for id in due if (fired := timers.take(id)) is not None]
+    return [fired.id for each in due if (fired := timers.take(each.id)) is not None]
 
 
 def test_due_timers_come_ordered_by_deadline_then_id() -> None:
@@ -53,19 +54,71 @@ def test_a_cancelled_timer_does_not_fire_and_leaves_no_deadline() -> None:
 
 def test_cancelled_timers_do_not_accumulate() -> None:
     timers = Timers()
-    for _ in range(2_000):
+    for _ in range(20_000):
         id = timers.reserve()
         timers.set(timer(id, id))
         timers.cancel(id, 1, b"k")
 
-    assert len(timers._heap) < 200  # pyright: ignore[reportPrivateUsage]
+    assert sys.getsizeof(timers.by_id) < 20_000
+
+
+@pytest.mark.parametrize("first_id", [1, 2**63 - 500, 2**64 - 500, 2**79])
+def test_the_table_agrees_with_a_dict(first_id: int) -> None:
+    rng, timers = random.Random(first_id), Timers(first_id)
+    model: dict[int, Timer] = {}
+    held: set[int] = set()
+    keys = [b"", b"a", b"b", b"a long key, which a record cannot hold"]
+    for step in range(6_000):
+        roll, id = rng.random(), first_id + rng.randrange(timers.next_id - first_id + 1)
+        if roll < 0.6:
+            id = id if id in model and roll < 0.1 else timers.reserve()
+            actor = model.get(id) or Timer(0, 0, rng.randint(1, 2), rng.choice(keys), 0, b"")
+            body = rng.randbytes(rng.randrange(40))
+            model[id] = Timer(
+                id, rng.randrange(99), actor.actor_type, actor.key, rng.randint(1, 3), body
+            )
+            timers.restore(model[id])
+            held.discard(id)
+        elif roll < 0.97:
+            assert timers.take(id) == model.pop(id, None)
+        elif roll < 0.98:
+            timers.wake()
+            held.clear()
+        else:
+            due = sorted((each.deadline_ns, id) for id, each in model.items() if id not in held)
+            assert timers.next_deadline_ns == (due[0][0] if due else None)
+            expected = [model[id] for deadline_ns, id in due if deadline_ns <= 50][:20]
+            assert timers.due(50, 20) == expected
+            held.update(each.id for each in expected)
+        if step % 500 == 499:
+            assert list(timers.by_id.items()) == list(model.items())
+            kinds = {(each.message_id, each.actor_type) for each in model.values()}
+            assert sorted(timers.by_id.kinds()) == sorted(kinds)
+            for key in keys:
+                own = [each for each in model.values() if (each.actor_type, each.key) == (1, key)]
+                assert timers.of_actor(1, key) == own
+
+
+def test_an_effect_may_give_up_after_the_end_of_log_time() -> None:
+    timers = Timers()
+    timers.set(late := timer(timers.reserve(), 2**64 - 2))
+
+    assert timers.by_id[late.id] == late and not timers.due(2**63 - 1, 1)
+
+
+def test_any_number_that_equals_an_id_finds_its_timer() -> None:
+    timers = Timers()
+    timers.set(first := timer(timers.reserve(), 5))
+
+    assert [timers.by_id.get(id) for id in (1, 1.0, True)] == [first] * 3
+    assert not any(id in timers.by_id for id in (None, 1.5, -1, 2**200, "1", float("nan")))
 
 
 def test_a_firing_timer_may_cancel_the_next() -> None:
     timers = Timers()
     for _ in range(2):
         timers.set(timer(timers.reserve(), 5))
-    due = timers.due(5, 10)
+    due = [each.id for each in timers.due(5, 10)]
     timers.take(due[0])
     timers.cancel(due[1], 1, b"k")
 

@@ -1,0 +1,526 @@
+/* See timer_table.h. */
+#include "timer_table.h"
+
+enum { PAGE_SHIFT = 10, PAGE_TIMERS = 1 << PAGE_SHIFT, CHILDREN = 4 };
+
+_Static_assert(offsetof(struct timer, bytes) == offsetof(struct timer, actor_type) + sizeof(uint16_t), "a name has no gap");
+
+/* Queues */
+
+static struct queued_timer *queued_at(const struct timer_queue *queue, uint32_t place)
+{
+    return &queue->pages[place >> PAGE_SHIFT][place % PAGE_TIMERS];
+}
+
+static int fires_before(const struct queued_timer *left, const struct queued_timer *right)
+{
+    if (left->deadline_ns != right->deadline_ns)
+        return left->deadline_ns < right->deadline_ns;
+    const struct timer_id *first = &left->timer->id, *second = &right->timer->id;
+    return first->high != second->high ? first->high < second->high : first->low < second->low;
+}
+
+static void set_place(struct timer_queue *queue, uint32_t place, struct queued_timer queued)
+{
+    *queued_at(queue, place) = queued;
+    queued.timer->place = place;
+}
+
+/* Fill a vacant place with this timer, and move it up or down to where it belongs. */
+static void sift(struct timer_queue *queue, uint32_t place, struct queued_timer queued)
+{
+    for (uint32_t parent; place && fires_before(&queued, queued_at(queue, parent = (place - 1) / CHILDREN)); place = parent)
+        set_place(queue, place, *queued_at(queue, parent));
+    for (uint64_t first; (first = (uint64_t)place * CHILDREN + 1) < queue->count;) {
+        uint32_t least = (uint32_t)first;
+        for (uint32_t child = least + 1; child < first + CHILDREN && child < queue->count; child++)
+            if (fires_before(queued_at(queue, child), queued_at(queue, least)))
+                least = child;
+        if (!fires_before(queued_at(queue, least), &queued))
+            break;
+        set_place(queue, place, *queued_at(queue, least));
+        place = least;
+    }
+    set_place(queue, place, queued);
+}
+
+/* Make room for one more timer. */
+static int reserve_place(struct timer_queue *queue)
+{
+    if (queue->count < queue->pages_count * PAGE_TIMERS)
+        return 1;
+    struct queued_timer **pages = realloc(queue->pages, (queue->pages_count + 1) * sizeof *pages);
+    if (pages)
+        queue->pages = pages;
+    if (!pages || !(pages[queue->pages_count] = malloc(PAGE_TIMERS * sizeof **pages)))
+        return PyErr_NoMemory() != NULL;
+    queue->pages_count++;
+    return 1;
+}
+
+static void enqueue(struct timer_table *self, struct timer *timer, int is_held)
+{
+    struct timer_queue *queue = is_held ? &self->held : &self->pending;
+    timer->is_held = (uint16_t)is_held;
+    sift(queue, queue->count++, (struct queued_timer){timer->deadline_ns, timer});
+}
+
+static void dequeue(struct timer_table *self, const struct timer *timer)
+{
+    struct timer_queue *queue = timer->is_held ? &self->held : &self->pending;
+    if (timer->place < --queue->count)
+        sift(queue, timer->place, *queued_at(queue, queue->count));
+    if (queue->count + 2 * PAGE_TIMERS < queue->pages_count * PAGE_TIMERS)
+        free(queue->pages[--queue->pages_count]);
+}
+
+static int requeue(struct timer_table *self, struct timer *timer, int is_held)
+{
+    if (!reserve_place(is_held ? &self->held : &self->pending))
+        return 0;
+    dequeue(self, timer);
+    enqueue(self, timer, is_held);
+    return 1;
+}
+
+static void clear_queue(struct timer_queue *queue)
+{
+    while (queue->pages_count)
+        free(queue->pages[--queue->pages_count]);
+    free(queue->pages);
+    *queue = (struct timer_queue){0};
+}
+
+/* Ids */
+
+/* 1: done. 0: no timer can have this id. -1: an exception is set. */
+static int read_long_id(PyObject *number, struct timer_id *id)
+{
+    PyObject *new_shift = PyLong_FromLong(64), *new_high = new_shift ? PyNumber_Rshift(number, new_shift) : NULL;
+    int overflow = 0;
+    long long high = new_high ? PyLong_AsLongLongAndOverflow(new_high, &overflow) : -1;
+    Py_XDECREF(new_shift);
+    Py_XDECREF(new_high);
+    if (PyErr_Occurred())
+        return -1;
+    *id = (struct timer_id){PyLong_AsUnsignedLongLongMask(number), (uint64_t)high};
+    return high >= 0;
+}
+
+/* The same for any object. As with a dict, a number finds the id that it equals, and what has no hash raises. */
+static int read_id(PyObject *object, struct timer_id *id)
+{
+    if (PyLong_Check(object)) {
+        int overflow;
+        long long number = PyLong_AsLongLongAndOverflow(object, &overflow);
+        *id = (struct timer_id){(uint64_t)number, 0};
+        return overflow > 0 ? read_long_id(object, id) : number >= 0;
+    }
+    if (PyObject_Hash(object) == -1)
+        return -1;
+    PyObject *new_number = PyNumber_Check(object) ? PyNumber_Long(object) : NULL;
+    PyErr_Clear();
+    int is_equal = new_number ? PyObject_RichCompareBool(new_number, object, Py_EQ) : 0;
+    int result = is_equal > 0 ? read_id(new_number, id) : is_equal;
+    Py_XDECREF(new_number);
+    return result;
+}
+
+static PyObject *id_object(const struct timer_id *id)
+{
+    if (!id->high)
+        return PyLong_FromUnsignedLongLong(id->low);
+    char digits[33];
+    PyOS_snprintf(digits, sizeof digits, "%llx%016llx", (unsigned long long)id->high, (unsigned long long)id->low);
+    return PyLong_FromString(digits, NULL, 16);
+}
+
+/* The hash tables */
+
+static struct timer *timer_in(const struct record *record) { return record ? (struct timer *)(uintptr_t)record->value : NULL; }
+
+static struct record *find_id(const struct timer_table *self, const struct timer_id *id, struct key *key)
+{
+    make_key(key, KEY_BYTES, id, sizeof *id);
+    return hash_table_find(&self->by_id, key);
+}
+
+static struct record *find_actor(const struct timer_table *self, const struct timer *timer, struct key *key)
+{
+    make_key(key, KEY_BYTES, (const uint8_t *)timer + offsetof(struct timer, actor_type), sizeof(uint16_t) + timer->key_bytes);
+    return hash_table_find(&self->by_actor, key);
+}
+
+static struct record *find_kind(const struct timer_table *self, const struct timer *timer, struct key *key)
+{
+    make_key(key, KEY_BYTES, (uint16_t[]){timer->message_id, timer->actor_type}, 2 * sizeof(uint16_t));
+    return hash_table_find(&self->kinds, key);
+}
+
+static int count_kind(struct timer_table *self, const struct timer *timer)
+{
+    struct key key;
+    struct record *record = find_kind(self, timer, &key);
+    return record ? ++record->value != 0 : hash_table_append(&self->kinds, &key, 1);
+}
+
+static void uncount_kind(struct timer_table *self, const struct timer *timer)
+{
+    struct key key;
+    struct record *record = find_kind(self, timer, &key);
+    if (record->value > 1)
+        record->value--;
+    else
+        hash_table_remove(&self->kinds, record);
+}
+
+/* Add it to its actor's ring: before `next`, or else as the newest. */
+static int link_timer(struct timer_table *self, struct timer *timer, struct timer *next)
+{
+    struct key key;
+    struct record *record = find_actor(self, timer, &key);
+    timer->previous = timer->next = timer;
+    if (!record)
+        return hash_table_append(&self->by_actor, &key, (uintptr_t)timer);
+    timer->next = next ? next : timer_in(record);
+    timer->previous = timer->next->previous;
+    timer->previous->next = timer->next->previous = timer;
+    return 1;
+}
+
+/* Take it out of everything but `by_id`, and free it. */
+static void release_timer(struct timer_table *self, struct timer *timer)
+{
+    struct key key;
+    struct record *record = find_actor(self, timer, &key);
+    if (timer->next == timer)
+        hash_table_remove(&self->by_actor, record);
+    else if (timer_in(record) == timer)
+        record->value = (uintptr_t)timer->next;
+    timer->previous->next = timer->next;
+    timer->next->previous = timer->previous;
+    uncount_kind(self, timer);
+    dequeue(self, timer);
+    PyMem_Free(timer);
+}
+
+/* Timers */
+
+static struct timer *allocate_timer(long actor_type, PyObject *key_object, PyObject *body_object)
+{
+    Py_ssize_t key_bytes = 0, body_bytes = 0;
+    const uint8_t *key = bytes_of(key_object, &key_bytes), *body = body_object ? bytes_of(body_object, &body_bytes) : key;
+    if (!key || !body)
+        return NULL;
+    if (actor_type < 0 || actor_type > UINT16_MAX || key_bytes > UINT16_MAX || body_bytes > INT32_MAX) {
+        PyErr_SetString(PyExc_ValueError, "a timer's actor or body is out of range");
+        return NULL;
+    }
+    struct timer *timer = PyMem_Malloc(sizeof *timer + (size_t)key_bytes + (size_t)body_bytes);
+    if (!timer) {
+        PyErr_NoMemory();
+        return NULL;
+    }
+    timer->actor_type = (uint16_t)actor_type;
+    timer->key_bytes = (uint16_t)key_bytes;
+    timer->body_bytes = (uint32_t)body_bytes;
+    memcpy(timer->bytes, key, (size_t)key_bytes);
+    memcpy(timer->bytes + key_bytes, body, (size_t)body_bytes);
+    return timer;
+}
+
+static struct timer *read_timer(const struct timer_table *self, PyObject *object)
+{
+    int is_timer = Py_TYPE(object) == self->timer_type;
+    for (int field = 0; is_timer && field < TIMER_FIELDS; field++)
+        is_timer = timer_field(self, object, field) != NULL;
+    if (!is_timer) {
+        PyErr_SetString(PyExc_TypeError, "it takes a Timer");
+        return NULL;
+    }
+    struct timer_id id, deadline;
+    int has_id = read_id(timer_field(self, object, TIMER_ID), &id);
+    int has_deadline = read_id(timer_field(self, object, TIMER_DEADLINE), &deadline);
+    long message_id = PyLong_AsLong(timer_field(self, object, TIMER_MESSAGE_ID));
+    long actor_type = PyLong_AsLong(timer_field(self, object, TIMER_ACTOR_TYPE));
+    if (!PyErr_Occurred() && (!has_id || !has_deadline || message_id < 0 || message_id > UINT16_MAX))
+        PyErr_SetString(PyExc_ValueError, "a timer's id, deadline or message id is out of range");
+    if (PyErr_Occurred())
+        return NULL;
+    struct timer *timer = allocate_timer(actor_type, timer_field(self, object, TIMER_KEY), timer_field(self, object, TIMER_BODY));
+    if (timer) {
+        timer->id = id;
+        timer->deadline_ns = deadline.high ? UINT64_MAX : deadline.low;
+        timer->message_id = (uint16_t)message_id;
+    }
+    return timer;
+}
+
+static PyObject *timer_object(const struct timer_table *self, const struct timer *timer)
+{
+    PyObject *new_values[TIMER_FIELDS] = {
+        id_object(&timer->id),
+        PyLong_FromUnsignedLongLong(timer->deadline_ns),
+        PyLong_FromLong(timer->actor_type),
+        bytes_from(timer->bytes, timer->key_bytes),
+        PyLong_FromLong(timer->message_id),
+        bytes_from(timer->bytes + timer->key_bytes, timer->body_bytes),
+    };
+    PyObject *new_timer = PyErr_Occurred() ? NULL : PyType_GenericAlloc(self->timer_type, 0);
+    for (int field = 0; field < TIMER_FIELDS; field++) {
+        if (new_timer)
+            *(PyObject **)((char *)new_timer + self->offsets[field]) = new_values[field];
+        else
+            Py_XDECREF(new_values[field]);
+    }
+    return new_timer;
+}
+
+/* Steals the item, which may be NULL. Clears the list after a failure. */
+static void append_new(PyObject **new_list, PyObject *new_item)
+{
+    if (!new_item || PyList_Append(*new_list, new_item) < 0)
+        Py_CLEAR(*new_list);
+    Py_XDECREF(new_item);
+}
+
+struct timer *find_timer(struct timer_table *self, PyObject *id_object)
+{
+    struct timer_id id;
+    struct key key;
+    return read_id(id_object, &id) > 0 ? timer_in(find_id(self, &id, &key)) : NULL;
+}
+
+static int is_of_same_actor(const struct timer *left, const struct timer *right)
+{
+    return left->actor_type == right->actor_type && left->key_bytes == right->key_bytes &&
+           are_equal(left->bytes, right->bytes, left->key_bytes);
+}
+
+int put_timer(struct timer_table *self, PyObject *object)
+{
+    struct timer *timer = reserve_place(&self->pending) ? read_timer(self, object) : NULL;
+    if (!timer)
+        return 0;
+    struct key key;
+    struct record *record = find_id(self, &timer->id, &key);
+    struct timer *replaced = timer_in(record);
+    int is_counted = count_kind(self, timer);
+    if (!is_counted || !link_timer(self, timer, replaced && is_of_same_actor(replaced, timer) ? replaced->next : NULL)) {
+        if (is_counted)
+            uncount_kind(self, timer);
+        PyMem_Free(timer);
+        return PyErr_NoMemory() != NULL;
+    }
+    enqueue(self, timer, 0);
+    if (replaced) {
+        record->value = (uintptr_t)timer;
+        release_timer(self, replaced);
+    } else if (!hash_table_append(&self->by_id, &key, (uintptr_t)timer)) {
+        release_timer(self, timer);
+        return PyErr_NoMemory() != NULL;
+    }
+    return 1;
+}
+
+void remove_timer(struct timer_table *self, struct timer *timer)
+{
+    struct key key;
+    hash_table_remove(&self->by_id, find_id(self, &timer->id, &key));
+    release_timer(self, timer);
+}
+
+/* The class */
+
+static struct timer_table *table_of(PyObject *self) { return (struct timer_table *)self; }
+
+static PyObject *timers_get(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count < 1 || count > 2)
+        return PyErr_Format(PyExc_TypeError, "it takes an id, and perhaps a default");
+    const struct timer *timer = find_timer(table_of(self), arguments[0]);
+    if (timer)
+        return timer_object(table_of(self), timer);
+    return PyErr_Occurred() ? NULL : Py_NewRef(count == 2 ? arguments[1] : Py_None);
+}
+
+static PyObject *timers_item(PyObject *self, PyObject *id)
+{
+    const struct timer *timer = find_timer(table_of(self), id);
+    if (!timer && !PyErr_Occurred())
+        PyErr_SetObject(PyExc_KeyError, id);
+    return timer ? timer_object(table_of(self), timer) : NULL;
+}
+
+static int timers_contain(PyObject *self, PyObject *id) { return find_timer(table_of(self), id) ? 1 : PyErr_Occurred() ? -1 : 0; }
+
+static PyObject *timers_put(PyObject *self, PyObject *timer) { return put_timer(table_of(self), timer) ? Py_NewRef(Py_None) : NULL; }
+
+static PyObject *timers_take(PyObject *self, PyObject *id)
+{
+    struct timer *timer = find_timer(table_of(self), id);
+    if (!timer)
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    PyObject *new_timer = timer_object(table_of(self), timer);
+    if (new_timer)
+        remove_timer(table_of(self), timer);
+    return new_timer;
+}
+
+static PyObject *timers_page(PyObject *self, PyObject *arguments)
+{
+    const struct hash_table *by_id = &table_of(self)->by_id;
+    unsigned int at, count;
+    if (!PyArg_ParseTuple(arguments, "II", &at, &count))
+        return NULL;
+    PyObject *new_page = PyList_New(0);
+    for (at = at > by_id->first ? at : by_id->first; new_page && Py_SIZE(new_page) < count && at < by_id->end; at++)
+        if (by_id->records[at].value)
+            append_new(&new_page, timer_object(table_of(self), timer_in(&by_id->records[at])));
+    return new_page ? Py_BuildValue("NI", new_page, at) : NULL;
+}
+
+static PyObject *timers_of_actor(PyObject *self, PyObject *arguments)
+{
+    long actor_type;
+    PyObject *key_object;
+    struct timer *named = PyArg_ParseTuple(arguments, "lS", &actor_type, &key_object) ? allocate_timer(actor_type, key_object, NULL) : NULL;
+    if (!named)
+        return NULL;
+    struct key key;
+    const struct timer *oldest = timer_in(find_actor(table_of(self), named, &key));
+    PyMem_Free(named);
+    PyObject *new_list = PyList_New(0);
+    for (const struct timer *timer = oldest; new_list && timer; timer = timer->next == oldest ? NULL : timer->next)
+        append_new(&new_list, timer_object(table_of(self), timer));
+    return new_list;
+}
+
+static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
+{
+    struct timer_table *self = table_of(object);
+    unsigned long long now_ns;
+    Py_ssize_t count;
+    if (!PyArg_ParseTuple(arguments, "Kn", &now_ns, &count))
+        return NULL;
+    PyObject *new_due = PyList_New(0);
+    while (new_due && Py_SIZE(new_due) < count && self->pending.count && queued_at(&self->pending, 0)->deadline_ns <= now_ns) {
+        struct timer *timer = queued_at(&self->pending, 0)->timer;
+        append_new(&new_due, requeue(self, timer, 1) ? timer_object(self, timer) : NULL);
+    }
+    return new_due;
+}
+
+static PyObject *timers_wake(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    struct timer_table *self = table_of(object);
+    while (self->held.count)
+        if (!requeue(self, queued_at(&self->held, self->held.count - 1)->timer, 0))
+            return NULL;
+    Py_RETURN_NONE;
+}
+
+static PyObject *timers_next_deadline(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    const struct timer_queue *pending = &table_of(self)->pending;
+    return pending->count ? PyLong_FromUnsignedLongLong(queued_at(pending, 0)->deadline_ns) : Py_NewRef(Py_None);
+}
+
+static PyObject *timers_kinds(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    const struct hash_table *kinds = &table_of(self)->kinds;
+    PyObject *new_list = PyList_New(0);
+    for (uint32_t at = kinds->first; new_list && at < kinds->end; at++) {
+        uint16_t kind[2];
+        memcpy(kind, kinds->records[at].key.bytes, sizeof kind);
+        if (kinds->records[at].value)
+            append_new(&new_list, Py_BuildValue("HH", kind[0], kind[1]));
+    }
+    return new_list;
+}
+
+static PyObject *timers_bytes(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    const struct timer_table *self = table_of(object);
+    size_t records = (size_t)capacity_of(&self->by_id) + capacity_of(&self->by_actor);
+    size_t places = ((size_t)self->pending.pages_count + self->held.pages_count) * PAGE_TIMERS;
+    return PyLong_FromSize_t(sizeof *self + records * sizeof(struct record) + places * sizeof(struct queued_timer) +
+                             self->by_id.count * sizeof(struct timer));
+}
+
+static void clear_timers(struct timer_table *self)
+{
+    for (uint32_t at = self->by_id.first; at < self->by_id.end; at++)
+        PyMem_Free(timer_in(&self->by_id.records[at]));
+    hash_table_clear(&self->by_id);
+    hash_table_clear(&self->by_actor);
+    hash_table_clear(&self->kinds);
+    clear_queue(&self->pending);
+    clear_queue(&self->held);
+}
+
+static PyObject *timers_clear(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    clear_timers(table_of(self));
+    Py_RETURN_NONE;
+}
+
+static PyObject *timers_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
+{
+    (void)names;
+    static const char *fields[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body"};
+    PyObject *timer_type;
+    struct timer_table *self = PyArg_ParseTuple(arguments, "O!", &PyType_Type, &timer_type) ? new_instance(type) : NULL;
+    if (self)
+        self->timer_type = (PyTypeObject *)Py_NewRef(timer_type);
+    for (int field = 0; self && field < TIMER_FIELDS; field++)
+        if (!(self->offsets[field] = slot_offset(self->timer_type, fields[field])))
+            Py_CLEAR(self);
+    return (PyObject *)self;
+}
+
+static void timers_end(PyObject *self)
+{
+    clear_timers(table_of(self));
+    Py_XDECREF((PyObject *)table_of(self)->timer_type);
+    end_instance(self);
+}
+
+static PyMethodDef methods[] = {
+    {"get", (PyCFunction)(void (*)(void))timers_get, METH_FASTCALL, "(id, default=None)"},
+    {"put", timers_put, METH_O, "Add a timer, or replace the one with its id."},
+    {"take", timers_take, METH_O, "(id): remove and return a timer; None if there is none."},
+    {"page", timers_page, METH_VARARGS, "(position, count): the next timers in the order of insertion, and the position after them."},
+    {"of_actor", timers_of_actor, METH_VARARGS, "(actor type, key): its timers, oldest first."},
+    {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count): the first that are due. They are not due again until `wake`."},
+    {"wake", timers_wake, METH_NOARGS, "Make the held timers due again."},
+    {"next_deadline_ns", timers_next_deadline, METH_NOARGS, "The first deadline of those that are not held, or None."},
+    {"kinds", timers_kinds, METH_NOARGS, "Each (message id, actor type) that a timer has."},
+    {"clear", timers_clear, METH_NOARGS, "Remove all timers."},
+    {"__sizeof__", timers_bytes, METH_NOARGS, "Its bytes, without the keys and bodies."},
+    {NULL, NULL, 0, NULL},
+};
+
+static PyType_Slot parts[] = {
+    {Py_tp_doc, "(the class Timer): timers by id."},
+    {Py_tp_new, timers_new},
+    {Py_tp_dealloc, timers_end},
+    {Py_tp_methods, methods},
+    {Py_mp_length, count_timers},
+    {Py_mp_subscript, timers_item},
+    {Py_sq_contains, timers_contain},
+    {0, NULL},
+};
+
+PyTypeObject *timer_table_type;
+PyType_Spec timer_table_spec = {
+    .name = "leftfold.actors._native.TimerTable",
+    .basicsize = sizeof(struct timer_table),
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE | Py_TPFLAGS_IMMUTABLETYPE,
+    .slots = parts,
+};

@@ -1,0 +1,64 @@
+/* The timers of a machine: by id in the order of insertion, by actor, and by (deadline, id).
+ *
+ * No operation takes longer than a logarithm of their number: both hash tables grow in steps (hash_table.h), and the heap
+ * grows by a page at a time and has no stale entries. A timer becomes a Python object only while it is read, so neither
+ * the garbage collector nor a snapshot's child process touches it. timers.py says what timers mean.
+ */
+#pragma once
+#include "table.h"
+
+/* The message id of a timer that holds an effect, as in pending_effects.py. */
+enum { EFFECT = 0 };
+
+/* An id begins with the index of an entry, so an old log needs more than 64 bits. */
+struct timer_id {
+    uint64_t low, high;
+};
+
+struct timer {
+    struct timer_id id;
+    uint64_t deadline_ns;          /* an effect may give up after the end of log time */
+    struct timer *previous, *next; /* a ring of its actor's timers */
+    uint32_t place;                /* in its queue */
+    uint32_t body_bytes;
+    uint16_t key_bytes, message_id;
+    uint16_t is_held;
+    uint16_t actor_type; /* with the key that follows it, the name of its actor */
+    uint8_t bytes[];     /* the key, and then the body */
+};
+
+struct timer_queue {
+    struct queued_timer {
+        uint64_t deadline_ns;
+        struct timer *timer;
+    } **pages;
+    uint32_t count, pages_count;
+};
+
+enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_FIELDS };
+
+struct timer_table {
+    PyObject_HEAD
+    struct hash_table by_id, by_actor; /* the values are timers; an actor's is its oldest */
+    struct hash_table kinds;           /* how many there are, by message id and actor type */
+    struct timer_queue pending, held;  /* heaps. A timer is held from when it is due until it is removed or woken */
+    PyTypeObject *timer_type;
+    size_t offsets[TIMER_FIELDS];
+};
+
+extern PyTypeObject *timer_table_type;
+extern PyType_Spec timer_table_spec;
+
+static inline Py_ssize_t count_timers(PyObject *table) { return ((struct timer_table *)table)->by_id.count; }
+
+/* A field of a `Timer`. */
+static inline PyObject *timer_field(const struct timer_table *self, PyObject *timer, int field)
+{
+    return *(PyObject **)((char *)timer + self->offsets[field]);
+}
+
+/* NULL: there is none, or an exception is set. */
+struct timer *find_timer(struct timer_table *self, PyObject *id);
+/* Add a `Timer`. If there is one with its id, it takes that one's place in the order of insertion. */
+int put_timer(struct timer_table *self, PyObject *timer);
+void remove_timer(struct timer_table *self, struct timer *timer);
