@@ -1,4 +1,4 @@
-"""Data that a release stored, and how to read it: seven apps, killed, stopped and backed up.
+"""Data that a release stored, and how to read it: nine apps, killed, stopped and backed up.
 
 To record a release, install its wheel into an environment, and run with that environment's Python:
 
@@ -32,6 +32,7 @@ if __name__ == "__main__":
 
 import app as pieces
 import depot_store
+import fix_stores
 import plain_stores
 from processes.replica import RunningReplica, replica
 from surface import surface
@@ -68,7 +69,8 @@ class Stored:
     work: Callable[[BlockingClient], Answers | None]
     """Uses the app. Returns the answers to expect later, if they differ from what `read` returns
     now."""
-    read: Callable[[BlockingClient], Answers]
+    read: Callable[[BlockingClient], Answers] | None = None
+    """None for an app without queries."""
 
 
 def move_pieces(client: BlockingClient) -> None:
@@ -141,6 +143,8 @@ STORED = {
     "tickets": Stored("leftfold.actors.tickets:app", sell, read_seats),
     "library": Stored("library:app", plain_stores.run_library, plain_stores.read_library),
     "cards": Stored("leftfold.actors.cards:app", plain_stores.play_cards, plain_stores.read_chips),
+    "harbor": Stored(fix_stores.HARBOR, fix_stores.run_harbor, fix_stores.read_harbor),
+    "venue": Stored(fix_stores.VENUE, fix_stores.trade_currencies),
 }
 
 
@@ -194,7 +198,7 @@ def store(release: Path) -> None:
             with tempfile.TemporaryDirectory() as scratch:
                 directory, archive = Path(scratch) / "data", release / f"{name}-{end}.tar.xz"
                 with serving(name, directory) as (running, client):
-                    answers[f"{name}-{end}"] = app.work(client) or app.read(client)
+                    answers[f"{name}-{end}"] = app.work(client) or (app.read and app.read(client))
                     if end == "backup":
                         plain = Path(scratch) / "backup.tar"
                         backup(directory, str(plain))

@@ -3,6 +3,7 @@
 import json
 import os
 import platform
+import runpy
 import signal
 import subprocess
 import sys
@@ -200,6 +201,8 @@ def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
     running.wait_ready()
     python = platform.python_version()
     old = {"id": 1, "release": UNNUMBERED, "python": "{}.{}".format(*sys.version_info)}
+    if (numbered := release / "leftfold/runtime/protocol/release.py").exists():
+        old |= {"release": runpy.run_path(str(numbered))["VERSION"], "python": python}
     expected = [old, *({"id": id, "release": VERSION, "python": python} for id in (2, 3))]
 
     def printed(*command: object) -> str:
@@ -216,7 +219,7 @@ def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
 
     running.kill(3)
     lines = (
-        f"replica 1: leftfold {UNNUMBERED} on Python {old['python']}\n"
+        f"replica 1: leftfold {old['release']} on Python {old['python']}\n"
         f"replica 2: leftfold {VERSION} on Python {python}\n"
         "replica 3: not reached, so the release is unknown\n"
     )

@@ -26,6 +26,7 @@ STORES = [
         release, app, end, marks=[] if (release, app, end) in QUICK else pytest.mark.campaign
     )
     for app in STORED
+    if STORED[app].read
     for release in releases_with(app)
     for end in ENDS
 ]

@@ -1,0 +1,50 @@
+"""FIX sessions and field types that a release stored carry on in this one."""
+
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+from fix_engines.peers import SocketPeer
+from fix_stores import BOOKINGS, HARBOR, ORDER, VENUE, accepting, read_harbor
+from harbor import Berth, TooHeavy
+from stores import ENDS, HERE, expected_answers, releases_with, serving, unpack
+
+pytestmark = [pytest.mark.campaign, pytest.mark.parametrize("end", ENDS[:2])]
+
+
+@pytest.mark.parametrize("release", releases_with("harbor"))
+def test_a_stored_harbor_keeps_working(release: str, end: str, tmp_path: Path) -> None:
+    unpack(HERE / release, "harbor", end, tmp_path / "replica")
+    stored = expected_answers(release, "harbor", end)
+    with serving("harbor", tmp_path / "replica") as (_, client):
+        assert read_harbor(client) == stored
+        with pytest.raises(TooHeavy) as rejected:
+            client.at(Berth, ("Kiel", 3)).unload("barge", Decimal("1000.5"))
+        assert rejected.value.excess == Decimal("0.5")
+
+        with accepting(HARBOR, client) as port, SocketPeer(port, name="LINE", number=5) as line:
+            assert line.log_on()[34] == "5"
+            line.send("2", "7=2|16=4|")
+            for id in BOOKINGS:
+                resent, receipt = line.next(11, 17)
+                assert resent == id and receipt in stored["Turku"][0]
+            line.send("D", "11=fourth|38=1|")
+            assert line.next(34, 11) == ("6", "fourth")
+
+
+@pytest.mark.parametrize("release", releases_with("venue"))
+def test_the_members_of_a_stored_venue_trade_on(release: str, end: str, tmp_path: Path) -> None:
+    unpack(HERE / release, "venue", end, tmp_path / "replica")
+    with (
+        serving("venue", tmp_path / "replica") as (_, client),
+        accepting(VENUE, client) as port,
+        SocketPeer(port, name="ANN", number=3) as ann,
+        SocketPeer(port, name="BOB", number=3) as bob,
+    ):
+        for side, member in enumerate((ann, bob), 1):
+            assert member.log_on()[34] == "4"
+            member.send("2", "7=3|16=3|")
+            assert member.next(34, 11, 39, 43) == ("3", "first", "2", "Y")
+            member.send("D", ORDER.format(id="second", side=side))
+            assert member.next(11, 39) == ("second", "0")
+        assert ann.next(11, 39) == bob.next(11, 39) == ("second", "2")
