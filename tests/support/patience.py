@@ -1,53 +1,47 @@
 """For tests that must wait until a timeout expires, but need something else to happen before it.
 
 No fixed timeout suits them: a long one slows down every run, and a short one fails on a busy machine.
+So they wait for that event with a long one, and only then let the time run out.
 """
 
+import time
 from collections.abc import Callable
+from itertools import islice
 from typing import Any
 
 import pytest
 
-from leftfold import BlockingClient, ClientError, Event
+from leftfold import BlockingClient, Event
+from leftfold.runtime.client.reconnect import Addresses
 
-TIMEOUTS_S = (0.2, 1.0, 5.0, 30.0)
-
-
-def with_growing_timeout(check: Callable[[float], object]) -> None:
-    """Call `check` with ever longer timeouts until its assertions hold. It must be repeatable."""
-    for timeout_s in TIMEOUTS_S[:-1]:
-        try:
-            check(timeout_s)
-        except AssertionError:
-            continue
-        return
-    check(TIMEOUTS_S[-1])
+LONG_S = 30.0
+SHORT_S = 0.2
 
 
 def assert_times_out(
     attempt: Callable[[float], object], error: type[Exception], *patterns: str
 ) -> None:
     """Assert that `attempt(timeout_s)` gives up with this error, and that its message matches each
-    pattern."""
+    pattern. Once the client has tried every address, its clock skips most of the timeout."""
+    monotonic, pause_s = time.monotonic, Addresses.pause_s
+    began_s, skipped_s = monotonic(), 0.0
 
-    def check(timeout_s: float) -> None:
-        with pytest.raises(ClientError) as raised:
-            attempt(timeout_s)
-        assert isinstance(raised.value, error)
-        for pattern in patterns:
-            raised.match(pattern)
+    def pause_and_skip(addresses: Addresses) -> float:
+        nonlocal skipped_s
+        skipped_s = skipped_s or max(0.0, began_s + LONG_S - SHORT_S - monotonic())
+        return pause_s(addresses)
 
-    with_growing_timeout(check)
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(error) as raised:
+        patch.setattr(time, "monotonic", lambda: monotonic() + skipped_s)
+        patch.setattr(Addresses, "pause_s", pause_and_skip)
+        attempt(LONG_S)
+    for pattern in patterns:
+        raised.match(pattern)
 
 
 def events_until_silence(client: BlockingClient, count: int, **options: Any) -> list[Event]:
     """The events that arrive until the subscription falls silent, which must be exactly `count`."""
-    events: list[Event] = []
-
-    def check(silence_s: float) -> None:
-        events[:] = client.events(silence_s=silence_s, **options)
-        assert len(events) >= count
-
-    with_growing_timeout(check)
+    events = [*islice(client.events(silence_s=LONG_S, **options), count)]
     assert len(events) == count
+    assert not [*client.events(silence_s=SHORT_S, **options | {"after": events[-1].position})]
     return events

@@ -221,7 +221,8 @@ class Cluster:
                 for status in map(self.status, self.replicas)
             }
             if len(seen) != 1:
-                assert len({digest for _, digest, _ in seen}) >= 1
+                digests = {(applied, digest) for applied, digest, _ in seen}
+                assert len(digests) == len(dict(digests)), "digests differ at the same index"
                 return None
             applied, digest, last = seen.pop()
             return (applied, digest) if applied == last else None
