@@ -27,12 +27,14 @@ def main() -> None:
         from ..runtime.start_time import shorten_start
 
         shorten_start()
+        gc.disable()  # These imports leave no garbage.
         from . import cli
 
         cli.import_command(sys.argv[1:])
         # Garbage collection at exit then skips leftfold's modules. The app's are imported later,
         # and must be collected so that their files are closed.
         gc.freeze()
+        gc.enable()
 
         if handles_sigint:
             signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -155,16 +155,26 @@ def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
 def _evaluated(owner: type, name: str, written: Any) -> Any:
     """One annotation. If it is a string that a member would mislead, the class keeps the result,
     since msgspec and `get_type_hints` evaluate it as well."""
-    module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
-    hiding = hiding_members(vars(owner), module)
-    members = {known: value for known, value in vars(owner).items() if known not in hiding}
-    members |= type_parameters(owner)
-    hint = evaluated(written, module, members)
+    hint, hiding = written, set[str]()
+    if not _is_evaluated(written):
+        module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
+        hiding = hiding_members(vars(owner), module)
+        members = {known: value for known, value in vars(owner).items() if known not in hiding}
+        hint = evaluated(written, module, members | type_parameters(owner))
     if _mistakes_for_builtin(hint, owner.__name__):
         raise NameError(f"name {owner.__name__!r} is not defined")
     if hiding and hint != written and not hiding.isdisjoint(re.findall(r"\w+", str(written))):
         owner.__annotations__ = {**own_annotations(owner), name: hint}
     return hint
+
+
+def _is_evaluated(hint: Any) -> bool:
+    """Whether a hint consists of classes alone, as most do. Evaluating it would slow every start."""
+    if get_origin(hint) is Annotated:
+        return _is_evaluated(hint.__origin__)
+    if isinstance(hint, GenericAlias | UnionType):
+        return all(map(_is_evaluated, get_args(hint)))
+    return isinstance(hint, type)
 
 
 def _mistakes_for_builtin(hint: Any, name: str) -> bool:

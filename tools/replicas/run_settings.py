@@ -20,8 +20,6 @@ from cyclopts import Argument, ArgumentCollection, Token
 from ...actors.settings import KINDS
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile, nearest
-from .find_leader import running_directory
-from .local_cluster import Layout, leader_of
 from .status_file import DEFAULT_DIRECTORY
 
 PREFIX = "LEFTFOLD_"
@@ -218,6 +216,10 @@ def _kind(option: Argument) -> type:
 
 def fill_in_local_replica(arguments: ArgumentCollection) -> None:
     """Where there is no single replica, a command that needs one takes the leader of `leftfold up`."""
+    # These import the clients, which would slow down the start of every replica.
+    from .find_leader import running_directory
+    from .local_cluster import Layout, leader_of
+
     (argument,) = (each for each in arguments if each.field_info.name == "directory")
     is_named = any(each.tokens for each in arguments if each.name in ("--dir", "--connect"))
     if argument.tokens or is_named or DEFAULT_DIRECTORY.exists():
