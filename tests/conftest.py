@@ -11,6 +11,7 @@ from importlib.util import find_spec
 
 import pytest
 from hypothesis import HealthCheck, settings
+from processes.turns import CLUSTER_TURNS
 
 from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec import set_order
@@ -117,6 +118,18 @@ def collected_garbage() -> Generator[None]:
     yield
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True, scope="session")
+def shared_turns(tmp_path_factory: pytest.TempPathFactory) -> None:
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        CLUSTER_TURNS.folder = tmp_path_factory.getbasetemp().parent
+
+
+@pytest.fixture(autouse=True)
+def ended_turn() -> Generator[None]:
+    yield
+    CLUSTER_TURNS.end()
 
 
 @pytest.fixture(autouse=True)

@@ -22,6 +22,7 @@ from documentation.manual import PAGE, Reader, Step, assert_same, steps_of
 from fix_engines.peers import SocketPeer
 from paths import ROOT
 from processes.replica import shm_leftovers, wait_until
+from processes.turns import CLUSTER_TURNS
 from services.external_services import Nats, Postgresql, Redis
 from services.s3 import mock_bucket
 
@@ -188,6 +189,7 @@ def test_the_tutorial(reader: Reader):
     reader.follow(until="leftfold state Lot")
     reader.kill()
     reader.run("leftfold run auction:app")
+    CLUSTER_TURNS.wait()
     reader.follow(until="leftfold up")
     with browser() as chromium:
         port = reader.actual["8080"]

@@ -25,6 +25,7 @@ from documentation.manual import PAGE, readme_file, replace_words, steps_of
 from faults.machines import INSTALLATION, Machine, Machines, machines
 from paths import ROOT
 from processes.replica import DEADLINE_S, wait_until
+from processes.turns import CLUSTER_TURNS
 
 from leftfold.tools.backups.series import backups_among
 from leftfold.tools.cli import call
@@ -34,6 +35,7 @@ pytestmark = pytest.mark.campaign
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
+    CLUSTER_TURNS.wait()
     monkeypatch.chdir(tmp_path)
     with machines(tmp_path) as made:
         Path("bank.py").write_text(readme_file("bank.py"))

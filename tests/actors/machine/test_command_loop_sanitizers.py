@@ -118,7 +118,7 @@ def test_the_sanitizers_report_nothing(objects: list[Path], tmp_path: Path) -> N
         "machine/legacy/test_nested_values.py",
         "test_cache_plain_sets.py",
         "machine/test_message_reuse.py",
-        "plain/test_indexes.py::test_an_index_that_is_rarely_read_stays_exact_while_it_grows_and_shrinks",
+        "indexes/test_indexes.py::test_an_index_that_is_rarely_read_stays_exact_while_it_grows_and_shrinks",
         "test_shipped_tables.py",
         "../runtime/client/test_fast_path.py",
         "transaction",

@@ -8,6 +8,7 @@ from functools import cached_property
 from pathlib import Path
 
 from processes.cluster import LEADER
+from processes.turns import CLUSTER_TURNS
 
 from leftfold import BlockingClient, Client, NoSuchActor
 from leftfold.shm import Counters
@@ -61,6 +62,7 @@ class Replica:
 
 def _cluster():
     """By directory, the options of three members."""
+    CLUSTER_TURNS.wait()
     peers = [f"127.0.0.1:{port}" for port in free_ports("127.0.0.1", 3)]
     options = ["--cluster", os.urandom(16).hex(), "--election-ms", ELECTION_MS]
     options += [f"--member={id}={peer}" for id, peer in enumerate(peers, 1)]

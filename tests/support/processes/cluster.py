@@ -26,6 +26,7 @@ from leftfold.tools.replicas.admin_client import AdminClient
 from leftfold.tools.replicas.local_cluster import free_ports
 from processes.fork_server import HASH_SEED
 from processes.replica import DEADLINE_S, RunningReplica, read_metric, wait_until
+from processes.turns import CLUSTER_TURNS
 
 LEADER = 3
 """The value of the counter `role` for a leader."""
@@ -41,6 +42,7 @@ class Cluster:
     """The replicas of one cluster, by id."""
 
     def __init__(self, directory: Path, app: str = "counting:app", count: int = 3, **config: Any):
+        CLUSTER_TURNS.wait()
         self.directory = directory
         self.app = app
         self.options = config

@@ -5,7 +5,7 @@ import pytest
 from leftfold.tools.benchmarks import accounts
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_every_result_is_measured_and_shown(capsys):
     results = accounts.run([100], 1_000, 1)
     accounts.show(results)

@@ -10,7 +10,7 @@ from leftfold.tools.benchmarks.rivals import postgresql_bank, restate_bank
 from leftfold.tools.benchmarks.rivals.bank_interface import Bank
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_it_compares_with_postgresql_and_names_what_is_absent(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -7,7 +7,7 @@ import pytest
 from leftfold.tools.benchmarks import bank
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.parametrize("plain", [False, True])
 def test_it_runs_every_load(
     plain: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]

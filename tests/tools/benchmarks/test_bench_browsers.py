@@ -7,7 +7,7 @@ import pytest
 
 from leftfold.tools.benchmarks import browsers as bench_browsers
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_every_browser_gets_every_event(

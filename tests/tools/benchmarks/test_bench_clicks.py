@@ -8,7 +8,7 @@ import pytest
 from leftfold.tools.benchmarks import clicks as bench_clicks
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("node"), reason="install Node.js, 20.10 or later")
 def test_leftfold_is_measured_and_missing_systems_are_named(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]

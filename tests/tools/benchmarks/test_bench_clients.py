@@ -6,7 +6,7 @@ from leftfold.tools.benchmarks import clients
 from leftfold.tools.benchmarks.rivals.redis_server import missing
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_every_result_is_measured_and_shown(capsys):
     if missing():
         pytest.skip(missing())
@@ -18,7 +18,7 @@ def test_every_result_is_measured_and_shown(capsys):
     assert "A sync of this disk" in capsys.readouterr().out
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_on_a_slow_disk_both_wait_and_all_clients_share_a_sync():
     if missing():
         pytest.skip(missing())

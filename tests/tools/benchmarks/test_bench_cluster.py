@@ -16,7 +16,7 @@ from leftfold.tools.benchmarks.rivals import pysyncobj as syncobj
 from leftfold.tools.replicas.local_cluster import Layout, Members
 from leftfold.tools.replicas.status_file import is_leftfold
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 SIZES = Sizes(commands=2_000, singles=30, kills=1, calm_s=1.0, away=2_000)
 

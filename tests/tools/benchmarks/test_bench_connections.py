@@ -10,7 +10,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.tools.benchmarks import connections as bench_connections
 from leftfold.tools.benchmarks.connections import Sizes
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_all_clients_are_served_and_memory_and_latency_are_reported(

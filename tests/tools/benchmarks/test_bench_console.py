@@ -4,7 +4,7 @@ import pytest
 
 from leftfold.tools.benchmarks import console
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_three_clicks_are_timed(capsys: pytest.CaptureFixture[str]) -> None:

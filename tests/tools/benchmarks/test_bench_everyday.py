@@ -33,7 +33,7 @@ def test_the_timers_that_are_due_fire():
     assert driver.fold.machine.instance(everyday.Customer, "0").points == 2
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_baseline_and_bare_objects_run_the_same_loads(tmp_path, capsys):
     (tmp_path / "leftfold").mkdir()
     (tmp_path / "leftfold" / "__init__.py").write_text(THIS_RELEASE)

@@ -8,7 +8,7 @@ import pytest
 
 from leftfold.tools.benchmarks.exchange import Spent, cost_of_clock_ns, timed
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 ORDERS = 300
 

@@ -5,7 +5,7 @@ import pytest
 from leftfold.tools.benchmarks import export
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_exporter_bare_publisher_and_importer_are_measured(capsys):
     results = export.run(1_000, 1)
     export.show(results)

@@ -6,7 +6,7 @@ from fix_engines.quickfix import needs_quickfix
 from leftfold.tools.benchmarks import fix
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @needs_quickfix
 def test_our_acceptor_and_both_forms_of_quickfix_are_measured(capsys):
     results = fix.run(orders=200, singles=20, in_flight=50, runs=1)

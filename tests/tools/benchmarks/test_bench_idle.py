@@ -8,7 +8,7 @@ import pytest
 from leftfold.runtime.replica.topology import PROCESSES
 from leftfold.tools.benchmarks import idle as bench_idle
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_every_process_is_in_the_sum(

@@ -9,7 +9,7 @@ import pytest
 
 from leftfold.tools.benchmarks import large_state as bench_large_state
 
-pytestmark = [pytest.mark.campaign, pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 def test_all_parts_at_a_hundredth_of_their_size(

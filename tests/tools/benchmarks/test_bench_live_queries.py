@@ -4,7 +4,7 @@ import pytest
 
 from leftfold.tools.benchmarks import live_queries
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_live_queries_are_timed_with_and_without_idle_ones(

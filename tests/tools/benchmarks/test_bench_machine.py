@@ -7,7 +7,7 @@ import pytest
 
 from leftfold.tools.benchmarks import machine as bench_machine
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def run(

@@ -5,7 +5,7 @@ import pytest
 from leftfold.tools.benchmarks import memory
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_every_result_is_measured_and_shown(capsys):
     results = memory.run(30_000)
     memory.show(results)

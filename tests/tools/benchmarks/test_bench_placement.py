@@ -9,7 +9,7 @@ import pytest
 from leftfold.runtime.replica.topology import PROCESSES
 from leftfold.tools.benchmarks import placement as bench_placement
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_each_profile_that_fits_this_machine_is_measured(

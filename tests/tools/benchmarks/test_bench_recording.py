@@ -9,7 +9,7 @@ import pytest
 from leftfold.tools.benchmarks import recording as bench_recording
 from leftfold.tools.benchmarks.recording import LOADS, interval, trimmed_mean, verdict
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_a_pair_compares_a_replica_that_records_with_one_that_does_not(

@@ -5,7 +5,7 @@ import pytest
 from leftfold.tools.benchmarks import records
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_records_are_measured_in_a_dict_and_in_a_table(capsys):
     results = records.run(40_000, 1)
     records.show(results)

@@ -9,7 +9,7 @@ import pytest
 from leftfold.tools.benchmarks import redis as bench_redis
 from leftfold.tools.benchmarks.rivals import redis_server
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_all_three_servers_are_measured_in_one_run(

@@ -8,7 +8,7 @@ from leftfold.shm import leftovers
 from leftfold.tools.benchmarks import ring as bench_ring
 from leftfold.tools.benchmarks.rivals import ring_native
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import pytest
 
 from leftfold.tools.benchmarks import simulation
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_simulation_is_timed(capsys: pytest.CaptureFixture[str]) -> None:

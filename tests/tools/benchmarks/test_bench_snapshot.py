@@ -13,7 +13,7 @@ from leftfold.tools.benchmarks import snapshot as bench_snapshot
 from leftfold.tools.benchmarks.measure import snapshot_pauses as stalls
 from leftfold.tools.benchmarks.rivals import redis_bgsave as bgsave
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 SHAPES = bench_snapshot.SHAPES
 

@@ -5,7 +5,7 @@ import pytest
 from leftfold.tools.benchmarks import sql
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_each_statement_is_timed(capsys: pytest.CaptureFixture[str]) -> None:
     results = sql.run(actors=300, runs=1)
     sql.show(results)

@@ -4,7 +4,7 @@ import pytest
 
 from leftfold.tools.benchmarks import threads
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.long
 
 
 def test_both_ways_are_measured(capsys: pytest.CaptureFixture[str]) -> None:

@@ -10,7 +10,7 @@ from leftfold.tools.benchmarks.load.plain_bank_app import Holder, app
 from leftfold.tools.benchmarks.plain import Driver
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_every_row_is_compared_with_the_other_release(tmp_path, capsys):
     with tarfile.open(Path(__file__).parents[2] / "released/1acb925/leftfold.tar.xz") as tar:
         tar.extractall(tmp_path, filter="data")

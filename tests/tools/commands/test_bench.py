@@ -35,7 +35,7 @@ def curves_in(svg: Path) -> int:
     return len(ElementTree.parse(svg).findall("{http://www.w3.org/2000/svg}polyline"))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_ring_is_compared_with_other_queues(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
@@ -64,7 +64,7 @@ def test_without_json_it_prints_tables_and_a_plot(
 
 
 @pytest.mark.parametrize("present", [True, False])
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_is_compared_with_redis(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -105,7 +105,7 @@ def test_a_bad_option_is_a_one_line_error(
     assert capsys.readouterr().err.count("\n") == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.parametrize("with_redis", [True, False])
 def test_without_a_subcommand_it_gives_an_overview(capsys, monkeypatch, tmp_path, with_redis):
     small_sizes = {

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
+from processes.turns import CLUSTER_TURNS
 
 from leftfold.shm import Counters
 from leftfold.tools.cli import call
@@ -159,6 +160,7 @@ def test_of_three_replicas_the_leader_is_killed_and_nothing_is_lost_or_doubled(
     tmp_path: Path,
 ) -> None:
     """This runs `leftfold demo` with its defaults."""
+    CLUSTER_TURNS.wait()
     temporary = tmp_path / "t"
     temporary.mkdir()
     process = subprocess.run(

@@ -6,6 +6,7 @@ import sys
 import pytest
 from browsers.chromium import browser
 from processes.replica import DEADLINE_S, wait_until
+from processes.turns import CLUSTER_TURNS
 
 
 def buy(page) -> str:
@@ -16,6 +17,7 @@ def buy(page) -> str:
 
 @pytest.mark.campaign
 def test_a_user_deals_and_the_sessions_survive_the_leader(tmp_path):
+    CLUSTER_TURNS.wait()
     command = (sys.executable, "-P", "-m", "leftfold.tools", "demo", "--fx", "--port", "0")
     keep = ("--keep", tmp_path / "demo")
     with subprocess.Popen([*command, *keep], stdout=subprocess.PIPE, text=True) as demo:

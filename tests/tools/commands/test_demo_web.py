@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from browsers.chromium import Page, browser
 from processes.replica import DEADLINE_S
+from processes.turns import CLUSTER_TURNS
 
 
 def click_a_price_while_it_changes(page: Page, side: str) -> None:
@@ -31,6 +32,7 @@ def click_a_price_while_it_changes(page: Page, side: str) -> None:
 
 @pytest.mark.campaign
 def test_a_user_trades_and_kills_the_leader(tmp_path: Path) -> None:
+    CLUSTER_TURNS.wait()
     command = (sys.executable, "-P", "-m", "leftfold.tools", "demo", "--web", "--port", "0")
     demo = subprocess.Popen(
         [*command, "--keep", str(tmp_path / "demo")], stdout=subprocess.PIPE, text=True

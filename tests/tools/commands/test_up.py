@@ -20,6 +20,7 @@ import processes.command
 import pytest
 from processes.cluster import STEADY, STEADY_FLAGS
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
+from processes.turns import CLUSTER_TURNS
 from rich.console import Console
 
 from leftfold import ActorFailed, BlockingClient
@@ -47,6 +48,7 @@ class Up:
     """`leftfold up --json`, and the events that it has printed."""
 
     def __init__(self, directory: Path, app: str = LEDGER, cwd: Path | None = None) -> None:
+        CLUSTER_TURNS.wait()
         self.directory = directory
         self.events: list[dict[str, Any]] = []
         self.examined = 0
