@@ -22,8 +22,8 @@ ledger.py (accounts), tickets.py (timers), exchange/ (events), fx/ (FIX) and cac
 
 The modules at this level are public, and the sources that logs store may import them: limits.py,
 errors.py and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
-imports, class_scope.py reads its annotations, app_warnings.py warns its author, and rejections.py
-carries its errors to clients. The rest of the implementation is in the folders:
+imports, class_scope.py reads its annotations, app_warnings.py and limit_warnings.py warn its author,
+and rejections.py carries its errors to clients. The rest of the implementation is in the folders:
 
 fix/            FIX messages as classes, and the session as an actor
 access/         who may call a method (`allow=`), and who may receive an event

@@ -30,7 +30,7 @@ from .fields.required_fields import check_fields_get_values
 from .fields.text_keys import Key
 from .indexes.domains import domains_of
 from .indexes.indexes import indexed_fields
-from .limits import OUTSIDE_BYTES_MAX
+from .limits import OUTSIDE_BYTES_MAX, RAISED_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
 from .plain.contents import Contents
@@ -55,6 +55,16 @@ from .transaction.shapes import Shapes
 BUILD_MAX = 200
 
 
+def _checked_limits(**limits: int | None) -> dict[str, int]:
+    given = {name: value for name, value in limits.items() if value is not None}
+    for name, value in given.items():
+        if type(value) is not int or not 0 < value <= RAISED_MAX[name]:
+            raise DefinitionError(
+                f"App({name}={value!r}): give an integer from 1 to {RAISED_MAX[name]:,}"
+            )
+    return given
+
+
 class App:
     """An application: the actor types that a replica runs, and the messages that they accept.
 
@@ -73,6 +83,8 @@ class App:
         web: Iterable[Callable[..., object]] = (),
         imports: Iterable[Callable[..., object]] = (),
         functions: Iterable[Callable[..., object]] = (),
+        outputs_per_command_max: int | None = None,
+        timers_max: int | None = None,
     ) -> None:
         """Check the actor types and build their routes. Besides `actors` and `name`, it accepts:
 
@@ -82,6 +94,8 @@ class App:
         - `functions`: keyless commands, queries and migrations that are outside the modules of its actors.
         - `build`: a string that must change whenever the code's behavior does. By default, the
           build is computed from the sources.
+        - `outputs_per_command_max`, `timers_max`: higher limits for the sends, events and timers of
+          one command, and for all pending timers and effects.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(
@@ -91,6 +105,10 @@ class App:
         """The globals of the module that creates the App, where its invariants are."""
         self.recursion_limit = sys.getrecursionlimit()
         """What the app's modules have set: see determinism/stack_allowance.py."""
+        self.raised_limits = _checked_limits(
+            outputs_per_command_max=outputs_per_command_max, timers_max=timers_max
+        )
+        """By field of `Limits`."""
         self.name = name
         self.build = build
         self._contents = Contents(actors, functions, self.namespace)

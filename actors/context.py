@@ -31,6 +31,12 @@ from .effect import Effect, patience_ns
 from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, TargetQuarantined
 from .fields.constraints import checker
 from .fields.text_keys import Key, key_as_sent
+from .limit_warnings import (
+    BYTES_REMEDY,
+    DEPTH_REMEDY,
+    OUTPUTS_REMEDY,
+    near_limit,
+)
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
@@ -273,7 +279,7 @@ class Context:
         if route.method.kind != "handler":
             raise ContextMisuse(f"{route.method.name} is a {route.method.kind}; send to a @handler")
         if self._depth >= self._limits.send_depth_max:
-            raise LimitExceeded(f"sends are nested deeper than {self._limits.send_depth_max}")
+            raise self._sends_too_deep()
         encoded = self._check_key(encode_key(route.actor.key, key))
         quarantine = self._state.quarantined.get((route.actor.id, encoded))
         if quarantine is not None:
@@ -506,8 +512,7 @@ class Context:
             raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
         self._check_constraints(message)
         body = self._encode_body(message)
-        if len(body) > OUTSIDE_BYTES_MAX:
-            raise LimitExceeded(f"{name} has {len(body)} bytes, {OUTSIDE_BYTES_MAX} are allowed")
+        self._check_size(message, body, OUTSIDE_BYTES_MAX)
         try:
             route.decode(body)
         except ValueError as error:
@@ -516,18 +521,33 @@ class Context:
 
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
         timers = self._state.timers
-        if len(timers.by_id) >= self._limits.timers_max * (2 if self._has_reserve else 1):
+        timers_max = self._limits.timers_max * (2 if self._has_reserve else 1)
+        if len(timers.by_id) >= timers_max and not self._replaces_timer():
             raise self._no_timers_left(f"more than {self._limits.timers_max} timers")
         effect = message if type(message) is PendingEffect else None
         # Our own record needs none of the conversions and warnings of the app's messages.
         body = self._encode_body(message) if effect is None else encode_64_bits(effect)
-        if len(body) > self._limits.message_bytes_max:
+        if len(body) > self._limits.message_bytes_max // 2:
             self._check_size(message, body)
         id = timers.reserve((self._index, self._position[1]) if self._own_timer_ids else None)
         self._put(
             SetTimer(id, deadline_ns, route.actor.id, self._key, message_id, body, None, effect)
         )
         return id
+
+    def _replaces_timer(self) -> bool:
+        """Whether this command has cancelled a timer, and not set another in its place yet."""
+        surplus = 0
+        for output in reversed(self._outputs) if self._rules.limits_adjustable else ():
+            if isinstance(output, Timer | SetTimer):
+                surplus -= 1
+            elif type(output) is CancelTimer and type(output.id) is int:
+                timer = self._state.timers.by_id.get(output.id)
+                if timer is not None and timer.message_id != EFFECT:
+                    surplus += (timer.actor_type, timer.key) == (output.actor_type, output.key)
+            if surplus > 0:
+                return True
+        return False
 
     def _check_handler(self, operation: str) -> None:
         if self._mode == "query":
@@ -548,12 +568,21 @@ class Context:
         if check and self._rules.constraints_checked and (problem := check(message)):
             raise WrongValue(f"{type(message).__qualname__}{problem}")
 
-    def _check_size(self, message: object, body: bytes) -> None:
-        if len(body) > self._limits.message_bytes_max:
-            raise LimitExceeded(
-                f"{type(message).__qualname__} has {len(body)} bytes, "
-                f"{self._limits.message_bytes_max} are allowed"
-            )
+    def _check_size(self, message: object, body: bytes, limit: int = 0) -> None:
+        limit = limit or self._limits.message_bytes_max
+        if len(body) > limit // 2:
+            name = type(message).__qualname__
+            if len(body) > limit:
+                problem = f"{name} has {len(body)} bytes, {limit} are allowed"
+                raise LimitExceeded(self._with_remedy(problem, BYTES_REMEDY))
+            near_limit(f"bytes in {name}", len(body), limit, BYTES_REMEDY)
+
+    def _with_remedy(self, problem: str, remedy: str) -> str:
+        return f"{problem}: {remedy}" if self._rules.limits_adjustable else problem
+
+    def _sends_too_deep(self) -> LimitExceeded:
+        problem = f"sends are nested deeper than {self._limits.send_depth_max}"
+        return LimitExceeded(self._with_remedy(problem, DEPTH_REMEDY))
 
     def _put(self, output: Output) -> None:
         self._check_room()
@@ -563,11 +592,9 @@ class Context:
         return len(self._outputs)
 
     def _check_room(self) -> None:
-        if self._outputs_count() >= self._limits.outputs_per_command_max:
-            raise LimitExceeded(
-                f"one command has at most {self._limits.outputs_per_command_max} sends, events "
-                "and timers"
-            )
+        if self._outputs_count() >= (limit := self._limits.outputs_per_command_max):
+            problem = f"one command has at most {limit} sends, events and timers"
+            raise LimitExceeded(self._with_remedy(problem, OUTPUTS_REMEDY))
 
 
 def effect_key(state: State, origin: object) -> str:

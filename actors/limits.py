@@ -1,7 +1,8 @@
 """The limits that are part of the replicated state (I10).
 
 They affect replies, so all replicas of a cluster must use the same ones. The
-runtime stores them with the cluster's identity. Limits of rings and sockets belong to the runtime.
+runtime stores them with the cluster's identity, and the active build may raise some. Limits of rings
+and sockets belong to the runtime.
 """
 
 import attrs
@@ -25,6 +26,8 @@ CLUSTER_NAME_MAX = 48
 DEAD_LETTERS_MAX = 100
 MIGRATION_OUTPUTS_MAX = 20_000_000
 """A migration may emit an event, or set a timer, for every actor."""
+RAISED_MAX = {"outputs_per_command_max": MIGRATION_OUTPUTS_MAX, "timers_max": 100_000_000}
+"""How far an App may raise a limit."""
 HOLD_BYTES, HOLD_AGE_NS = 256 << 20, 7 * 86_400 * SECOND_NS
 """The default limits of a hold."""
 HOLD_BYTES_MAX = 4 << 30
@@ -73,3 +76,8 @@ class Limits:
         assert self.key_bytes_max < 1 << 16, "key length is a u16 on the wire"
         assert self.timers_per_entry <= self.timers_max
         assert self.snapshot_chunk_bytes >= 4_096
+
+    def raised(self, limits: dict[str, int]) -> "Limits":
+        """With those of these values that are higher."""
+        higher = {name: value for name, value in limits.items() if value > getattr(self, name)}
+        return attrs.evolve(self, **higher) if higher else self

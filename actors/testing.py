@@ -421,6 +421,7 @@ class Folded:
             if self._is_strict:
                 HiddenState.of(app).forget_changes()
             outputs = run(*arguments)
+            self.machine.check_counts()
             if self._is_strict:
                 self.machine.collect_garbage(0)
                 HiddenState.of(app).report_changes()

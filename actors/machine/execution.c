@@ -8,8 +8,6 @@
  */
 #include "command_loop.h"
 
-#include <stdio.h>
-
 /* Replies */
 
 static uint16_t version_of(const struct command_loop *self, uint16_t id)
@@ -349,11 +347,11 @@ static int encode(struct command_loop *self, struct target *target, PyObject *re
 
 static int answer_encoded(struct command_loop *self, const struct execution *execution, const struct encoded *encoded)
 {
-    if (encoded->length <= self->reply_bytes_max)
+    if (encoded->length <= self->reply_bytes_max / 2)
         return answer(self, execution, STATUS_OK, encoded->id, encoded->text, encoded->length);
-    char text[64];
-    int written = snprintf(text, sizeof text, "the reply has %zu bytes", encoded->length);
-    return answer(self, execution, STATUS_REPLY_TOO_LARGE, 0, (const uint8_t *)text, (size_t)written);
+    return answer_with(self, execution,
+                       PyObject_CallMethod(self->executor, "checked_reply", "HHy#", execution->command->tag, encoded->id,
+                                           encoded->text, (Py_ssize_t)encoded->length));
 }
 
 /* The message in the body; NULL: an exception is set. */

@@ -28,6 +28,7 @@ from ..codec.message_codec import codec_for
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
 from ..errors import Rejected, StrictViolation
+from ..limit_warnings import ACTORS_REMEDY, REPLY_REMEDY, near_limit
 from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
@@ -430,6 +431,11 @@ class Executor(ABC):
     def checked_answer(self, id: int, reply_id: int, body: bytes) -> Answer:
         """The answer to a query, unless it is too large. execution.c skips this for small ones."""
         if len(body) <= ANSWER_BYTES_MAX:
+            if len(body) > ANSWER_BYTES_MAX // 2:
+                method, remedy = self._queries[id].route.method, "return one page at a time"
+                near_limit(
+                    "bytes in an answer", len(body), ANSWER_BYTES_MAX, remedy, at=method.function
+                )
             return OK, reply_id, body
         size = b"the answer has %d bytes" % len(body)
         name = self._queries[id].route.method.name
@@ -485,7 +491,8 @@ class Executor(ABC):
         except ValueError as error:
             return self._text(Status.BAD_REQUEST, describe_error(error))
         if state.actors_count >= self._limits.actors_max:
-            return self._text(Status.TOO_MANY_ACTORS, "there are too many actors")
+            reason = self.context._with_remedy("there are too many actors", ACTORS_REMEDY)
+            return self._text(Status.TOO_MANY_ACTORS, reason)
         return None
 
     # Outputs
@@ -567,6 +574,17 @@ class Executor(ABC):
     def refuse_body(self, error: BaseException) -> Answer:
         """The answer to a command or query whose body does not decode."""
         return self._text(Status.BAD_REQUEST, describe_error(error))
+
+    def checked_reply(self, id: int, reply_id: int, body: bytes) -> Answer:
+        """The answer to the command with this id, which has taken effect."""
+        if len(body) > (limit := self._limits.reply_bytes_max):
+            problem = f"the reply has {len(body)} bytes"
+            text = self.context._with_remedy(problem, REPLY_REMEDY)
+            return Status.REPLY_TOO_LARGE, 0, text.encode()
+        if len(body) > limit // 2:
+            method = self._app.commands[id].method.function
+            near_limit("bytes in a reply", len(body), limit, REPLY_REMEDY, at=method)
+        return OK, reply_id, body
 
     def wrong_reply(self, result: object) -> None:
         """Raise the error for a handler's invalid return value."""

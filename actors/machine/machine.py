@@ -54,6 +54,7 @@ from .session_slots import REFUSALS, SessionSlots
 from .transaction_executor import TransactionExecutor
 from .upgrade import build_change, upgrade_checks
 from .warnings.declaration_warnings import warn_about_declarations
+from .warnings.shared_counts import SharedCounts
 
 T = TypeVar("T")
 
@@ -125,6 +126,7 @@ class Machine:
         self._strict = strict
         self._watch = watch
         self._witness = Witness()
+        self._counts = SharedCounts()
         self._metrics = figures
         self._load = load
         self._checks_calls: bool | None = None
@@ -139,6 +141,10 @@ class Machine:
         self.build = BuildRecord.read(state.build)
         """The active build, or None if the log has not named one."""
         self.active_rules = rules = Rules(self.rules)
+        if rules.limits_adjustable:
+            limits = limits.raised(self.app.raised_limits)
+        self.active_limits = limits
+        """With those that the active build has raised."""
         warn_about_declarations(self.app, state, rules)
         is_spared = self.build is not None and self.build.is_called(state.unchecked_build)
         checks_calls = rules.calls_checked and not is_spared
@@ -450,6 +456,10 @@ class Machine:
         """Call a function as a query over the whole state: it may look actors up, and whatever it
         changes is rolled back."""
         return self._executor.read(function)
+
+    def check_counts(self) -> None:
+        """Warn if the timers, actors or sessions have passed half of their limit."""
+        self._counts.check(self.app, self.state, self.active_limits)
 
     def collect_garbage(self, generation: int = 2) -> None:
         """Run the garbage collector, without letting a handler's finalizers change the state."""

@@ -5,7 +5,7 @@
 #include "type_object.h"
 
 enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
-       REPORT_COPIES, SETTLE, QUERY_WROTE, CHECK_DELETIONS, HANDLER_MODE, QUERY_MODE, NAMES };
+       REPORT_COPIES, SETTLE, QUERY_WROTE, CHECK_DELETIONS, MANY_OUTPUTS, HANDLER_MODE, QUERY_MODE, NAMES };
 static PyObject *names[NAMES];
 
 struct transaction *active_transaction(void)
@@ -206,6 +206,18 @@ PyObject *run_checked(struct transaction *self, const struct route *route, PyObj
     return new_reply;
 }
 
+/* For a warning: tell the context if the command has used more than half of its outputs. */
+static inline int count_outputs(struct transaction *self)
+{
+    Py_ssize_t count = Py_SIZE(self->outputs) + (Py_ssize_t)(self->sends.count + self->events.count);
+    if (count <= self->outputs_max / 2)
+        return 1;
+    PyObject *new_count = PyLong_FromSsize_t(count);
+    int done = new_count && call_context(self, MANY_OUTPUTS, new_count, NULL, NULL);
+    Py_XDECREF(new_count);
+    return done;
+}
+
 static int deliver_sends(struct transaction *self)
 {
     for (size_t at = 0; at < self->sends.count; at++) { /* it grows meanwhile */
@@ -219,8 +231,9 @@ static int deliver_sends(struct transaction *self)
         release_message(new_reply);
     }
     self->delivering = NULL;
+    int done = count_outputs(self);
     drop_visits(&self->sends, 0);
-    return 1;
+    return done;
 }
 
 static int check_state(struct transaction *self)
@@ -250,7 +263,7 @@ static int check_state(struct transaction *self)
 
 int prepare_commit(struct transaction *self)
 {
-    return (!self->sends.count || deliver_sends(self)) &&
+    return (self->sends.count ? deliver_sends(self) : count_outputs(self)) &&
            (*context_slot(self, self->has_deleted_at) != Py_True || call_context(self, CHECK_DELETIONS, NULL, NULL, NULL)) &&
            check_state(self) && (!self->has_indexes || prepare_indexes(self));
 }
@@ -617,7 +630,7 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     static const char *strings[NAMES] = {"_admit", "_check_actors", "_wrong_reply", "_too_deep",
                                        "_watch_actor", "_copy_answer", "_keep_fields",
                                        "_release_locals", "_report_copies", "settle", "_query_wrote",
-                                       "_check_deletions", "handler", "query"};
+                                       "_check_deletions", "_many_outputs", "handler", "query"};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return NULL;

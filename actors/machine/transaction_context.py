@@ -30,6 +30,7 @@ from ..fields.required_fields import NOT_SET, UNSET
 from ..fields.text_keys import Key
 from ..indexes import indexes
 from ..indexes.lookups import SCAN_MAX, CombinedLookup, Lookup
+from ..limit_warnings import ACTORS_REMEDY, DEPTH_REMEDY, OUTPUTS_REMEDY, near_limit
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain.missing_actor import MissingActor
@@ -180,7 +181,7 @@ class TransactionContext(Context):
         self._check_handler("send")
         _, encoded, copy = self._prepare_call("handler", *key_and_message(key, message))
         if _native.send_depth() >= self._limits.send_depth_max:
-            raise LimitExceeded(f"sends are nested deeper than {self._limits.send_depth_max}")
+            raise self._sends_too_deep()
         self._check_room()
         _native.queue_send(encoded, copy)
 
@@ -298,7 +299,7 @@ class TransactionContext(Context):
         if key in state.actors[actor.id]:
             self._exists_already(actor, key)
         if state.actors_count >= self._limits.actors_max:
-            raise Rejected("there are too many actors")
+            raise Rejected(self._with_remedy("there are too many actors", ACTORS_REMEDY))
         if actor.has_text_keys:
             try:
                 actor.decode_key(key)
@@ -415,7 +416,15 @@ class TransactionContext(Context):
         raise WrongReply(f"returned {type(reply).__name__}, which it does not promise")
 
     def _too_deep(self) -> None:
-        raise LimitExceeded(f"calls are nested deeper than {_native.CALL_DEPTH_MAX}")
+        problem = f"calls are nested deeper than {_native.CALL_DEPTH_MAX}"
+        raise LimitExceeded(self._with_remedy(problem, DEPTH_REMEDY))
+
+    def _many_outputs(self, count: int) -> None:
+        what, limit = (
+            "sends, events and timers in one command",
+            self._limits.outputs_per_command_max,
+        )
+        near_limit(what, count, limit, OUTPUTS_REMEDY, at=self._handler())
 
     def _watch_actor(self, actor: ActorType, key: bytes) -> None:
         if self._reads is not None:

@@ -29,6 +29,7 @@ from ..codec.message_codec import codec_for
 from ..context import CancelTimer, Lifetime
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..fields.constraints import checker
+from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed
@@ -41,7 +42,7 @@ from ..table import Table
 from ..transaction import shapes
 from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
-from .execution import CODES, FATAL, OK, Answer, Executor
+from .execution import CODES, FATAL, Answer, Executor
 from .failures import Failure, frames_of_the_app, stack_of
 from .targets import Target
 from .transaction_context import TransactionContext
@@ -217,9 +218,7 @@ class TransactionExecutor(Executor):
             reply_id, body = self._transact(target, key, message)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self._end(error, target, key)
-        if len(body) > self._limits.reply_bytes_max:
-            return Status.REPLY_TOO_LARGE, 0, b"the reply has %d bytes" % len(body)
-        return OK, reply_id, body
+        return self.checked_reply(target.route.message_id, reply_id, body)
 
     def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> Failure | None:
         try:
@@ -328,7 +327,10 @@ class TransactionExecutor(Executor):
         if isinstance(error, Rejected):
             return self._rejection(error)
         if isinstance(error, NoTimersLeft | NoHoldsLeft):
-            return self._text(Status.REJECTED, f"{error}: try again later")
+            reason = f"{error}: try again later"
+            if self._rules.limits_adjustable:
+                reason += f", or {TIMERS_REMEDY if type(error) is NoTimersLeft else HOLDS_REMEDY}"
+            return self._text(Status.REJECTED, reason)
         failure = self._record(error, target, key, is_parked=False)
         return self._text(Status.FAILED, failure.replicated)
 

@@ -162,6 +162,9 @@ class Rules:
     object_keys_encoded = Rule(7)
     """A value may hold both an attrs class as a dict's key and an integer beyond 64 bits. Before, such
     a message failed, and such an actor was quarantined at a snapshot."""
+    limits_adjustable = Rule(8)
+    """A build may raise limits, a timer may be replaced at their limit, and the error of a limit names
+    a remedy (limit_warnings.py). Before, limits were fixed with the cluster."""
 
 
 def __getattr__(name: str) -> int:

@@ -16,6 +16,7 @@ from attrs import define, field
 
 from ...actors.app_warnings import Listener
 from ...actors.codec.json_values import STATE, to_plain
+from ...actors.limit_warnings import NEAR_LIMIT
 from ...actors.protocol.plain_text import one_line
 from ..replica.reporting import reporting
 
@@ -81,6 +82,7 @@ class FailureReports:
 
     report: Callable[[Fields], None]
     clock_ns: Callable[[], int] = monotonic_ns
+    on_near_limit: Callable[[], object] = field(default=lambda: None, kw_only=True)
     _failures: Tally = field(factory=Tally, init=False)
     _drops: Tally = field(factory=Tally, init=False)
     _has_expired: bool = field(default=False, init=False)
@@ -145,7 +147,10 @@ class FailureReports:
             hidden = HiddenState.of(machine.app)
             hidden.report_definitions()
             hidden.report_changes()
+            machine.check_counts()
             for warning in listener.take():
+                if warning.code == NEAR_LIMIT:
+                    self.on_near_limit()
                 self.report({"warning": str(warning)})
             self._warnings_due_ns = now_ns + WARNINGS_NS
 

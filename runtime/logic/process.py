@@ -159,7 +159,9 @@ class Logic:
         self.quarantine_reports = QuarantineReports(
             self.counters.counters["quarantined"], self.report
         )
-        self.failure_reports = FailureReports(self.report)
+        self.failure_reports = FailureReports(
+            self.report, on_near_limit=self.counters.counters["limits_half_used"].add
+        )
         self.watched = (self.apply,)
         self.watched_restoring = (self.restore,)
         for part in pack_offered_build(self.offered.encode(), self.applied.capacity // 8):

@@ -84,6 +84,7 @@ _SCHEMAS = {
             "snapshots",
             "quarantined",
             "broken_invariants",
+            "limits_half_used",
         ),
         histograms=("apply_ns", "fork_ns"),
         words={"handlers": HANDLER_WORDS * HANDLERS_MAX},

@@ -55,6 +55,12 @@ groups:
         annotations:
           summary: "{{ $value }} invariants of the app did not hold in the last snapshot of {{ $labels.instance }}."
           runbook: docs/operations/monitoring.md#leftfoldinvariantbroken
+      - alert: LeftfoldLimitHalfUsed
+        expr: max by (job) (leftfold_logic_limits_half_used) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The app of {{ $labels.job }} has used more than half of a limit."
+          runbook: docs/operations/monitoring.md#leftfoldlimithalfused
       - alert: LeftfoldBackupFailing
         expr: leftfold_backup_failures > 0
         for: 10m

@@ -4,5 +4,6 @@ declaration_warnings.py  declared types that do not mean what they appear to
 hidden_state.py          state outside the fields
 second_references.py     one object in two places
 lost_writes.py           writes by nested queries, and to deleted actors
+shared_counts.py         timers, actors and sessions beyond half of their limit
 strict_mode.py           for tests: state that no snapshot would keep
 """

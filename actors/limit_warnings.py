@@ -1,0 +1,48 @@
+"""What to do about each limit, and the warning that an app has used more than half of one.
+
+From cluster version 8 on, the remedies are part of errors, and so of replies: rewording one needs a
+rule (protocol/rules.py). The warning is never state. Compare before calling `near_limit`, so that
+the common case costs nothing more.
+"""
+
+import inspect
+from contextlib import suppress
+from types import FrameType
+
+from .app_warnings import MACHINE, NOT_THE_APP, UNKNOWN, Listener, running_handler, warn
+
+NEAR_LIMIT = "W501"
+
+OUTPUTS_REMEDY = (
+    "use context.for_each, or raise App(outputs_per_command_max=...) if it must be atomic"
+)
+TIMERS_REMEDY = "raise App(timers_max=...)"
+BYTES_REMEDY = "keep the data in an actor, send its key, and read it with a query"
+REPLY_REMEDY = "return less, and read the rest with a query"
+DEPTH_REMEDY = "use a loop, or continue in a timer"
+ACTORS_REMEDY = "delete actors, or keep small records in a Table"
+SESSIONS_REMEDY = "share one client in each process, and close the others"
+HOLDS_REMEDY = "release those that have ended, with `leftfold streams --release`"
+
+
+def near_limit(what: str, used: int, limit: int, remedy: str, *, at: object = None) -> None:
+    """Warn, once for each method, that it has reached `used` of what is counted, as in "bytes in
+    a reply". `at` is the method's function; by default, the one that is running."""
+    if Listener.current is None:
+        return
+    with suppress(RecursionError):  # A warning changes no result.
+        at = at or _running_method()
+        name = getattr(at, "co_qualname", None) or getattr(at, "__qualname__", "The app")
+        problem = f"{name} has reached {used:,} {what}, over half of the limit of {limit:,}"
+        warn(NEAR_LIMIT, problem, remedy[:1].upper() + remedy[1:], at=at, about=(what, limit))
+
+
+def _running_method() -> object:
+    """The outermost code of the app within the machine."""
+    frame: FrameType | None = inspect.currentframe()
+    outermost = None
+    while frame is not None and (module := str(frame.f_globals.get("__name__"))) != MACHINE:
+        if module.partition(".")[0] not in NOT_THE_APP:
+            outermost = frame.f_code
+        frame = frame.f_back
+    return outermost or running_handler() or UNKNOWN

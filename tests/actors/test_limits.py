@@ -1,0 +1,144 @@
+"""An app can raise its limits, is warned at half of each, and is told what to do at the limit."""
+
+import warnings
+from datetime import timedelta
+
+import pytest
+
+from leftfold import Actor, App, Folded, Rejected, command, event, query, timer
+from leftfold.actors.errors import DefinitionError
+from leftfold.actors.limits import Limits
+from leftfold.testing import AppWarning, CommandFailed
+
+SMALL = Limits(outputs_per_command_max=10, timers_max=4, timers_per_entry=1, actors_max=20)
+warnings_raise = pytest.mark.filterwarnings("error:W501")
+
+
+@event
+class Said:
+    text: str
+
+
+class Customer(Actor[int]):
+    renewal: int = 0
+
+    @command
+    def say(self, times: int, length: int = 1) -> None:
+        for _ in range(times):
+            self.context.emit(Said("x" * length))
+
+    @command
+    def relay(self, times: int) -> None:
+        for _ in range(times):
+            self.context.send(0, Customer.say(1))
+
+    @command
+    def reply(self, length: int) -> str:
+        return "x" * length
+
+    @query
+    def read(self, length: int) -> str:
+        return "x" * length
+
+    @command
+    def renew_in(self, days: int, timers: int = 1) -> None:
+        self.context.cancel_timer(self.renewal)
+        for _ in range(timers):
+            self.renewal = self.context.set_timer(Customer.renew(), after=timedelta(days=days))
+
+    @timer
+    def renew(self) -> None: ...
+
+
+app = App(actors=[Customer])
+
+
+@pytest.fixture(params=[True, False], ids=["python", "c"])
+def fold(request):
+    return Folded(app, limits=SMALL, strict=request.param)
+
+
+@warnings_raise
+@pytest.mark.parametrize(
+    ("below", "above", "text"),
+    [
+        (Customer.say(5), Customer.say(6), r"Customer.say has reached 6 sends.* of 10\. Use cont"),
+        (Customer.relay(2), Customer.relay(3), "Customer.relay has reached 6 sends"),
+        (Customer.say(1, 30_000), Customer.say(1, 31_000), r"Customer.say .* bytes in Said"),
+        (Customer.reply(30_000), Customer.reply(31_000), r"Customer.reply .* bytes in a reply"),
+        (Customer.say(0), Customer.read(5 << 20), "Customer.read .* bytes in an answer"),
+        (Customer.renew_in(1, 2), Customer.renew_in(1, 2), "Customer.renew has reached 3 pending"),
+    ],
+)
+def test_the_warning_comes_after_half_of_a_limit_and_names_the_method(fold, below, above, text):
+    fold.ask(1, below)
+    with pytest.raises(AppWarning, match=f"W501 {text}"):
+        fold.ask(1, above)
+
+
+@warnings_raise
+def test_the_warning_about_actors_names_the_largest_class(fold):
+    for key in range(10):
+        fold.at(Customer, key).say(0)
+    with pytest.raises(AppWarning, match="Customer has reached 11 actors"):
+        fold.at(Customer, 10).say(0)
+
+
+@pytest.mark.parametrize(
+    ("message", "remedy"),
+    [
+        (Customer.say(11), r"use context.for_each, or raise App\(outputs_per_command_max"),
+        (Customer.say(1, 70_000), "keep the data in an actor"),
+        (Customer.reply(70_000), "return less"),
+    ],
+)
+def test_errors_name_a_remedy_from_cluster_version_8_on(fold, message, remedy):
+    with pytest.raises(CommandFailed, match=remedy):
+        fold.ask(1, message)
+    with pytest.raises(CommandFailed, match=r"(and timers|are allowed|\d bytes)$"):
+        Folded(app, limits=SMALL, rules=7).ask(1, message)
+
+
+def test_a_timer_can_be_moved_at_the_limit_but_not_added(fold):
+    older = Folded(app, limits=SMALL, rules=7)
+    for key in range(4):
+        fold.at(Customer, key).renew_in(30)
+        older.at(Customer, key).renew_in(30)
+
+    fold.at(Customer, 0).renew_in(60)
+
+    for key, timers in (0, 2), (9, 1):
+        with pytest.raises(Rejected, match=r"or raise App\(timers_max"):
+            fold.at(Customer, key).renew_in(60, timers)
+    with pytest.raises(Rejected, match=r"try again later$"):
+        older.at(Customer, 0).renew_in(60)
+    assert len(fold.machine.state.timers.by_id) == 4
+
+
+@warnings_raise
+def test_a_build_raises_the_limits_of_a_cluster_that_exists(fold):
+    with warnings.catch_warnings(action="ignore"):
+        for key in range(4):
+            fold.at(Customer, key).renew_in(30)
+
+    fold.upgrade(App(actors=[Customer], outputs_per_command_max=100, timers_max=100))
+    fold.at(Customer, 9).renew_in(30, timers=40)
+
+    assert len(fold.machine.state.timers.by_id) == 44
+    with pytest.raises(CommandFailed, match="at most 100 sends"):
+        fold.at(Customer, 1).say(101)
+    fold.check_replay()
+
+
+def test_timers_beyond_the_bits_of_their_command_get_distinct_ids():
+    fold = Folded(App(actors=[Customer], outputs_per_command_max=50_000), strict=False)
+    fold.at(Customer, 1).renew_in(1, timers=20_000)
+    fold.at(Customer, 2).renew_in(1)
+
+    assert len(fold.machine.state.timers.by_id) == 20_001
+
+
+@pytest.mark.parametrize("value", [0, 1e6, True, 10**12])
+def test_a_limit_must_be_a_sensible_integer(value):
+    with pytest.raises(DefinitionError, match="give an integer from 1 to"):
+        App(actors=[Customer], timers_max=value)
