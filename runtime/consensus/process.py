@@ -12,7 +12,6 @@ Recovery: the state of the newest snapshot goes from the journal to logic, then 
 it. The common case runs in C (fast_path/), and everything else in Python.
 """
 
-import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -31,7 +30,7 @@ from ..protocol.build_slots import unpack_active_build
 from ..protocol.digests import unpack_digests
 from ..protocol.forgetting_slots import unpack_forgetting
 from ..protocol.memory_slots import unpack_memory
-from ..protocol.replay_verdict import Finding, ReplayVerdict
+from ..protocol.replay_verdict import ReplayVerdict
 from ..protocol.transfer_slots import unpack_received
 from ..replica.clock import Clock, LogTime
 from ..replica.config import NS_PER_MS, ReplicaConfig
@@ -40,8 +39,9 @@ from ..replica.identity import Identity
 from .admin_replies import AdminReplies
 from .admin_requests import AdminRequests
 from .disk_handover import DiskHandover
-from .divergence.monitor import HAND_OVER_NS, DivergenceMonitor
+from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
+from .drain import Drain
 from .forgetting_schedule import ForgettingSchedule
 from .idle_digest import IdleDigest
 from .ingress import Ingress
@@ -55,6 +55,7 @@ from .memory_room import MemoryRoom
 from .peer_messages import PeerMessages
 from .proposals import Proposals
 from .queries import Queries
+from .readiness import Readiness
 from .skips import Skips
 from .snapshot_schedule import SnapshotSchedule
 from .standstill import Standstill
@@ -68,10 +69,6 @@ assert (TERM_START, CONFIGURATION) == (EntryKind.TERM_START, EntryKind.CONFIGURA
 HOUSEKEEPING_NS = 200_000_000
 """How often consensus checks what no ring announces: whether a snapshot is due, what may be
 discarded, whether the replicas agree."""
-REPORT_NS = 100_000_000
-CATCH_UP_SILENT_NS = 1_000_000_000
-"""A follower reports its progress on the leader's newer entries only after it has lagged for this
-long, since nearly every start has a few to fetch."""
 READ_RUN_BYTES = 1024 * 1024
 INPUTS = ("read", "persisted", "applied", "receive", "bulk_receive", "ingress")
 READ, PERSISTED, APPLIED, RECEIVE, BULK_RECEIVE, INGRESS = (1 << at for at in range(len(INPUTS)))
@@ -79,15 +76,8 @@ READ, PERSISTED, APPLIED, RECEIVE, BULK_RECEIVE, INGRESS = (1 << at for at in ra
 FAST_INPUTS = PERSISTED | APPLIED | INGRESS
 """After an iteration with only these inputs, there is no work until a ring signals some."""
 NEVER_NS = 1 << 63
-QUIET_HEARTBEATS = 3
 TERM_BYTES_MAX = 4096
 """The names of a build take less than this."""
-BOOTSTRAP_NOTICE_NS = 3_000_000_000
-BOOTSTRAP_NOTICE = (
-    "This cluster is new, as far as this replica knows: it starts once all of its initial "
-    "members ({}) are up. If it is not new, start those that have its log; if too few have it, "
-    "`leftfold restore` creates a new cluster from one of them."
-)
 ROLES = (Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER)
 """The counter `role` shows the position of the role in this tuple."""
 
@@ -101,6 +91,7 @@ class Consensus:
     clock: Clock
     identity: Identity
     recovered: slots.Recovered
+    random_bytes: Callable[[int], bytes]
     build: Build
     """The build of the app that this replica was started with. It writes the names into the log
     whenever it starts a term."""
@@ -131,6 +122,8 @@ class Consensus:
     admin_replies: AdminReplies
     skips: Skips
     repair: StateRepair
+    readiness: Readiness
+    drain: Drain
 
     # The last report of logic
     applied_index: int
@@ -147,21 +140,16 @@ class Consensus:
     """The index of the newest TIME entry of this term."""
     proposals: Proposals = field(init=False)
     idle_digest: IdleDigest = field(init=False)
-    hand_over_until_ns: int = field(default=0, init=False)
 
     # Lifecycle
     serve_from: int | None = field(default=None, init=False)
     """The last entry that a leader writes when it starts its term, skips included. It serves
     clients once this entry is applied."""
     skips_given: bool = field(default=False, init=False)
-    log_seen: tuple[int, int] = field(default=(-1, 0), init=False)
-    """The last index of a follower that is not serving yet, and when it last changed."""
     serving: bool = field(default=False, init=False)
     draining: bool = field(default=False, init=False)
     """Whether the gateway takes no more commands: this replica stops once everything is
     answered."""
-    drained: bool = field(default=False, init=False)
-    settled: bool = field(default=False, init=False)
 
     # The main loop
     inputs: Inputs = field(init=False)
@@ -173,10 +161,6 @@ class Consensus:
     """Whether the last iteration may have left work that no ring will signal."""
     next_tick_ns: int = field(default=0, init=False)
     next_housekeeping_ns: int = field(default=0, init=False)
-    next_report_ns: int = field(default=0, init=False)
-    next_notice_ns: int = field(default=0, init=False)
-    lagging_since_ns: int = field(default=NEVER_NS, init=False)
-    """When logic fell behind the commit index, while this replica does not serve."""
     watched_full: Ends = field(init=False)
     watched_replay: Ends = field(init=False)
     watched_serving: Ends = field(init=False)
@@ -617,9 +601,7 @@ class Consensus:
         """Refuse the proposed commands that logic has not applied, and the queries that wait:
         clients send them to the next leader."""
         self.divergence.stepped_down()
-        # A draining replica that is re-elected got leadership back because its peers are stopping
-        # too, so it keeps it.
-        self.hand_over_until_ns = 1 if self.draining and self.hand_over_until_ns else 0
+        self.drain.stepped_down()
         self.leader = self.queries.leads = False
         self.log_clock.stop()
         self._set_timer()
@@ -655,7 +637,7 @@ class Consensus:
         assert self.log_time is not None
         time_ns = max(self.log_time.at(now_ns), self.raft.log.last_time_ns)
         self.feed.proposed(KEY_BYTES)
-        return self.raft.follow_up(EntryKind.TIME, os.urandom(KEY_BYTES), time_ns)
+        return self.raft.follow_up(EntryKind.TIME, self.random_bytes(KEY_BYTES), time_ns)
 
     def _names_of_build(self) -> list[bytes]:
         """The bodies of the entries that start a term, if they activate no new build."""
@@ -697,22 +679,10 @@ class Consensus:
                 return 0
             self.skips_given = True
             self.skips.tell()
-        paused = self.drained or self.skips.is_restart_due
+        paused = self.drain.is_sent or self.skips.is_restart_due
         done = 0 if paused else self.feed.give(leads=self.leader)
-        if (
-            self.draining
-            and not self.drained
-            and self._is_quiet()
-            and self._has_handed_over(now_ns)
-        ):
-            self.drained = self.apply.write(slots.pack_drain())
-            if (
-                self.drained
-                and self.config.snapshot_at_stop
-                and self.feed.fed > self.snapshots.taken
-            ):
-                self.snapshots.want(slots.AT_STOP)
-            done += 1
+        if self.draining and not self.drain.is_sent and self._is_quiet():
+            done += self.drain.send(now_ns, leads_others=self.leader and not self._is_alone)
         return done
 
     def _may_feed(self) -> bool:
@@ -726,18 +696,6 @@ class Consensus:
         """Whether logic has been given every command and query that was accepted."""
         through = self.raft.log.last if self.leader else self.feed.feedable
         return self.feed.fed == through and not self.feed.readable and not self.queries.waiting
-
-    def _has_handed_over(self, now_ns: int) -> bool:
-        """Whether the drain may end. A leader first transfers its leadership, if another replica
-        can take it."""
-        if not self.leader or self._is_alone:
-            return True
-        if not self.hand_over_until_ns:
-            self.hand_over_until_ns = now_ns + HAND_OVER_NS
-            target = self.lag_handover.successor()
-            if not target or not self.raft.transfer(target):
-                return True
-        return now_ns >= self.hand_over_until_ns
 
     def _take_snapshot(self, now_ns: int) -> int:
         if not self._is_alone and self.compaction.due() is not None:
@@ -759,68 +717,17 @@ class Consensus:
     # Reports to the supervisor
 
     def _announce(self, now_ns: int) -> None:
-        if self.drained and not self.settled and not self.snapshots.busy:
-            self.settled = True  # There is nothing left to write: the journal may close.
-            self.report({"settled": self.feed.fed})
+        self.drain.settle()
         if self.serving or self.feed.restoring:
             return
-        is_up_to_date = self._is_up_to_date(now_ns)
-        if is_up_to_date and self.repair.verdict.is_wrong:
+        serve_from = self.serve_from if self.leader else None
+        if not self.readiness.is_up_to_date(now_ns, self.applied_index, serve_from):
+            self.readiness.report_progress(now_ns, self.applied_index)
+        elif self.repair.verdict.is_wrong:
             self.queries.leads = False
             self.repair.begin(now_ns)
-        elif is_up_to_date:
+        else:
             self.serving = self.repair.is_verified = True
             self.feed.is_catching_up = False
             self._update_link_policy()
-            fields = {"index": self.applied_index, "term": self.raft.term, "digest": self.digest}
-            if not self._is_alone:
-                fields |= {"replica": self.raft.id, "leader": self.raft.leader_id}
-            self.report({"ready": fields})
-        elif now_ns >= self.next_report_ns and (goal := self._replay_goal(now_ns)):
-            self.next_report_ns = now_ns + REPORT_NS
-            self.report({"replayed": self.applied_index, "of": goal})
-        elif self.raft.is_founding and now_ns >= self.next_notice_ns:
-            if self.next_notice_ns:
-                members = ", ".join(map(str, sorted(self.raft.membership.electors)))
-                self.report({"notice": BOOTSTRAP_NOTICE.format(members)})
-            self.next_notice_ns = NEVER_NS if self.next_notice_ns else now_ns + BOOTSTRAP_NOTICE_NS
-
-    def _replay_goal(self, now_ns: int) -> int:
-        """The index that logic must reach before this replica serves, or 0 if there is no progress
-        to report. A follower's goal grows with the committed entries that it has received."""
-        raft, goal = self.raft, self.recovered.last
-        if self.applied_index >= raft.commit:
-            self.lagging_since_ns = NEVER_NS
-            return 0
-        self.lagging_since_ns = min(self.lagging_since_ns, now_ns)
-        if raft.role is Role.FOLLOWER and now_ns - self.lagging_since_ns >= CATCH_UP_SILENT_NS:
-            goal = max(goal, raft.commit)
-        return goal if self.applied_index < goal else 0
-
-    def _is_up_to_date(self, now_ns: int) -> bool:
-        """Whether logic has applied all that it can of the log as it was at the start, and of what
-        the leader has committed since."""
-        raft, is_halted = self.raft, self.repair.verdict.finding is Finding.HALTED
-        reached = raft.commit if is_halted else self.applied_index
-        if self.leader:
-            return self.serve_from is not None and reached >= self.serve_from
-        if not raft.leader_id or raft.role is not Role.FOLLOWER or raft.is_damaged:
-            return False
-        # A follower's commit index ends at its own log's end, so a new member with an empty log would
-        # seem up to date. It is once it has the entry that added it, and all that came before.
-        if self.identity.joining and raft.id not in raft.membership.members:
-            return False
-        knows_commit = self.peers.disk_low or self._knows_commit(now_ns)
-        return knows_commit and reached >= max(raft.commit, self.feed.replay_through)
-
-    def _knows_commit(self, now_ns: int) -> bool:
-        """Whether this follower's commit index is close to the leader's. A heartbeat does not say
-        how many entries are missing, so without new ones it waits for a few."""
-        raft = self.raft
-        if self.log_seen[0] != raft.log.last:
-            self.log_seen = raft.log.last, now_ns
-        is_quiet = (
-            now_ns - self.log_seen[1] >= QUIET_HEARTBEATS * self.config.heartbeat_ms * NS_PER_MS
-        )
-        has_newest = raft.log.last != self.recovered.last and not raft.is_catching_up
-        return raft.log.term_at(raft.commit) == raft.term and (has_newest or is_quiet)
+            self.readiness.report_ready(self.applied_index, self.digest)

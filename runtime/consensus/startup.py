@@ -30,6 +30,7 @@ from ..replica.identity import Identity
 from ..replica.memory_use import MemoryGauge
 from ..replica.running_command import RunningCommand
 from ..replica.topology import JOURNAL, RINGS
+from ..replica.wiring import Wiring
 from .admin_replies import AdminReplies
 from .admin_requests import AdminRequests
 from .disk_handover import DiskHandover
@@ -37,6 +38,7 @@ from .divergence.first_difference import FirstDifference
 from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
+from .drain import Drain
 from .forgetting_schedule import ForgettingSchedule
 from .ingress import Ingress
 from .journal_writes import JournalWrites
@@ -51,6 +53,7 @@ from .peer_messages import MESSAGE_FIXED_BYTES, PeerMessages
 from .process import HOUSEKEEPING_NS, Consensus
 from .queries import Queries
 from .raft_trace import RaftTrace
+from .readiness import Readiness
 from .skips import Skips, skips_to_write
 from .snapshot_schedule import SnapshotSchedule
 from .standstill import Standstill
@@ -62,6 +65,22 @@ NS_PER_MS = 1_000_000
 IN_FLIGHT_TO_PEER_BYTES = 2 * 1024 * 1024
 RECENT_BYTES = 32 * 1024 * 1024
 CHUNK_BYTES = 128 * 1024
+
+
+def start_consensus(wiring: Wiring, running_command: RunningCommand) -> "Startup":
+    """The process as it is until the journal and logic have reported."""
+    return Startup(
+        wiring.config,
+        wiring.clock,
+        wiring.identity,
+        wiring.consumers,
+        wiring.producers,
+        wiring.counters,
+        wiring.report,
+        running_command,
+        Acknowledged.read(wiring.config.directory),
+        wiring.random_bytes,
+    )
 
 
 @define(eq=False)
@@ -77,6 +96,7 @@ class Startup:
     report: Callable[[dict[str, Any]], None]
     running_command: RunningCommand | None = None
     acknowledged: Acknowledged = field(factory=Acknowledged)
+    random_bytes: Callable[[int], bytes] = os.urandom
     recovered: slots.Recovered | None = field(default=None, init=False)
     build: BuildRecord | None = field(default=None, init=False)
     consensus: Consensus | None = field(default=None, init=False)
@@ -215,6 +235,7 @@ class Startup:
             clock=self.clock,
             identity=identity,
             recovered=recovered,
+            random_bytes=self.random_bytes,
             build=build,
             tick_ns=tick_ns,
             consumers=self.consumers,
@@ -264,6 +285,8 @@ class Startup:
             ),
             skips=skips,
             repair=peers.repair,
+            readiness=Readiness(config, identity, recovered.last, raft, feed, peers, report),
+            drain=Drain(raft, feed, snapshots, lag_handover, config.snapshot_at_stop, report),
             admin_replies=admin_replies,
             applied_index=applied,
         )
@@ -277,15 +300,18 @@ class Startup:
 
     def _raft(self, recovered: slots.Recovered, tick_ns: int) -> Raft:
         config, identity = self.config, self.identity
+        seed = int.from_bytes(self.random_bytes(6), "little")
         if not config.raft_trace:
-            return raft_of(recovered, config, identity, tick_ns, None)
+            return raft_of(recovered, config, identity, tick_ns, seed, None)
         observer = RaftTrace.open(config.directory / config.raft_trace, self.clock)
-        raft = raft_of(recovered, config, identity, tick_ns, observer)
+        raft = raft_of(recovered, config, identity, tick_ns, seed, observer)
         observer.started(identity.replica_id, recovered, raft.membership)
         return raft
 
 
-def raft_config(config: ReplicaConfig, identity: Identity, tick_ns: int, *, last: int) -> Config:
+def raft_config(
+    config: ReplicaConfig, identity: Identity, tick_ns: int, *, last: int, seed: int
+) -> Config:
     """Raft's configuration for a replica whose log ends at `last`, with a tick every `tick_ns`."""
     limits = config.limits
     voters = frozenset(identity.founders) or frozenset({identity.replica_id})
@@ -299,7 +325,7 @@ def raft_config(config: ReplicaConfig, identity: Identity, tick_ns: int, *, last
         joining=identity.joining,
         heartbeat_ticks=max(1, config.heartbeat_ms * NS_PER_MS // tick_ns),
         election_ticks=max(2, config.election_ms * NS_PER_MS // tick_ns),
-        seed=int.from_bytes(os.urandom(6), "little"),
+        seed=seed,
         recent_bytes_max=max(RECENT_BYTES if config.peer_address else 0, unapplied),
         append_bytes_max=min(limits.entry_bytes_max, in_flight),
         entries_in_flight_bytes_max=in_flight,
@@ -340,6 +366,7 @@ def raft_of(
     config: ReplicaConfig,
     identity: Identity,
     tick_ns: int,
+    seed: int,
     observer: Observer | None,
 ) -> Raft:
     """Make Raft with the state that was last synced, and the newest snapshot."""
@@ -352,7 +379,7 @@ def raft_of(
     if recovered.membership:
         configurations.insert(0, (snapshot, Membership.decode(recovered.membership)))
     raft = Raft(
-        raft_config(config, identity, tick_ns, last=recovered.last),
+        raft_config(config, identity, tick_ns, last=recovered.last, seed=seed),
         HardState(recovered.term, recovered.voted_for, recovered.commit),
         log_of(recovered),
         snapshot or recovered.first - 1,

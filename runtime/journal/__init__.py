@@ -2,6 +2,7 @@
 them (I3).
 
 process.py            the process: it reads its rings, writes batches and reports; start here
+startup.py            builds the process from the files on disk
 journal.py            the log as a directory of segment files, and its recovery at a start
 batch_writer.[ch], .py  writes and syncs common-case batches in C
 records.[ch], .py     the format on disk: segment headers, records, and the check of their checksums

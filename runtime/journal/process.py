@@ -126,6 +126,8 @@ class JournalProcess:
     clock: Clock
     disk_limits: DiskLimits = field(factory=DiskLimits)
     counters: Counters | None = None
+    threaded: bool = True
+    """Whether the snapshot writer has its own thread. A simulation steps it instead."""
     more: bool = field(default=True, init=False)
     """Whether there may be work that no ring shows: more pieces of an answer, or files to
     prepare."""
@@ -185,12 +187,16 @@ class JournalProcess:
         slot = slots.pack_recovered(recovered)
         self._answer, *rest = slots.recovered_parts(slot, self.read.capacity // 8)
         self._requests.extend(rest)
-        self.store.pause = CheckPacer(lambda: self.journal.log_index.last).pause
+        if self.threaded:
+            self.store.pause = CheckPacer(lambda: self.journal.log_index.last).pause
+        disk = self.journal.disk
         self.snapshot_writer = SnapshotWriter(
-            self.store, self.packets, self.journal.disk, self.clock
+            self.store, self.packets, disk, self.clock, self.threaded
         )
-        self.snapshot_receiver = SnapshotReceiver(self.store, self.journal.disk)
-        self.disk_space = DiskSpace(self.journal.directory, self.disk_limits, self._use)
+        self.snapshot_receiver = SnapshotReceiver(self.store, disk)
+        self.disk_space = DiskSpace(
+            self.journal.directory, self.disk_limits, self._use, disk.statvfs
+        )
 
     def work(self) -> int:
         """Do a limited amount of the work that can be done now. Return 0 if there was none.

@@ -58,6 +58,7 @@ class Disk:
     allocate: Callable[[int, int, int], None] = os.posix_fallocate
     unlink: Callable[[Path], None] = os.unlink
     rename_file: Callable[[Path, Path], None] = os.rename
+    statvfs: Callable[[Path], os.statvfs_result] = os.statvfs
 
     def write_all(self, file: int, path: Path, parts: Sequence[Buffer], offset: int) -> None:
         """Write all parts at `offset`, usually in one system call."""

@@ -166,6 +166,8 @@ class SnapshotWriter:
     """This process's end of the socket to logic's children."""
     disk: Disk
     clock: Clock
+    threaded: bool = True
+    """If not, the owner calls `step`."""
     written_bytes: int = field(default=0, init=False)
     """The bytes of the current snapshot written so far."""
     _requests: "queue.SimpleQueue[_Request]" = field(init=False)
@@ -193,7 +195,8 @@ class SnapshotWriter:
         self.packets.setblocking(False)
         self._wake = os.eventfd(0, os.EFD_CLOEXEC)
         self._thread = threading.Thread(target=self._run, name="snapshots", daemon=True)
-        self._thread.start()
+        if self.threaded:
+            self._thread.start()
 
     # The main loop's side
 
@@ -225,7 +228,10 @@ class SnapshotWriter:
     def close(self) -> None:
         """Stop the thread once it has finished all requests. Drop any incomplete snapshot."""
         self._request(None)
-        self._thread.join()
+        if self.threaded:
+            self._thread.join()
+        else:
+            self._run()
         self.packets.close()
         os.close(self._wake)
 
@@ -238,27 +244,32 @@ class SnapshotWriter:
     def _run(self) -> None:
         try:
             while not self._stopped:
-                waiting, timeout_s = [self._wake], None
-                pause_ns = self._paused_until_ns - self.clock.monotonic_ns()
-                if self._child and not self._ahead and not self._silent:
-                    if pause_ns <= 0:
-                        waiting.append(self.packets.fileno())
-                    else:
-                        timeout_s = pause_ns / NS_PER_S
-                ready, _, _ = select.select(waiting, [], [], timeout_s)
-                if self._wake in ready:
-                    os.eventfd_read(self._wake)
-                    self._take_requests()
-                    self._ahead = False
-                elif not ready:
-                    continue
-                elif self._sent_by(self._child, has_begun=self._receiving is None):
-                    self._take_packet()
-                else:
-                    self._ahead = True
+                self.step(wait=True)
             self._drop("the replica is stopping")
         except BaseException as failure:  # noqa: BLE001 - the main loop raises it
             self._failure = failure
+
+    def step(self, *, wait: bool) -> bool:
+        """Handle the requests, or else one packet. Returns False if there was nothing to do."""
+        waiting, timeout_s = [self._wake], None
+        pause_ns = self._paused_until_ns - self.clock.monotonic_ns()
+        if self._child and not self._ahead and not self._silent:
+            if pause_ns <= 0:
+                waiting.append(self.packets.fileno())
+            else:
+                timeout_s = pause_ns / NS_PER_S
+        ready, _, _ = select.select(waiting, [], [], timeout_s if wait else 0)
+        if self._wake in ready:
+            os.eventfd_read(self._wake)
+            self._take_requests()
+            self._ahead = False
+        elif not ready:
+            return False
+        elif self._sent_by(self._child, has_begun=self._receiving is None):
+            self._take_packet()
+        else:
+            self._ahead = True
+        return True
 
     def _take_requests(self) -> None:
         while True:

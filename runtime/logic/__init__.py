@@ -1,6 +1,7 @@
 """The logic process: runs the application's actors, one command after another, without I/O.
 
 process.py            the main loop: committed entries in, replies and events out; begin here
+startup.py            builds the process for an imported application
 entry_io.[ch], .py    the fast path: takes an entry and passes on its outputs
 build_check.py        whether this build may replay entries of one whose sources are missing
 replay_digests.py     whether a replay produces the replies that clients got

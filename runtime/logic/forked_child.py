@@ -74,14 +74,31 @@ class ForkedChild:
     """How many children in a row have hung."""
     _idleness: Idleness = field(init=False)
 
-    def begin(self, work: Callable[[], int], kept: Collection[int] = ()) -> None:
+    def begin(
+        self,
+        work: Callable[[], int],
+        kept: Collection[int] = (),
+        announce: Callable[[], None] = lambda: None,
+    ) -> None:
         """Fork. The child does `work` and exits with the status that it returns, and keeps the
-        descriptors `kept`. Raises OSError."""
+        descriptors `kept`. It waits until logic has called `announce`. Raises OSError."""
         assert not self.pid
-        pid = os.fork()
-        if not pid:
-            self._run_child(work, kept, os.getppid())
-        self.pid, self.has_hung, self._idleness = pid, False, Idleness(PROGRESS_NS)
+        read_end, write_end = os.pipe()
+
+        def work_when_announced() -> int:
+            os.read(read_end, 1)  # It returns when logic closes the pipe.
+            os.close(read_end)
+            return work()
+
+        try:
+            pid = os.fork()
+            if not pid:
+                self._run_child(work_when_announced, {*kept, read_end}, os.getppid())
+            self.pid, self.has_hung, self._idleness = pid, False, Idleness(PROGRESS_NS)
+            announce()
+        finally:
+            os.close(read_end)
+            os.close(write_end)
 
     def kill_if_hung(self, now_ns: int) -> str:
         """Call this regularly. If it kills the child, it returns what the child did."""

@@ -23,7 +23,6 @@ cores; `python -m leftfold.tools.benchmarks.snapshot --fork`).
 
 import errno
 import mmap
-import os
 import socket
 from collections.abc import Callable
 
@@ -70,23 +69,17 @@ class SnapshotChild:
         assert machine.state.index == request.index, "a snapshot follows the entry that it names"
         if self.pid:
             return f"the snapshot of entry {self.index} is being written"
-        read_end, write_end = os.pipe()
 
-        def write() -> int:
-            os.read(read_end, 1)  # Logic closes the pipe once the journal knows this child.
-            os.close(read_end)
-            return _write(self, machine, request)
-
-        try:
-            try:
-                self.process.begin(write, {self.socket.fileno(), read_end})
-            except OSError as error:
-                return f"logic could not fork: {error.strerror}"
+        def begun() -> None:
             self.index = request.index
             announce(slots.pack_snapshot_begun(request.index, self.pid))
-        finally:
-            os.close(read_end)
-            os.close(write_end)
+
+        try:
+            self.process.begin(
+                lambda: _write(self, machine, request), {self.socket.fileno()}, begun
+            )
+        except OSError as error:
+            return f"logic could not fork: {error.strerror}"
         return None
 
     def ended(self) -> int | None:

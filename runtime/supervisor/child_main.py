@@ -18,7 +18,7 @@ import shutil
 import signal
 import socket
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -31,14 +31,15 @@ from ...shm import Counters, ShmError
 from ..errors import EXIT_JOURNAL_FAILED, EXIT_OUT_OF_MEMORY, JournalFailed, OperatorError
 from ..metrics import recording
 from ..protocol.release import Release
-from ..replica import acknowledged, duty_cycle, shared_memory
+from ..replica import duty_cycle, shared_memory
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S, GatewayLimits, ReplicaConfig
-from ..replica.identity import Identity, load_identity, mark_begun, refuse_lost_journal
+from ..replica.identity import Identity, load_identity
 from ..replica.placement import is_local, spin_ns
 from ..replica.reporting import reporting
 from ..replica.running_command import PID, RunningCommand
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
+from ..replica.wiring import Wiring
 
 if TYPE_CHECKING:
     from ..gateway.peers.links import Peers
@@ -128,6 +129,21 @@ def _attach(context: ProcessContext, role: str) -> tuple[shared_memory.Attachmen
     counters = Counters.attach(context.config.directory / "counters", role, protected=True)
     recording.record(role, attachment, counters)
     return attachment, counters
+
+
+def _wiring(
+    context: ProcessContext, attachment: shared_memory.Attachment, counters: Counters
+) -> Wiring:
+    return Wiring(
+        config=context.config,
+        identity=context.identity,
+        consumers=attachment.consumers,
+        producers=attachment.producers,
+        bell=attachment.bell,
+        counters=counters,
+        clock=Clock(int(context.config.wall_offset_s * NS_PER_S)),
+        report=context.report,
+    )
 
 
 def _printable(path: Path) -> str:
@@ -289,21 +305,11 @@ def _peers(
 
 def _run_consensus(context: ProcessContext) -> int:
     from ..consensus.fast_path.switch import FastPath
-    from ..consensus.startup import Startup
+    from ..consensus.startup import start_consensus
 
-    attachment, counters = _attach(context, CONSENSUS)
-    startup = Startup(
-        context.config,
-        Clock(int(context.config.wall_offset_s * NS_PER_S)),
-        context.identity,
-        attachment.consumers,
-        attachment.producers,
-        counters,
-        context.report,
-        context.running_command(),
-        acknowledged.Acknowledged.read(context.config.directory),
-    )
     config = context.config
+    attachment, counters = _attach(context, CONSENSUS)
+    startup = start_consensus(_wiring(context, attachment, counters), context.running_command())
     spin = spin_ns(config.placement, CONSENSUS, config.peer_address, local=is_local(config))
     duty_cycle.run(startup, attachment.bell, spin, startup.is_done)
     consensus = startup.consensus
@@ -313,63 +319,14 @@ def _run_consensus(context: ProcessContext) -> int:
     return 0
 
 
-def _has_peers(identity: Identity, members: bytes) -> bool:
-    """Return whether the cluster has another voting member, by the newest membership on disk."""
-    from ...raft import Membership
-
-    electors = Membership.decode(members).electors if members else frozenset(identity.founders)
-    return bool(electors - {identity.replica_id})
-
-
 def _run_journal(context: ProcessContext) -> int:
-    from ..journal.disk_space import DiskLimits
-    from ..journal.journal import Journal
-    from ..journal.process import JournalProcess
-    from ..journal.segments import list_segments
-    from ..journal.snapshot_store import SnapshotStore
+    from ..journal.segments import Disk
+    from ..journal.startup import start_journal
 
     config = context.config
     attachment, counters = _attach(context, JOURNAL)
-    store = SnapshotStore.open(config.directory / "snapshots", context.identity)
-    for warning in store.warnings:
-        context.report({"warning": warning})
-    if store.newest is None:  # With a snapshot, Journal.open notices what is lost.
-        refuse_lost_journal(config.directory, len(list_segments(config.directory / "journal")))
-    journal = Journal.open(
-        config.directory / "journal",
-        context.identity,
-        segment_bytes=config.limits.segment_bytes,
-        covered=store.newest,
-        has_peers=lambda members: _has_peers(context.identity, members),
-        founding=not context.identity.joining and _has_peers(context.identity, b""),
-    )
-    mark_begun(config.directory)
-    note = journal.note
-    if note is not None and note.last_term:
-        context.report(
-            {
-                "warning": (
-                    f"The journal was damaged at {note.file}, offset {note.offset}. Its entries "
-                    f"up to {note.last} are being fetched from the other replicas; until then "
-                    "this one neither votes nor acknowledges."
-                )
-            }
-        )
-    if journal.torn is not None:
-        context.report({"warning": f"The end of the journal was torn: {journal.torn}."})
-    process = JournalProcess(
-        journal,
-        store,
-        attachment.consumers["persist"],
-        attachment.producers["persisted"],
-        attachment.producers["read"],
-        attachment.consumers["snapshot"],
-        attachment.producers["restore"],
-        socket.socket(fileno=context.snapshot_socket),
-        Clock(int(config.wall_offset_s * NS_PER_S)),
-        DiskLimits(config.disk_bytes_max, config.disk_reserve_bytes),
-        counters,
-    )
+    packets = socket.socket(fileno=context.snapshot_socket)
+    process = start_journal(_wiring(context, attachment, counters), packets, Disk())
     spin = spin_ns(config.placement, JOURNAL)
     duty_cycle.run(
         process, attachment.bell, spin, _stop_on_signal(), lambda: process.run_fast_path(spin)
@@ -382,22 +339,15 @@ def _run_journal(context: ProcessContext) -> int:
 def _run_logic(context: ProcessContext) -> int:
     from ...actors.app_warnings import Listener
     from ...actors.determinism.python_versions import untested
-    from ...actors.machine.machine import Machine
     from ...actors.machine.self_test import check_interpreter
     from ...raft import Role
     from ..builds.build_loader import BuildLoader
     from ..builds.load_app import load_app
-    from ..logic.build_check import BuildCheck
-    from ..logic.digest_child import DigestChild
     from ..logic.forked_child import ForkedChild
     from ..logic.handler_logs import HandlerLogs
     from ..logic.muting import muted
-    from ..logic.process import Logic
-    from ..logic.query_guard import QueryGuard
-    from ..logic.replay_digests import ReplayDigests
     from ..logic.replay_output import ReplayOutput
-    from ..logic.snapshot_child import SnapshotChild
-    from ..protocol.build_names import Build
+    from ..logic.startup import start_logic
 
     directory = context.config.directory
     config, sources = context.config, Path(context.config.app_directory)
@@ -407,9 +357,8 @@ def _run_logic(context: ProcessContext) -> int:
     scratch = directory / "builds"
     shutil.rmtree(scratch, ignore_errors=True)
     loader = BuildLoader.of(offered, config.app, sources, entry_bytes_max, scratch=scratch)
-    app, build = loader.app, Build.read(loader.offered.names)
     try:
-        check_interpreter(with_sets=app.has_sets)
+        check_interpreter(with_sets=loader.app.has_sets)
     except RuntimeError as error:
         raise OperatorError(str(error)) from None
     if warning := untested():
@@ -418,97 +367,23 @@ def _run_logic(context: ProcessContext) -> int:
     faulthandler.register(signal.SIGUSR1, stacks)
     position = context.running_command()
     position.words[PID] = os.getpid()
-    query_guard = QueryGuard(position, config.query_budget_ms, frozenset(context.crashed_queries))
-    query_guard.install()
-    limits, seed = Limits(**context.identity.limits), context.identity.hash_seed
-
-    def warn(warning: str) -> None:
-        context.report({"warning": f"Loading a snapshot: {warning}"})
-
-    def on_build(machine: Machine) -> None:
-        names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
-        context.report({"messages": names})
-        if machine.state.ids:
-            context.report({"ids": machine.app.ids})
-        if machine.build is not None and (changes := loader.changes(machine.build)):
-            context.report(
-                {"notice": f"Build {machine.build.name} of the app is active. {changes}"}
-            )
-
-    check = BuildCheck(build, Build(), config.accept_build)
-
-    def rebuild(content: Iterable[bytes]) -> Machine:
-        first = loader.first_record(check.build)
-        machine = Machine.restore(
-            app if first is None else loader.load(first),
-            limits,
-            seed,
-            content,
-            position=position.words,
-            figures=handler_metrics,
-            warn=warn,
-            load=loader.load,
-        )
-        if first is not None and machine.build is None:
-            machine.name_build(first)
-        return machine
-
     # The handler does nothing, but it lets SIGCHLD interrupt a wait.
     signal.signal(signal.SIGCHLD, lambda number, frame: None)
-    if loader.unkept:
-        context.report(
-            {
-                "notice": f"The log cannot keep the sources of this build of the app: {loader.unkept}. So the next build "
-                "needs a clean stop of all replicas first."
-            }
-        )
-    elif loader.omitted:
-        omitted = ", ".join(loader.omitted[:3]) + ", …" * (len(loader.omitted) > 3)
-        notice = (
-            f"The log has no room for the app's data files {omitted}: a replay reads whichever "
-            "files are present at that time."
-        )
-        context.report({"notice": notice})
     gc.disable()  # Logic collects between entries, never inside a handler.
     attachment, counters = _attach(context, LOGIC)
-    handler_metrics = counters.words["handlers"] if recording.is_recording() else None
     spin = spin_ns(config.placement, LOGIC)
     replay_output = ReplayOutput()
-    process = Logic(
-        Machine(
-            app, limits, seed, position=position.words, figures=handler_metrics, load=loader.load
-        ),
-        loader.offered,
-        check,
-        rebuild,
-        SnapshotChild(
-            socket.socket(fileno=context.snapshot_socket),
-            context.identity,
-            build.text,
-            ForkedChild(f"leftfold: snapshot {_printable(directory)}"),
-        ),
-        DigestChild(ForkedChild(f"leftfold: state digest {_printable(directory)}")),
+    process = start_logic(
+        _wiring(context, attachment, counters),
+        loader,
         position,
-        attachment.consumers["apply"],
-        attachment.consumers["restore"],
-        attachment.producers["egress"],
-        attachment.producers["applied"],
-        attachment.producers["snapshot"],
-        attachment.bell,
-        counters,
-        context.report,
-        first_record=loader.first_record,
-        has_peers=bool(context.config.peer_address),
+        socket.socket(fileno=context.snapshot_socket),
+        lambda task: ForkedChild(f"leftfold: {task} {_printable(directory)}"),
+        crashed_queries=context.crashed_queries,
         spin_ns=spin,
-        acknowledged=acknowledged.attach(directory),
-        replay_digests=ReplayDigests(
-            acknowledged.Acknowledged.read(directory), config.accept_difference
-        ),
-        query_guard=query_guard,
         on_replay=replay_output.switch,
-        on_build=on_build,
-        changes=loader.changes,
     )
+    process.query_guard.install()
     role = Counters.attach(directory / "counters", CONSENSUS, protected=True).counters["role"]
     leader = list(Role).index(Role.LEADER)
     logs = HandlerLogs(

@@ -20,9 +20,7 @@ MODULES = (
     "supervisor.child_main",
     *("gateway.process", "gateway.listeners", "gateway.peers.links"),
     *("consensus.startup", "consensus.fast_path.switch"),
-    *("journal.process", "journal.journal", "journal.snapshot_store", "journal.disk_space"),
-    *("logic.process", "logic.build_check", "logic.build_loader", "logic.load_app"),
-    *("logic.digest_child", "logic.snapshot_child"),
+    *("journal.startup", "logic.startup", "builds.load_app"),
 )
 """What the four processes import, below `runtime`."""
 

@@ -76,6 +76,11 @@ class FollowerLoop:
             self._keep_alive.append(ffi.from_buffer("uint64_t[]", word))
             setattr(follow, f"{name}_count", self._keep_alive[-1])
 
+    def replace_calls(self, calls: int) -> None:
+        """Replace the table of functions that C calls, so that a test can control the clock and the
+        waits."""
+        self._follow.calls = ffi.cast("struct shm_calls *", calls)
+
     # From Python to C
 
     def enter(self) -> bool:

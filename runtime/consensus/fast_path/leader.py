@@ -106,10 +106,11 @@ class LeaderLoop:
                 setattr(lead, field_.replace("_ns", "_times"), self._words(histogram.rows))
         lead.times_rows = ROWS
 
-    def replace_calls(self, calls: int) -> None:
+    def replace_calls(self, calls: int, *, groups_commits: bool = False) -> None:
         """Replace the table of functions that C calls, so that a test can control the clock and the
-        waits. This disables group commit, whose waits depend on the clock."""
-        self._lead.groups_commits, self.consensus.ingress.group = False, None
+        waits. Group commit needs a clock that advances by itself."""
+        if not groups_commits:
+            self._lead.groups_commits, self.consensus.ingress.group = False, None
         self._lead.calls = ffi.cast("struct shm_calls *", calls)
 
     def _words(self, words: memoryview) -> "CData":

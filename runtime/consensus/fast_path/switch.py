@@ -50,18 +50,30 @@ class FastPath:
 
     def run(self) -> bool:
         """Run the loop in C for as long as possible. Returns False if C could not be entered."""
+        loop = self.enter()
+        if loop is None:
+            return False
+        loop.run(self.consensus.next_housekeeping_ns, self.spin_ns)
+        self.leave(loop)
+        return True
+
+    def enter(self) -> LeaderLoop | FollowerLoop | None:
+        """Hand the state to the loop for this replica's role, if that is possible and pays."""
         consensus = self.consensus
         if self._skips_left or not consensus.config.fast_path or consensus.skips.is_stalled:
             self._skips_left = max(0, self._skips_left - 1)
-            return False
+            return None
         loop = self.leader_loop if consensus.leader else self.follower_loop
         if not loop.enter():
-            return False
+            return None
         self.bell.watch(consensus.watched_serving)
-        loop.run(consensus.next_housekeeping_ns, self.spin_ns)
+        return loop
+
+    def leave(self, loop: LeaderLoop | FollowerLoop) -> None:
+        """Take the state back after a run."""
+        consensus = self.consensus
         loop.leave()
         due = consensus.clock.monotonic_ns() >= consensus.next_housekeeping_ns
         short = loop.iterations < SHORT_RUN_ITERATIONS and not due
         self._backoff = min(2 * self._backoff + 1, self.skipped_max) if short else 0
         self._skips_left = self._backoff
-        return True

@@ -7,7 +7,7 @@ import pytest
 from harnesses.consensus_rings import ConsensusRings
 
 from leftfold.raft import TERM_START, AppendEntries, Entry
-from leftfold.runtime.consensus.process import CATCH_UP_SILENT_NS, REPORT_NS
+from leftfold.runtime.consensus.readiness import CATCH_UP_SILENT_NS, REPORT_NS
 from leftfold.runtime.protocol import raft_messages, slots
 
 LEADER, TERM = 2, 1

@@ -101,7 +101,14 @@ class ConsensusProcess:
             founders=founders or {},
         )
         self.startup = Startup(
-            self.config, time, identity, consumers, producers, self.counters, self.reports.append
+            self.config,
+            time,
+            identity,
+            consumers,
+            producers,
+            self.counters,
+            self.reports.append,
+            random_bytes=bytes,
         )
         # The state of the simulated journal and logic.
         self.persist_bytes = self.durable = self.last = self.applied = self.digest = 0
@@ -286,10 +293,11 @@ class ConsensusProcess:
         shell = self.shell
         names = (
             *("applied_index", "digest", "deadline_ns", "timer_due_ns", "time_entry", "leader"),
-            *("serve_from", "serving", "draining", "drained", "settled", "no_room"),
+            *("serve_from", "serving", "draining", "no_room"),
             *("next_tick_ns", "next_housekeeping_ns"),
         )
         values = {name: getattr(shell, name) for name in names}
+        values["drain"] = shell.drain.is_sent, shell.drain.is_settled
         values["raft"] = state_of(shell.raft, unpacked=False)
         # Packed entries are evicted together, so the C process may hold fewer; see `recent`.
         for name in ("log._recent", "log._packed", "log._recent_first", "log.recent_bytes"):

@@ -3,13 +3,11 @@ rings, and sets the clock."""
 
 import os
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import attrs
 from simulated_raft.samples import state_of
 
-from leftfold.runtime.consensus import startup as startup_module
 from leftfold.runtime.consensus.startup import Startup
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.protocol import slots
@@ -103,25 +101,20 @@ class ConsensusRings:
             {row.name: Producer(self.memory[row.name], self.bell) for row in produced},
             self.counters,
             self.reports.append,
+            random_bytes=lambda count: seed.to_bytes(count, "little"),
         )
-        self._start(startup, recovered, seed)
+        self._start(startup, recovered)
         assert startup.consensus is not None
         self.shell = startup.consensus
 
-    def _start(self, startup: Startup, recovered: slots.Recovered, seed: int) -> None:
+    def _start(self, startup: Startup, recovered: slots.Recovered) -> None:
         """Send what journal and logic send at startup: the recovered state and the app's build."""
         assert startup.work() == 0 and len(startup.ends()) == 2
         parts = slots.recovered_parts(slots.pack_recovered(recovered), 128)
         assert self.put("read", b"".join(parts))
         assert startup.work() == len(parts) and not startup.is_done()
         assert self.put("applied", pack_build(BUILD))
-        real_os: Any = startup_module.os
-        seeded_os = SimpleNamespace(urandom=lambda count: seed.to_bytes(count, "little"))  # pyright: ignore[reportUnknownLambdaType]
-        startup_module.os = seeded_os  # pyright: ignore[reportAttributeAccessIssue]
-        try:
-            assert startup.work() == 1 and startup.is_done()
-        finally:
-            startup_module.os = real_os
+        assert startup.work() == 1 and startup.is_done()
 
     def put(self, ring: str, run: bytes) -> bool:
         """Write to one of its input rings."""
@@ -148,19 +141,13 @@ def full_state(rings: ConsensusRings) -> dict[str, Any]:
     state: dict[str, Any] = {f"raft.{name}": value for name, value in state_of(shell.raft).items()}
     for name in (
         *("applied_index", "digest", "deadline_ns", "timer_due_ns", "time_entry", "leader"),
-        *("serve_from", "skips_given", "serving", "draining", "drained", "settled"),
-        *(
-            "next_tick_ns",
-            "next_housekeeping_ns",
-            "next_report_ns",
-            "log_time",
-            "hand_over_until_ns",
-        ),
+        *("serve_from", "skips_given", "serving", "draining"),
+        *("next_tick_ns", "next_housekeeping_ns", "log_time"),
     ):
         state[name] = getattr(shell, name)
     for part in (
         *("journal", "feed", "snapshots", "output_checks", "state_checks", "peers", "proposals"),
-        *("queries", "admin_replies", "compaction", "divergence", "upgrades"),
+        *("queries", "admin_replies", "compaction", "divergence", "upgrades", "drain"),
     ):
         owner = getattr(shell.divergence if part == "state_checks" else shell, part)
         for field in attrs.fields(type(owner)):

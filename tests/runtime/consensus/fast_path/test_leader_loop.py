@@ -21,11 +21,10 @@ CLUSTER_TICK_NS = 10_000_000
 
 
 @pytest.fixture
-def processes(tmp_path, monkeypatch):
+def processes(tmp_path):
     """A factory of two leaders with the same options: one in pure Python, and one with the fast
     path."""
     created = []
-    monkeypatch.setattr("leftfold.runtime.consensus.startup.os.urandom", lambda size: bytes(size))
 
     def make(*, smallest=False, peer_address="", size=1):
         both = []

@@ -1,0 +1,62 @@
+"""Ends a graceful stop, once the gateway takes no more commands.
+
+Logic gets DRAIN only after every command and query that was accepted, so when it returns to the
+gateway, all of them have been answered. Before that, a leader hands over to another replica, if one
+can take its place. The supervisor is told when nothing is left to write.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from attrs import define, field
+
+from ...raft import Raft
+from ..protocol import slots
+from .divergence.monitor import HAND_OVER_NS
+from .logic_feed import LogicFeed
+from .logic_lag import LagHandover
+from .snapshot_schedule import SnapshotSchedule
+
+
+@define(eq=False)
+class Drain:
+    """See the module docstring. Consensus calls it only while it drains."""
+
+    raft: Raft
+    feed: LogicFeed
+    snapshots: SnapshotSchedule
+    lag_handover: LagHandover
+    snapshot_at_stop: bool
+    report: Callable[[dict[str, Any]], None]
+    is_sent: bool = field(default=False, init=False)
+    """Whether logic has been given DRAIN. It gets no entry after that."""
+    is_settled: bool = field(default=False, init=False)
+    _hand_over_until_ns: int = field(default=0, init=False)
+
+    def send(self, now_ns: int, *, leads_others: bool) -> int:
+        """Give logic DRAIN, unless a transfer of leadership is under way. Logic must have been
+        given everything else."""
+        if leads_others and not self._has_handed_over(now_ns):
+            return 0
+        self.is_sent = self.feed.ring.write(slots.pack_drain())
+        if self.is_sent and self.snapshot_at_stop and self.feed.fed > self.snapshots.taken:
+            self.snapshots.want(slots.AT_STOP)
+        return 1
+
+    def settle(self) -> None:
+        """Tell the supervisor once the journal may close."""
+        if self.is_sent and not self.is_settled and not self.snapshots.busy:
+            self.is_settled = True
+            self.report({"settled": self.feed.fed})
+
+    def stepped_down(self) -> None:
+        """If this replica is elected again, its peers are stopping too, so it keeps the lead."""
+        self._hand_over_until_ns = min(self._hand_over_until_ns, 1)
+
+    def _has_handed_over(self, now_ns: int) -> bool:
+        if not self._hand_over_until_ns:
+            self._hand_over_until_ns = now_ns + HAND_OVER_NS
+            target = self.lag_handover.successor()
+            if not target or not self.raft.transfer(target):
+                return True
+        return now_ns >= self._hand_over_until_ns

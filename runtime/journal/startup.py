@@ -1,0 +1,66 @@
+"""Starts the journal process: recovers the snapshots and the log, and tells the operator about any
+damage. It does not start without a log that has once existed."""
+
+import socket
+
+from ...raft import Membership
+from ..replica.identity import Identity, mark_begun, refuse_lost_journal
+from ..replica.wiring import Wiring
+from .disk_space import DiskLimits
+from .journal import Journal
+from .process import JournalProcess
+from .segments import Disk, list_segments
+from .snapshot_store import SnapshotStore
+
+
+def start_journal(
+    wiring: Wiring, packets: socket.socket, disk: Disk, *, threaded: bool = True
+) -> JournalProcess:
+    """Open the replica's files. `packets` is the socket to logic's children. Unless `threaded`, the
+    caller must step the snapshot writer."""
+    config, identity, report = wiring.config, wiring.identity, wiring.report
+    store = SnapshotStore.open(config.directory / "snapshots", identity, disk=disk)
+    for warning in store.warnings:
+        report({"warning": warning})
+    if store.newest is None:  # With a snapshot, Journal.open notices what is lost.
+        refuse_lost_journal(config.directory, len(list_segments(config.directory / "journal")))
+    journal = Journal.open(
+        config.directory / "journal",
+        identity,
+        segment_bytes=config.limits.segment_bytes,
+        covered=store.newest,
+        disk=disk,
+        has_peers=lambda members: _has_peers(identity, members),
+        founding=not identity.joining and _has_peers(identity, b""),
+    )
+    mark_begun(config.directory)
+    note = journal.note
+    if note is not None and note.last_term:
+        warning = (
+            f"The journal was damaged at {note.file}, offset {note.offset}. Its entries "
+            f"up to {note.last} are being fetched from the other replicas; until then "
+            "this one neither votes nor acknowledges."
+        )
+        report({"warning": warning})
+    if journal.torn is not None:
+        report({"warning": f"The end of the journal was torn: {journal.torn}."})
+    return JournalProcess(
+        journal,
+        store,
+        wiring.consumers["persist"],
+        wiring.producers["persisted"],
+        wiring.producers["read"],
+        wiring.consumers["snapshot"],
+        wiring.producers["restore"],
+        packets,
+        wiring.clock,
+        DiskLimits(config.disk_bytes_max, config.disk_reserve_bytes),
+        wiring.counters,
+        threaded,
+    )
+
+
+def _has_peers(identity: Identity, members: bytes) -> bool:
+    """Return whether the cluster has another voting member, by the newest membership on disk."""
+    electors = Membership.decode(members).electors if members else frozenset(identity.founders)
+    return bool(electors - {identity.replica_id})

@@ -1,0 +1,115 @@
+"""Starts logic: builds the state machine and its helpers for an application that has been imported.
+
+It changes nothing that belongs to the whole interpreter, such as signal handlers, logging or the
+garbage collector. runtime/supervisor/child_main.py does that.
+"""
+
+import socket
+from collections.abc import Callable, Collection, Iterable
+
+from ...actors.limits import Limits
+from ...actors.machine.machine import Machine
+from ..builds.build_loader import BuildLoader
+from ..metrics import recording
+from ..protocol.build_names import Build
+from ..replica import acknowledged
+from ..replica.running_command import RunningCommand
+from ..replica.wiring import Wiring
+from .build_check import BuildCheck
+from .digest_child import DigestChild
+from .forked_child import ForkedChild
+from .process import Logic
+from .query_guard import QueryGuard
+from .replay_digests import ReplayDigests
+from .snapshot_child import SnapshotChild
+
+
+def start_logic(
+    wiring: Wiring,
+    loader: BuildLoader,
+    position: RunningCommand,
+    packets: socket.socket,
+    child_for: Callable[[str], ForkedChild],
+    *,
+    crashed_queries: Collection[str] = (),
+    spin_ns: int | None = None,
+    on_replay: Callable[[bool], None] = lambda _: None,
+) -> Logic:
+    """Build logic. `packets` is the socket to the journal, and `child_for` makes the fork for a
+    task of this name."""
+    config, identity, report = wiring.config, wiring.identity, wiring.report
+    app, build = loader.app, Build.read(loader.offered.names)
+    limits, seed = Limits(**identity.limits), identity.hash_seed
+    figures = wiring.counters.words["handlers"] if recording.is_recording() else None
+    check = BuildCheck(build, Build(), config.accept_build)
+
+    def on_build(machine: Machine) -> None:
+        names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
+        report({"messages": names})
+        if machine.state.ids:
+            report({"ids": machine.app.ids})
+        if machine.build is not None and (changes := loader.changes(machine.build)):
+            report({"notice": f"Build {machine.build.name} of the app is active. {changes}"})
+
+    def rebuild(content: Iterable[bytes]) -> Machine:
+        first = loader.first_record(check.build)
+        machine = Machine.restore(
+            app if first is None else loader.load(first),
+            limits,
+            seed,
+            content,
+            position=position.words,
+            figures=figures,
+            warn=lambda warning: report({"warning": f"Loading a snapshot: {warning}"}),
+            load=loader.load,
+        )
+        if first is not None and machine.build is None:
+            machine.name_build(first)
+        return machine
+
+    if notice := _what_the_log_lacks(loader):
+        report({"notice": notice})
+    return Logic(
+        Machine(app, limits, seed, position=position.words, figures=figures, load=loader.load),
+        loader.offered,
+        check,
+        rebuild,
+        SnapshotChild(packets, identity, build.text, child_for("snapshot")),
+        DigestChild(child_for("state digest")),
+        position,
+        wiring.consumers["apply"],
+        wiring.consumers["restore"],
+        wiring.producers["egress"],
+        wiring.producers["applied"],
+        wiring.producers["snapshot"],
+        wiring.bell,
+        wiring.counters,
+        report,
+        first_record=loader.first_record,
+        has_peers=bool(config.peer_address),
+        spin_ns=spin_ns,
+        acknowledged=acknowledged.attach(config.directory),
+        replay_digests=ReplayDigests(
+            acknowledged.Acknowledged.read(config.directory), config.accept_difference
+        ),
+        query_guard=QueryGuard(position, config.query_budget_ms, frozenset(crashed_queries)),
+        on_replay=on_replay,
+        on_build=on_build,
+        changes=loader.changes,
+    )
+
+
+def _what_the_log_lacks(loader: BuildLoader) -> str:
+    """A notice about the parts of the offered build that the log cannot keep, if there are any."""
+    if loader.unkept:
+        return (
+            f"The log cannot keep the sources of this build of the app: {loader.unkept}. So the next build "
+            "needs a clean stop of all replicas first."
+        )
+    if loader.omitted:
+        omitted = ", ".join(loader.omitted[:3]) + ", …" * (len(loader.omitted) > 3)
+        return (
+            f"The log has no room for the app's data files {omitted}: a replay reads whichever "
+            "files are present at that time."
+        )
+    return ""

@@ -1,0 +1,32 @@
+"""What one process of a replica is given: its rings, its clock and its way to the supervisor.
+
+The `startup.py` of consensus, journal and logic builds its process from this alone. So a real
+replica (runtime/supervisor/child_main.py) and a simulated one run the same objects, connected in
+the same way.
+"""
+
+import os
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from attrs import frozen
+
+from ...shm import Consumer, Counters, Producer, Waiter
+from .clock import Clock
+from .config import ReplicaConfig
+from .identity import Identity
+
+
+@frozen(kw_only=True)
+class Wiring:
+    """The surroundings of one process."""
+
+    config: ReplicaConfig
+    identity: Identity
+    consumers: Mapping[str, Consumer]
+    producers: Mapping[str, Producer]
+    bell: Waiter
+    counters: Counters
+    clock: Clock
+    report: Callable[[dict[str, Any]], None]
+    random_bytes: Callable[[int], bytes] = os.urandom
