@@ -1,0 +1,37 @@
+"""Whole clusters in one thread, from a seed: production's consensus, journal, logic and asyncio client
+on a simulated clock, network and disk. A seed repeats exactly.
+
+A scenario scripts the faults. The invariants of checks.py hold throughout, and a failure comes with a
+timeline:
+
+    with Cluster("plain_bank:app", size=3, seed=1, snapshot_log_bytes=4096) as cluster:
+        cluster.ask("alice", Account.deposit(5))
+        leader = cluster.leader()
+        cluster.partition(leader)
+        cluster.leader(other_than=leader)
+        leader.cut_power()
+        cluster.heal()
+        leader.start()
+        cluster.converge()
+        assert cluster.query("alice", Account.balance()) == 5
+
+A campaign draws them instead: `PYTHONPATH=tests/support python -m simulated_cluster --seeds 0-99`.
+
+cluster.py     what a scenario does: time, clients, the network, the operator's requests
+replica.py     one replica and its faults; stands in for the supervisor
+processes.py   consensus, journal and logic as steps, with their threads and forks
+gateway.py     stands in for the gateway
+builds.py      an app's successive builds
+loop.py        the clock, and the queue of events, which is also an asyncio loop
+network.py     connections, partitions and slow links
+disk.py        lost and torn writes, and a full disk
+checks.py      the invariants
+"""
+
+from .builds import build_of
+from .checks import Violation
+from .cluster import LIMITS, Cluster, Refused
+from .loop import MS, SECOND
+from .network import CLIENTS
+
+__all__ = ["CLIENTS", "LIMITS", "MS", "SECOND", "Cluster", "Refused", "Violation", "build_of"]

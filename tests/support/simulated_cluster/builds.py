@@ -1,0 +1,90 @@
+"""The builds of an app, all imported into one interpreter.
+
+A real replica imports another build from the log, and swaps `sys.modules` for it. Several replicas
+cannot share that, so here each build is imported once, and a replica looks up the one that the log
+names. The records in the log are the real ones, sources included.
+"""
+
+import atexit
+import shutil
+import sys
+import tempfile
+import textwrap
+from functools import cache
+from pathlib import Path
+
+from attrs import evolve, frozen
+
+from leftfold.runtime.builds.build_loader import BuildLoader
+from leftfold.runtime.builds.load_app import load_app
+from leftfold.runtime.protocol import build_names
+
+MODULE = "simulated_app"
+
+
+@frozen
+class Build:
+    """The code that a replica is started with. Its classes are attributes: `build.Account`."""
+
+    name: str
+    directory: Path
+    app: object
+    module: object
+    rules: int | None = None
+
+    def with_rules(self, rules):
+        """The same app, in a release of leftfold whose newest cluster version is `rules`."""
+        return evolve(self, rules=rules)
+
+    def __getattr__(self, name):
+        return getattr(self.module, name)
+
+
+@cache
+def build_of(code):
+    """Import `module:attribute`, or the source of a module that defines `app`."""
+    if "\n" not in code:
+        path = list(sys.path)
+        app = load_app(code, settings={})
+        sys.path[:] = path
+        return Build(code, Path(), app, sys.modules[code.partition(":")[0]])
+    directory = Path(tempfile.mkdtemp(prefix="simulated-build-"))
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    (directory / f"{MODULE}.py").write_text(textwrap.dedent(code))
+    sys.modules.pop(MODULE, None)
+    app = load_app(f"{MODULE}:app", directory, {})
+    sys.path.remove(str(directory.resolve()))
+    return Build(f"{MODULE}:app", directory, app, sys.modules[MODULE])
+
+
+@cache
+def _real_loader(build, entry_bytes_max):
+    sys.modules[build.module.__name__] = build.module
+    return BuildLoader.of(build.app, build.name, build.directory, entry_bytes_max, tried=False)
+
+
+class Loader:
+    """Stands in for BuildLoader. `known` has the loader of each build that the cluster has run."""
+
+    def __init__(self, build, entry_bytes_max, known):
+        real = _real_loader(build.with_rules(None), entry_bytes_max)
+        known[real.offered.names] = real
+        self.app, self.unkept, self.omitted = real.app, real.unkept, real.omitted
+        self.offered = evolve(real.offered, rules=build.rules or real.offered.rules)
+        self._known = known
+
+    def load(self, record):
+        if not record.sources:
+            return self.app
+        named = build_names.Build.read(record.names)
+        return next(
+            real.app
+            for names, real in self._known.items()
+            if build_names.Build.read(names).can_run(named)
+        )
+
+    def first_record(self, named):
+        return None
+
+    def changes(self, record):
+        return ""

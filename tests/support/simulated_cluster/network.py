@@ -1,0 +1,130 @@
+"""The simulated network: connections between hosts, which behave like TCP's.
+
+A host is a replica's id, or CLIENTS. Data arrives whole and in order, after a random delay. While a
+direction is cut, its data waits, and arrives after the healing unless the connection has been closed.
+A host that has lost power sends nothing, not even the end of its connections.
+"""
+
+import asyncio
+from collections import deque
+
+from .loop import US
+
+CLIENTS = 0
+"""The host on which all clients run."""
+
+
+class Network:
+    def __init__(self, loop, rng):
+        self.loop, self.rng = loop, rng
+        self.delay_ns = 200 * US
+        self.cuts = set()
+        """The (source, target) pairs between which nothing passes."""
+        self.slow = {}
+        """The extra delay by (source, target)."""
+        self.bytes_per_s = {}
+        """The bandwidth by (source, target), where it is limited."""
+        self.dark = set()
+        """The hosts that have no power."""
+        self._holding = {}
+
+    def passes(self, source, target):
+        return (source, target) not in self.cuts and target not in self.dark
+
+    def latency_ns(self, source, target):
+        return int(self.delay_ns * (0.5 + self.rng.random())) + self.slow.get((source, target), 0)
+
+    def pair(self, first, second):
+        """The two ends of a new connection between these hosts."""
+        near, far = End(self, first), End(self, second)
+        near.other, far.other = far, near
+        return near, far
+
+    def hold(self, end):
+        self._holding[end] = None
+
+    def release(self):
+        """Send on what waited for a direction that is now open."""
+        holding, self._holding = self._holding, {}
+        for end in holding:
+            end.flush()
+
+
+class End:
+    """One end of a connection. `receive` is called with each piece of data, and finally with None."""
+
+    def __init__(self, network, host):
+        self.network, self.host = network, host
+        self.other = self.receive = None
+        self.is_closed = False
+        self._unsent = deque()
+        self._sent_ns = self._arrival_ns = 0
+
+    def send(self, data):
+        if not self.is_closed:
+            self._unsent.append(data)
+            self.flush()
+
+    def close(self, *, silently=False):
+        if silently:
+            self._unsent.clear()
+        else:
+            self.send(None)
+        self.is_closed = True
+
+    def flush(self):
+        network, route = self.network, (self.host, self.other.host)
+        if not network.passes(*route):
+            network.hold(self)
+            return
+        while self._unsent:
+            data, sent_ns = self._unsent.popleft(), network.loop.now_ns
+            if data and route in network.bytes_per_s:
+                duration_ns = len(data) * 10**9 // network.bytes_per_s[route]
+                sent_ns = self._sent_ns = max(sent_ns, self._sent_ns) + duration_ns
+            self._arrival_ns = max(self._arrival_ns, sent_ns + network.latency_ns(*route))
+            network.loop.at(self._arrival_ns, self.other._arrive, data)
+
+    def _arrive(self, data):
+        if not self.is_closed:
+            self.is_closed = data is None
+            self.receive(data)
+        elif data is not None and self.host not in self.network.dark:
+            self._unsent.append(None)  # A reset.
+            self.flush()
+
+
+class Transport(asyncio.Transport):
+    """A client's end of a connection, as asyncio presents it."""
+
+    def __init__(self, loop, end, protocol):
+        super().__init__()
+        self._loop, self._end, self._protocol = loop, end, protocol
+        self._is_closing = False
+        end.receive = self._receive
+
+    def write(self, data):
+        self._end.send(bytes(data))
+
+    def is_closing(self):
+        return self._is_closing
+
+    def close(self):
+        if not self._is_closing:
+            self._is_closing = True
+            self._end.close()
+            self._loop.call_soon(self._protocol.connection_lost, None)
+
+    abort = close
+
+    def _receive(self, data):
+        if data is None:
+            self.close()
+        elif not isinstance(self._protocol, asyncio.BufferedProtocol):
+            self._protocol.data_received(data)
+        else:
+            while data and not self._is_closing:
+                buffer = self._protocol.get_buffer(-1)
+                piece, data = data[: len(buffer)], data[len(buffer) :]
+                buffer[: len(piece)] = piece
+                self._protocol.buffer_updated(len(piece))

@@ -1,0 +1,311 @@
+"""Runs production's consensus, journal and logic as steps, in place of `duty_cycle.run`.
+
+A process sleeps as it does in production: until one of the ring ends that it watches is ready, or
+until its own timeout. Waking takes a random time, so the processes interleave differently in each
+seed. The journal's thread and logic's forks are steps as well.
+"""
+
+import signal
+from collections import deque
+
+from leftfold.runtime._native import lib
+from leftfold.runtime.consensus.fast_path.switch import FastPath
+from leftfold.runtime.consensus.startup import start_consensus
+from leftfold.runtime.journal.startup import start_journal
+from leftfold.runtime.logic.startup import start_logic
+from leftfold.runtime.replica.duty_cycle import SLEEP_NS_MAX
+from leftfold.shm import Waiter
+from leftfold.shm._native import lib as shm_lib
+
+from .checks import Violation
+from .loop import MS, US
+
+NEVER = 1 << 63
+WAKE_NS = 60 * US
+TURNS_WITHOUT_SLEEP_MAX = 20_000
+ITERATIONS_PER_TURN = 4
+
+
+class Process:
+    """What the four have in common: sleeping, waking and being paused."""
+
+    def __init__(self, generation, name):
+        self.generation, self.name = generation, name
+        self.replica, self.loop = generation.replica, generation.replica.loop
+        self.bell = generation.bells[name]
+        self.rng = self.replica.rng
+        self.is_paused = False
+        self._due_ns = NEVER
+        self._is_woken = False
+        self._turns_awake = 0
+
+    def step(self):
+        """Work, and return how long to sleep if no ring wakes it."""
+        raise NotImplementedError
+
+    def wake_ns(self):
+        return int(WAKE_NS * (0.3 + self.rng.random()))
+
+    def wake(self):
+        if not self._is_woken:
+            self._is_woken = True
+            self._schedule(self.loop.now_ns + self.wake_ns())
+
+    def poll(self):
+        """Wake it if a ring that it watches is ready."""
+        if not self._is_woken and shm_lib.doorbell_wait(self.bell.handle, 0, 0):
+            self.wake()
+
+    def resume(self):
+        self.is_paused = self._is_woken = False
+        self.wake()
+
+    def _schedule(self, due_ns):
+        if due_ns < self._due_ns:
+            self._due_ns = due_ns
+            self.loop.at(due_ns, self._turn_if_due, due_ns)
+
+    def _turn_if_due(self, due_ns):
+        if due_ns == self._due_ns:
+            self._due_ns = NEVER
+            self.turn()
+
+    def turn(self):
+        generation = self.generation
+        if self.is_paused or generation.has_ended:
+            return
+        self._is_woken = False
+        sleep_ns = generation.guarded(self)
+        if generation.has_ended:
+            return
+        if not sleep_ns:
+            self.wake()
+        for process in generation.processes:
+            process.poll()
+        if not self._is_woken:
+            self._turns_awake = 0
+            self._schedule(self.loop.now_ns + sleep_ns)
+            return
+        self._turns_awake += 1
+        if self._turns_awake > TURNS_WITHOUT_SLEEP_MAX:
+            raise Violation(f"{self.name} of replica {self.replica.id} never sleeps")
+
+    def _work(self, process):
+        """A few iterations of the duty cycle. Returns whether the process would now wait."""
+        for _ in range(ITERATIONS_PER_TURN):
+            if not process.work() or not process.more:
+                return True
+        return False
+
+    def _sleep(self, process):
+        self.bell.watch(process.ends())
+        return min(SLEEP_NS_MAX, process.sleep_ns())
+
+
+class ConsensusProcess(Process):
+    """While C has the state, a wait returns to the simulator as if a signal had come, and the next
+    turn continues the same run."""
+
+    def __init__(self, generation):
+        super().__init__(generation, "consensus")
+        self.startup = start_consensus(generation.wiring("consensus"), generation.position)
+        self.consensus = self.fast_path = self._c_loop = None
+
+    def step(self):
+        if self.consensus is None:
+            self.startup.work()
+            if not self.startup.is_done():
+                return self._sleep(self.startup)
+            self._begin()
+        consensus, checks = self.consensus, self.replica.cluster.checks
+        membership, sleep_ns = consensus.raft.membership, None
+        if self._c_loop is not None:
+            sleep_ns = self._run_c()
+        if sleep_ns is None:
+            sleep_ns = self._run_python()
+        checks.consensus_ran(self.replica, consensus, membership)
+        return sleep_ns
+
+    def _begin(self):
+        calls = self.replica.cluster.c_calls.address
+        self.consensus = self.startup.consensus
+        self.fast_path = FastPath(self.consensus, self.bell, 0)
+        self.fast_path.leader_loop.replace_calls(calls, groups_commits=True)
+        self.fast_path.follower_loop.replace_calls(calls)
+
+    def _run_python(self):
+        if not self._work(self.consensus):
+            return 0
+        self._c_loop = self.fast_path.enter()
+        if self._c_loop is None:
+            return self._sleep(self.consensus)
+        self.replica.reached["leader in C" if self.consensus.leader else "follower in C"] += 1
+        return self._run_c() or 0
+
+    def _run_c(self):
+        """Returns how long C sleeps, or None if it has given the state back."""
+        reason = self._c_loop.run(self.consensus.next_housekeeping_ns, 0)
+        if reason == (lib.LEADER_SIGNAL if self.consensus.leader else lib.FOLLOWER_SIGNAL):
+            return self.replica.cluster.c_calls.timeout_ns
+        self.leave_c()
+        return None
+
+    def leave_c(self):
+        if self._c_loop is not None:
+            self.fast_path.leave(self._c_loop)
+            self._c_loop = None
+
+
+class JournalProcess(Process):
+    """The duration of a sync passes before the batch is written, and on the journal's own clock."""
+
+    def __init__(self, generation, packets):
+        super().__init__(generation, "journal")
+        self.disk, self._packets = self.replica.disk, packets
+        self.process = None
+        self._thread_due_ns = 0
+
+    def wake_ns(self):
+        return super().wake_ns() + int(self.disk.sync_ns * (0.5 + self.rng.random()))
+
+    def monotonic_ns(self):
+        return self.loop.now_ns + self.disk.synced_ns
+
+    def step(self):
+        if self.process is None:
+            wiring = self.generation.wiring("journal", clock=self)
+            self.process = start_journal(wiring, self._packets, self.disk.calls, threaded=False)
+            self.disk.on_sync = self._synced
+            self._synced(None)
+        process = self.process
+        is_waiting = self._work(process)
+        writer = process.snapshot_writer
+        has_thread_work = process._undecided or not writer._requests.empty()
+        if has_thread_work and self.loop.now_ns >= self._thread_due_ns:
+            self._thread_due_ns = self.loop.now_ns + self.rng.randrange(20 * MS)
+            while writer.step(wait=False):
+                pass
+        return self._sleep(process) if is_waiting else 0
+
+    def _synced(self, file):
+        journal = self.process.journal
+        if file == journal.current.file or (file is None and not journal._unsynced):
+            self.replica.cluster.checks.log_synced(self.replica, journal.log_index)
+
+    def end(self):
+        """Close its files, without a write."""
+        self.disk.on_sync = lambda file: None
+        if self.process is not None:
+            self.process.journal.abandon()
+            writer = self.process.snapshot_writer
+            if writer._receiving is not None:
+                writer._receiving.close()
+            self.generation.close_descriptors(writer._wake, self.process.snapshot_receiver._file)
+
+
+class LogicProcess(Process):
+    def __init__(self, generation, loader, packets):
+        super().__init__(generation, "logic")
+        self._loader, self._packets = loader, packets
+        self.logic = None
+        self.children = []
+        self._unsent = deque()
+
+    def wake_ns(self):
+        return super().wake_ns() + self.replica.logic_delay_ns
+
+    def step(self):
+        if self.logic is None:
+            wiring, position = self.generation.wiring("logic"), self.generation.position
+            self.logic = start_logic(wiring, self._loader, position, self, self._child_for)
+            self.logic.failure_reports.clock_ns = wiring.clock.monotonic_ns
+            self.logic.quarantine_reports.clock_ns = wiring.clock.monotonic_ns
+        is_waiting = self._work(self.logic)
+        self.replica.cluster.checks.logic_ran(self.replica, self.logic)
+        return self._sleep(self.logic) if is_waiting else 0
+
+    def _child_for(self, task):
+        self.children.append(Child(self))
+        return self.children[-1]
+
+    # The socket to the journal, as a child sees it
+
+    def fileno(self):
+        return self._packets.fileno()
+
+    def sendmsg(self, parts):
+        self._unsent.append(b"".join(parts))
+
+    def take_packets(self):
+        packets, self._unsent = self._unsent, deque()
+        return packets
+
+    def send_packet(self, packet):
+        try:
+            return self._packets.send(packet)
+        except BlockingIOError:
+            return 0
+
+
+class Child:
+    """Stands in for ForkedChild. It does its work at once, while the state is as a fork would see it,
+    but its packets and its exit come later."""
+
+    def __init__(self, parent):
+        self.parent = parent
+        self.pid, self.has_hung = 0, False
+        self._status = self._packets = None
+
+    def begin(self, work, kept=(), announce=lambda: None):
+        self.pid = 1
+        announce()
+        status, self._packets = work(), self.parent.take_packets()
+        self._send_later(self._packets, status)
+
+    def _send_later(self, packets, status):
+        delay_ns = self.parent.rng.randrange(self.parent.replica.child_step_ns)
+        self.parent.loop.after(delay_ns, self._send, packets, status)
+
+    def _send(self, packets, status):
+        if packets is not self._packets or self.parent.generation.has_ended:
+            return
+        if not packets:
+            self._exit(status)
+            return
+        if self.parent.send_packet(packets[0]):
+            packets.popleft()
+        self._send_later(packets, status)
+
+    def _exit(self, status):
+        self._status, self._packets = status, None
+        self.parent.wake()
+
+    def kill(self):
+        if self._packets is not None:
+            self._exit(-signal.SIGKILL)
+
+    def kill_if_hung(self, now_ns):
+        return ""
+
+    def ended(self):
+        status, self._status = self._status, None
+        if status is not None:
+            self.pid = 0
+        return status
+
+
+class LogicBell(Waiter):
+    """Logic is the one process that waits in the middle of a step. Its replica's other processes then
+    run at once, even if they are paused; another replica's logic must not."""
+
+    def wait(self, ends, spin_ns, timeout_ns):
+        generation = self.generation
+        generation.replica.reached["logic waits for a ring"] += 1
+        for _ in range(1000):
+            for process in generation.processes:
+                if process.name != "logic":
+                    process.step()
+                    process.wake()
+            if reason := super().wait(ends, 0, 0):
+                return reason
+        raise Violation(f"I12: logic of replica {generation.replica.id} waits forever")

@@ -1,0 +1,307 @@
+"""A simulated replica: its directory, its disk, its clock, and a stand-in for the supervisor.
+
+As in production, each start is a new generation of four processes with new rings, which recovers from
+the disk. An error meant for the operator leaves the replica "failed"; any other ends the simulation.
+"""
+
+import mmap
+import os
+import shutil
+import socket
+
+from attrs import evolve
+
+from leftfold.runtime.errors import JournalFailed, OperatorError
+from leftfold.runtime.metrics.definitions import schema
+from leftfold.runtime.replica import acknowledged
+from leftfold.runtime.replica.identity import FRESH_NAME, IDENTITY_NAME
+from leftfold.runtime.replica.running_command import RunningCommand
+from leftfold.runtime.replica.topology import PROCESSES, RINGS
+from leftfold.runtime.replica.wiring import Wiring
+from leftfold.shm import (
+    DOORBELL_BYTES,
+    Consumer,
+    Counters,
+    Producer,
+    Waiter,
+    format_ring,
+    ring_bytes,
+)
+
+from .builds import Loader
+from .disk import Interrupted, SimulatedDisk
+from .gateway import Gateway
+from .loop import MS, SECOND
+from .processes import ConsensusProcess, JournalProcess, LogicBell, LogicProcess
+
+EPOCH_NS = 1_800_000_000 * SECOND
+
+
+class Replica:
+    """`state` is "down", "failed", "starting", "ready" or "draining"."""
+
+    def __init__(self, cluster, identity, config, build):
+        self.cluster, self.identity, self.config, self.build = cluster, identity, config, build
+        self.loop, self.rng, self.reached = cluster.loop, cluster.rng, cluster.reached
+        self.id, self.directory = identity.replica_id, config.directory
+        self.address = f"127.0.0.{self.id}:7700"
+        limbo = self.directory.with_suffix(".removed")
+        limbo.mkdir(exist_ok=True)
+        self.disk = SimulatedDisk(self.rng, self.reached, limbo)
+        self.wall_offset_ns = 0
+        """How far its wall clock is ahead."""
+        self.logic_delay_ns = 0
+        """Added to each wake-up of logic."""
+        self.child_step_ns = 10 * MS
+        """The longest that a fork takes for one packet of a snapshot, or to exit."""
+        self.state, self.failure = "down", ""
+        self.reports = []
+        """What its processes have told the supervisor, in all generations."""
+        self.generation = None
+        self._interruption = self.kill
+
+    def __repr__(self):
+        return f"replica {self.id} ({self.state})"
+
+    def monotonic_ns(self):
+        return self.loop.now_ns
+
+    def wall_ns(self):
+        return EPOCH_NS + self.loop.now_ns + self.wall_offset_ns
+
+    # What a test looks at
+
+    @property
+    def is_up(self):
+        return self.generation is not None
+
+    @property
+    def is_ready(self):
+        return self.state == "ready"
+
+    @property
+    def is_leader(self):
+        return self.is_ready and self.generation.consensus.consensus.leader
+
+    @property
+    def consensus(self):
+        """The real object, or None while it starts. Looking at it ends a run in C."""
+        process = self.generation.consensus
+        if process._c_loop is not None:
+            process.leave_c()
+            process.wake()
+        return process.consensus
+
+    @property
+    def logic(self):
+        return self.generation.logic.logic
+
+    @property
+    def machine(self):
+        return self.logic.machine
+
+    @property
+    def applied(self):
+        return self.machine.state.index if self.is_up and self.logic else 0
+
+    def counter(self, name, process="consensus"):
+        return self.generation.counters[process].counters[name].value
+
+    def said(self, text):
+        """Its notices, warnings and errors that contain this text."""
+        kinds = ("notice", "warning", "fatal", "restart")
+        sentences = (report[kind] for report in self.reports for kind in kinds if kind in report)
+        return [sentence for sentence in sentences if text in sentence]
+
+    # What happens to it
+
+    def start(self, build=None, **settings):
+        """Start it, with another build or other fields of ReplicaConfig from now on."""
+        assert not self.is_up, f"{self} is running"
+        self.build, self.config = build or self.build, evolve(self.config, **settings)
+        self.note("starts")
+        if not self.directory.exists():
+            self.directory.mkdir()
+            (self.directory / FRESH_NAME).touch()
+            (self.directory / IDENTITY_NAME).write_bytes(self.identity.to_json())
+        self.cluster.network.dark.discard(self.id)
+        self.cluster.network.release()
+        self.state, self.failure = "starting", ""
+        self.cluster.checks.starting(self)
+        self.generation = Generation(self)
+
+    def stop(self):
+        """Begin a graceful stop, as SIGTERM does."""
+        if self.state == "starting":
+            self.kill()
+        elif self.is_ready:
+            self.note("drains")
+            self.state = "draining"
+            self.generation.drain()
+
+    def kill(self):
+        """End all processes at once. What they have written stays in the page cache."""
+        self.end("is killed")
+
+    def cut_power(self):
+        """As `kill`, but unsynced writes may be lost or torn, and no connection is closed."""
+        self.cluster.network.dark.add(self.id)
+        self.end("loses power", silently=True)
+        self.disk.cut_power()
+        if self.rng.random() < 0.5:
+            (self.directory / acknowledged.NAME).unlink(missing_ok=True)
+
+    def crash_in_disk_call(self, calls, *, power=True):
+        """Cut the power, or kill it, when the journal has made this many more system calls."""
+        self.disk.calls_left = calls
+        self._interruption = self.cut_power if power else self.kill
+
+    def empty_disk(self):
+        """Kill it, and delete its directory."""
+        self.end("is killed")
+        self.note("loses its disk")
+        self.disk.close()
+        shutil.rmtree(self.directory, ignore_errors=True)
+        self.cluster.checks.emptied(self)
+
+    def pause(self, *names):
+        """Freeze these processes, or all four, until `resume`."""
+        self.note(f"pauses {', '.join(names) or 'all processes'}")
+        for process in self.generation.processes:
+            process.is_paused |= not names or process.name in names
+
+    def resume(self):
+        paused = [p for p in self.generation.processes if p.is_paused] if self.is_up else []
+        if paused:
+            self.note("resumes")
+        for process in paused:
+            if process is not self.generation.gateway or not self.generation.is_drained:
+                process.resume()
+
+    def kill_children(self):
+        """Kill the forks that write a snapshot or digest the state."""
+        for child in self.generation.logic.children:
+            child.kill()
+
+    def end(self, how, *, silently=False, state="down"):
+        self.disk.calls_left = None
+        if self.is_up:
+            self.note(how)
+            generation, self.generation, self.state = self.generation, None, state
+            generation.end(silently=silently)
+
+    def note(self, text):
+        self.cluster.note(f"replica {self.id} {text}")
+
+
+class Generation:
+    """One start of the four processes."""
+
+    def __init__(self, replica):
+        self.replica, config = replica, replica.config
+        self.has_ended = self.is_drained = self._is_settled = False
+        acknowledged.create(config.directory)
+        Counters.create(config.directory / "counters", schema())
+        self.counters = {
+            name: Counters.attach(config.directory / "counters", name) for name in PROCESSES
+        }
+        self.position = RunningCommand.create(config.directory.with_suffix(".position"))
+        self.bells = {
+            name: (LogicBell if name == "logic" else Waiter)(bytearray(DOORBELL_BYTES))
+            for name in PROCESSES
+        }
+        self.bells["logic"].generation = self
+        self._ends = {name: ({}, {}) for name in PROCESSES}
+        for row in RINGS:
+            capacity = row.capacity_bytes(config.limits)
+            memory = memoryview(mmap.mmap(-1, ring_bytes(capacity), mmap.MAP_PRIVATE))
+            format_ring(memory, capacity)
+            self._ends[row.consumer][0][row.name] = Consumer(memory, self.bells[row.consumer])
+            self._ends[row.producer][1][row.name] = Producer(memory, self.bells[row.producer])
+        self._sockets = socket.socketpair(type=socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK)
+        loader = Loader(replica.build, config.limits.entry_bytes_max, replica.cluster.loaders)
+        self.gateway = Gateway(self)
+        self.consensus = ConsensusProcess(self)
+        self.journal = JournalProcess(self, self._sockets[0])
+        self.logic = LogicProcess(self, loader, self._sockets[1])
+        self.processes = self.gateway, self.consensus, self.journal, self.logic
+        for process in self.processes:
+            process.wake()
+
+    def wiring(self, name, clock=None):
+        consumers, producers = self._ends[name]
+        return Wiring(
+            config=self.replica.config,
+            identity=self.replica.identity,
+            consumers=consumers,
+            producers=producers,
+            bell=self.bells[name],
+            counters=self.counters[name],
+            clock=clock or self.replica,
+            report=self.report,
+            random_bytes=self.replica.rng.randbytes,
+        )
+
+    def guarded(self, process):
+        """Run one step of a process, and end the generation if that ends the process."""
+        replica = self.replica
+        try:
+            return process.step()
+        except Interrupted:
+            replica.reached["crash in a disk call"] += 1
+            replica._interruption()
+        except (OperatorError, JournalFailed) as error:
+            replica.failure = error.sentence if isinstance(error, JournalFailed) else str(error)
+            self.report({"fatal": replica.failure})
+            replica.end("exits", state="failed")
+        except Exception as error:
+            error.add_note(f"In {process.name} of replica {replica.id}.")
+            raise
+        return 0
+
+    def report(self, fields):
+        replica = self.replica
+        replica.reports.append(fields)
+        replica.cluster.reported(replica, fields)
+        if "ready" in fields:
+            replica.state = "ready"
+        elif "settled" in fields:
+            self._is_settled = True
+            self._soon(self._close_if_drained)
+        elif "restart" in fields:
+            self._soon(lambda: (replica.kill(), replica.start()))
+
+    def _soon(self, action, delay_ns=MS):
+        self.replica.loop.after(delay_ns, lambda: self.has_ended or action())
+
+    def drain(self):
+        self.gateway.drain()
+        limit_ns = int((self.replica.config.drain_s + 1) * SECOND)
+        self._soon(lambda: self.is_drained or self.replica.end("gives up its drain"), limit_ns)
+
+    def gateway_drained(self):
+        self.is_drained = True
+        self.gateway.close()
+        self._soon(self._close_if_drained)
+
+    def _close_if_drained(self):
+        if self.is_drained and self._is_settled:
+            self.replica.disk.calls_left = None
+            while self.journal.process.snapshot_writer.step(wait=False):
+                pass
+            self.journal.process.journal.close()
+            self.replica.reached["graceful stop"] += 1
+            self.replica.end("has stopped")
+
+    def end(self, *, silently):
+        self.has_ended = True
+        self.gateway.close(silently=silently)
+        self.journal.end()
+        for end in self._sockets:
+            end.close()
+
+    @staticmethod
+    def close_descriptors(*descriptors):
+        for descriptor in descriptors:
+            if descriptor >= 0:
+                os.close(descriptor)
