@@ -22,7 +22,7 @@ try { globalThis.WebSocket = require("ws"); } catch { /* leftfold alone is measu
 /** Each joins, calls `onEvent` with every event, and returns the function that clicks. */
 const JOIN = {
   async leftfold(onEvent) {
-    const { connect } = await import("../../../runtime/web/leftfold.js");
+    const { connect } = await import("../../../runtime/web/script/leftfold.js");
     const app = connect({ url: `ws://${address}/leftfold` });
     const actor = app.Room(room);
     actor.on("Clicked", onEvent, { last: 1 });
