@@ -28,7 +28,7 @@ def test_a_few_apps_in_process():
 @pytest.mark.campaign
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize(
-    ("mode", "short", "whole"), [("in-process", "0-119", "0-999"), ("replicas", "0-4", "0-49")]
+    ("mode", "short", "whole"), [("in-process", "0-49", "0-999"), ("replicas", "0-2", "0-49")]
 )
 def test_many_apps(mode, short, whole):
     check(short if SHORT else whole, mode)

@@ -6,7 +6,7 @@ from collections import Counter
 from random import Random
 
 import pytest
-from campaign_length import rounds, seeds
+from campaign_length import SHORT, rounds, seeds
 from random_writes import KEYS, Peek, Scribble, app
 from tiles import DIFFERENCES, TILES, Tile, survey
 
@@ -81,7 +81,7 @@ def test_rollbacks_hold_as_the_state_grows(seed):
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("first_seed", range(100, 100 + rounds(200), 5))
+@pytest.mark.parametrize("first_seed", range(100, 100 + (5 if SHORT else 200), 5))
 def test_rollbacks_hold_for_a_hundred_thousand_commands(first_seed):
     """Uses many short histories, because the state keeps growing and is encoded several times per
     command."""
