@@ -1,6 +1,8 @@
 """Indexes over actors' fields, and the lookups that use them.
 
-indexes.py       `index`, and the order-preserving encoding of values
+indexes.py       `index` and `Index`, and which indexes a class keeps
+sortable.py      the order-preserving encoding of values
+keys.py          the order of keys, and conditions on them; tuple_keys.c has the common case
 index.c          keeps an index up to date, in the tree of sorted_entries.c
 lookups.py       `all`, `find` and `count`, and their choice of an index
 criteria.py      the conditions and the order of a lookup

@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 from ..errors import ContextMisuse
 from ..fields.text_keys import text_of_key
 from ..protocol.plain_text import shown
-from .indexes import is_nan
+from .sortable import is_nan
 
-IN = "in"
+IN, AMONG = "in", "among"
 ORDERED_AS_THEY_ARE = frozenset({int, str, bytes, bool})
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "": operator.eq,
@@ -23,7 +23,8 @@ OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
 
 
 class Condition(NamedTuple):
-    """`field__operator=value`. For IN, the value is a tuple of `comparable` values."""
+    """`field__operator=value`. For IN, the value is a tuple of `comparable` values. Any condition on
+    the key has the operator AMONG, and a `KeySet` (keys.py)."""
 
     field: str
     operator: str
@@ -36,6 +37,8 @@ class Condition(NamedTuple):
 
     def holds_for(self, actor: object) -> bool:
         """None never matches a range, and NaN matches nothing."""
+        if self.operator == AMONG:
+            return self.value.has(getattr(actor, self.field))
         value = comparable(getattr(actor, self.field))
         sample = next(iter(self.value), None) if self.operator == IN else self.value
         if _is_container(value) and not _is_container(sample) and sample is not None:
@@ -69,6 +72,7 @@ class Order(NamedTuple):
     fields: tuple[str, ...]
     descending: tuple[bool, ...]
     """For each field, and for the key."""
+    rank_key: Callable[[Any], Any] = text_of_key
 
     def sorted(self, actors: list[Any], after: Cursor | None = None) -> list[Any]:
         """Those that follow the cursor, in order."""
@@ -77,7 +81,7 @@ class Order(NamedTuple):
             for column, value in zip(columns, (*after.values, after.key), strict=True):
                 column.append(value)
         *columns, keys = columns
-        ranks = [*zip(*map(_ranks, self.fields, columns), map(text_of_key, keys), strict=True)]
+        ranks = [*zip(*map(_ranks, self.fields, columns), map(self.rank_key, keys), strict=True)]
         try:
             ranked = [*zip(ranks, actors, strict=False)]
             if after is not None:

@@ -18,7 +18,7 @@ from ..codec.field_types import scalar_class
 from ..codec.message_codec import CLASSES_MAX
 from ..fields.constraints import members
 from ..protocol.plain_text import shown
-from .indexes import ENCODERS, is_nan
+from .sortable import ENCODERS, is_nan
 
 NUMBERS = frozenset({bool, int, float, Decimal})
 """They compare with each other."""

@@ -1,8 +1,8 @@
 /* An index of an actor type: (value, key) of every actor, in order. It is derived from the state. The value of a compound
- * index is a tuple of its fields.
+ * index is a tuple of its fields. An index without fields orders the actors by key alone.
  *
  * A write to the field costs nothing at once. Before a lookup and before a commit, the indexes catch up with the undo
- * log; their own changes go into that log too, so they roll back with everything else. indexes.py defines the bytes of
+ * log; their own changes go into that log too, so they roll back with everything else. sortable.py defines the bytes of
  * a value, and this file repeats that for integers and strings.
  *
  * In a large index, moving an entry mostly waits for memory. So a small transaction leaves the moves of a non-unique
@@ -28,6 +28,7 @@ struct index {
     PyObject_HEAD
     struct sorted_entries tree;
     PyObject *encode, *refuse; /* the bytes of any value; raises for a duplicate */
+    PyObject *rank;            /* of a tuple key (keys.py); None if the keys sort as they are stored */
     Py_ssize_t fields_count;
     size_t offsets[INDEX_FIELDS_MAX];
     unsigned int holds[INDEX_FIELDS_MAX]; /* HOLDS_INT or HOLDS_STR, if that is the field's type */
@@ -57,12 +58,7 @@ static inline size_t encode_field(unsigned int holds, PyObject *value, uint8_t b
     if (kind == HOLDS_INT) {
         int overflow;
         int64_t number = PyLong_AsLongLongAndOverflow(value, &overflow);
-        /* Its length comes first, so that a small number leaves room for the key. */
-        size_t length = number ? (71 - (size_t)__builtin_clzll((uint64_t)(number < 0 ? ~number | 1 : number))) / 8 : 0;
-        uint64_t word = __builtin_bswap64((uint64_t)number);
-        bytes[0] = (uint8_t)(number < 0 ? 0x80 - length : 0x80 + length);
-        memcpy(bytes + 1, (uint8_t *)&word + sizeof word - length, length);
-        return overflow ? 0 : 1 + length;
+        return overflow ? 0 : encode_integer(number, bytes);
     }
     Py_ssize_t length = 0;
     const char *text = kind == HOLDS_STR ? PyUnicode_AsUTF8AndSize(value, &length) : NULL;
@@ -80,7 +76,8 @@ static size_t encode_value(const struct index *self, PyObject *value, uint8_t by
 {
     if (self->fields_count == 1)
         return encode_field(self->holds[0], value, bytes);
-    size_t total = 0;
+    bytes[0] = PRESENT; /* without fields, this keeps every entry below END */
+    size_t total = !self->fields_count;
     for (Py_ssize_t at = 0; at < self->fields_count; at++) {
         size_t length = total <= SHORT_BYTES ? encode_field(self->holds[at], PyTuple_GetItem(value, at), bytes + total) : 0;
         if (!length)
@@ -90,7 +87,7 @@ static size_t encode_value(const struct index *self, PyObject *value, uint8_t by
     return total;
 }
 
-static int entry_of(const struct index *self, PyObject *value, const uint8_t *key, size_t key_length, struct entry *entry)
+static int join_entry(const struct index *self, PyObject *value, const uint8_t *key, size_t key_length, struct entry *entry)
 {
     uint8_t buffer[2 * SHORT_BYTES], *bytes = buffer;
     Py_ssize_t length = (Py_ssize_t)encode_value(self, value, buffer);
@@ -111,6 +108,38 @@ static int entry_of(const struct index *self, PyObject *value, const uint8_t *ke
     return done;
 }
 
+/* A tuple key takes this form in an entry: its rank, a zero, the key as it is stored, and that length in two bytes. */
+static int entry_of_tuple(const struct index *self, PyObject *value, const uint8_t *key, size_t key_length, struct entry *entry)
+{
+    uint8_t buffer[2 * SHORT_BYTES + 3], *bytes = buffer;
+    Py_ssize_t length = key_length <= SHORT_BYTES ? (Py_ssize_t)rank_of_parts(key, key_length, buffer) : 0;
+    if (!length) {
+        PyObject *new_rank = PyObject_CallFunction(self->rank, "y#", key, (Py_ssize_t)key_length);
+        const uint8_t *rank = new_rank ? bytes_of(new_rank, &length) : NULL;
+        bytes = rank ? malloc((size_t)length + key_length + 3) : NULL;
+        if (bytes)
+            memcpy(bytes, rank, (size_t)length);
+        else if (rank)
+            PyErr_NoMemory();
+        Py_XDECREF(new_rank);
+        if (!bytes)
+            return 0;
+    }
+    uint16_t stored_length = (uint16_t)key_length;
+    bytes[length++] = 0;
+    memcpy(bytes + length, key, key_length);
+    memcpy(bytes + length + key_length, &stored_length, sizeof stored_length);
+    int done = join_entry(self, value, bytes, (size_t)length + key_length + sizeof stored_length, entry);
+    if (bytes != buffer)
+        free(bytes);
+    return done;
+}
+
+static inline int entry_of(const struct index *self, PyObject *value, const uint8_t *key, size_t key_length, struct entry *entry)
+{
+    return (self->rank == Py_None ? join_entry : entry_of_tuple)(self, value, key, key_length, entry);
+}
+
 static PyObject *key_of_entry(const struct index *self, const struct entry *entry)
 {
     uint8_t buffer[ENTRY_INLINE_BYTES], word[8];
@@ -118,6 +147,12 @@ static PyObject *key_of_entry(const struct index *self, const struct entry *entr
     const uint8_t *key = entry_bytes(entry, buffer, &length, &value_length);
     key += value_length;
     length -= value_length;
+    if (self->rank != Py_None) {
+        uint16_t stored_length;
+        length -= sizeof stored_length;
+        memcpy(&stored_length, key + length, sizeof stored_length);
+        return bytes_from(key + length - stored_length, stored_length);
+    }
     if (self->has_int_keys && length == sizeof word)
         flip_key(self, (uint8_t *)(key = memcpy(word, key, sizeof word)), length, 1);
     return bytes_from(key, length);
@@ -695,12 +730,12 @@ static PyObject *index_new(PyTypeObject *type, PyObject *arguments, PyObject *na
     (void)names;
     struct index parsed = {0};
     PyObject *slots;
-    if (!PyArg_ParseTuple(arguments, "O!ppOO", &PyTuple_Type, &slots, &parsed.is_unique, &parsed.has_int_keys, &parsed.encode,
-                          &parsed.refuse))
+    if (!PyArg_ParseTuple(arguments, "O!ppOOO", &PyTuple_Type, &slots, &parsed.is_unique, &parsed.has_int_keys, &parsed.encode,
+                          &parsed.refuse, &parsed.rank))
         return NULL;
     parsed.fields_count = Py_SIZE(slots);
-    if (parsed.fields_count < 1 || parsed.fields_count > INDEX_FIELDS_MAX)
-        return PyErr_Format(PyExc_ValueError, "it takes 1 to %d fields", INDEX_FIELDS_MAX);
+    if (parsed.fields_count > INDEX_FIELDS_MAX)
+        return PyErr_Format(PyExc_ValueError, "it takes up to %d fields", INDEX_FIELDS_MAX);
     for (Py_ssize_t at = 0; at < parsed.fields_count; at++) {
         PyTypeObject *owner;
         const char *name;
@@ -714,6 +749,7 @@ static PyObject *index_new(PyTypeObject *type, PyObject *arguments, PyObject *na
         *self = parsed;
         Py_INCREF(self->encode);
         Py_INCREF(self->refuse);
+        Py_INCREF(self->rank);
     }
     return (PyObject *)self;
 }
@@ -724,6 +760,7 @@ static void index_end(PyObject *object)
     clear_index(self);
     Py_XDECREF(self->encode);
     Py_XDECREF(self->refuse);
+    Py_XDECREF(self->rank);
     end_instance(object);
 }
 
@@ -736,7 +773,7 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "((class with the slot, field, plain kind) for each field, is_unique, has_int_keys, encode, refuse): an index."},
+    {Py_tp_doc, "((class with the slot, field, plain kind) for each field, is_unique, has_int_keys, encode, refuse, rank): an index."},
     {Py_tp_new, index_new},
     {Py_tp_dealloc, index_end},
     {Py_tp_methods, methods},

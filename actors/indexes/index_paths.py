@@ -4,16 +4,20 @@ An index serves equality on its first fields, and then a range or an order on th
 hold actors that do not meet the conditions, unless it `is_exact`.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
+from functools import partial
+from itertools import groupby
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from attrs import define
 
 from .. import _native
-from ..schema.routes import ActorType
-from .criteria import Condition, Cursor, Order, comparable, incomparable
-from .indexes import END, PRESENT, DeclaredIndex, IndexedField, is_nan, sortable_key
+from .criteria import AMONG, Condition, Cursor, Order, comparable, incomparable
+from .indexes import DeclaredIndex, IndexedField
+from .keys import TOP, KeyOrder, Span
+from .sortable import END, PRESENT, is_nan
 
 RANGES_MAX = 1_000
 """Several `__in` multiply. Beyond this, a later one is checked for each actor instead."""
@@ -39,7 +43,7 @@ class Exhausted(Exception):
 class Path:
     """Some ranges of an index, in which the same number of fields are fixed."""
 
-    actor: ActorType
+    keys: KeyOrder
     declared: DeclaredIndex
     index: _native.Index
     ranges: list[Range]
@@ -64,70 +68,154 @@ class Path:
         if not self.declared.is_ordered or order.fields[0] not in names[: self.fixed_count + 1]:
             return None
         first = last = names.index(order.fields[0])
-        for name, field, is_descending in zip(names[first:], *order, strict=False):
+        for name, field, is_descending in zip(
+            names[first:], order.fields, order.descending, strict=False
+        ):
             if name != field or is_descending != order.descending[0]:
                 break
             last += 1
         return (first, last) if last > self.fixed_count or last == len(names) else None
 
-    def has_whole(self, order: Order) -> bool:
-        """Whether each range is in exactly this order, so that no ties are left to sort."""
-        first, last = self.sorted_fields(order) or (0, 0)
+    def has_whole(self, order: Order, *, may_mix: bool) -> bool:
+        """Whether each range can be read in exactly this order, so that no ties are left to sort."""
+        first = len(self.declared.names) - len(order.fields)
         return (
-            last == len(self.declared.names)
-            and last - first == len(order.fields)
-            and order.descending[-1] == order.descending[0]
+            0 <= first <= self.fixed_count
+            and self.declared.names[first:] == order.fields
+            and (self.declared.is_ordered or not order.fields)
+            and (may_mix or len({*order.descending}) == 1)
         )
 
     def walk(
         self,
         within: Range,
         budget: list[int],
-        is_backward: bool = False,
+        descending: tuple[bool, ...] | None = None,
+        after: Cursor | None = None,
         batch: int | None = None,
     ) -> Iterator[Any]:
-        """The actors of a range. Each costs one of `budget[0]`; raises Exhausted."""
-        batch, fields = batch or FIRST_BATCH, self.declared.names
-        while within.start < within.end:
-            wanted = min(batch, budget[0]) or 1
-            keys = self.index.keys(within.start, within.end, is_backward, wanted)
-            if keys and not budget[0]:
-                raise Exhausted
-            budget[0] -= len(keys)
-            actors = _native.reach_actors(self.actor.cls, keys)
-            yield from actors
-            if len(keys) < wanted:
-                return
-            last = Cursor([getattr(actors[-1], name) for name in fields], actors[-1].key)
-            within, batch = self.beyond(within, 0, last, is_backward), 2 * batch
+        """The actors of a range. Each costs one of `budget[0]`; raises Exhausted. `descending` and the
+        cursor are about the index's last fields and the key; the fields before those are fixed."""
+        names = self.declared.names
+        descending = descending or (False,) * (len(names) + 1)
+        first = len(names) + 1 - len(descending)
+        base = b"".join(within.fixed[:first]) if names else PRESENT
+        page = partial(self._page, base, (within.start, within.end), descending)
+        if batch == 0:
+            return iter(page(after, 0))  # A wrong cursor fails even so.
+        return _walk(page, names[first:], after, batch or FIRST_BATCH, budget)
 
-    def beyond(
-        self, within: Range, first: int, cursor: Cursor, is_backward: bool, *, by_key: bool = True
+    def from_values(
+        self, within: Range, first: int, values: Sequence[Any], is_backward: bool
     ) -> Range:
-        """What is left of a range after a cursor, whose values are of the fields from `first` on.
-        Unless `by_key`, all actors with those values are left."""
-        low = high = b"".join(within.fixed[:first])
-        for field, value in zip(self.declared.fields[first:], cursor.values, strict=False):
-            start, end = _bounds(field, value)
-            low, high = low + start, low + end
-            if start == end:  # The value lies between two integers.
-                break
-        else:
-            if by_key:
-                high = low + sortable_key(self.actor.key, self.actor.encode_key(cursor.key))
-                low = high + b"\0"
+        """What is left of a range from the actors with these values of the fields from `first` on."""
+        low, high = self._level(b"".join(within.fixed[:first]), first, values)
         if is_backward:
             return Range(within.fixed, within.start, min(within.end, high))
         return Range(within.fixed, max(within.start, low), within.end)
 
+    def _page(
+        self,
+        base: bytes,
+        span: Span,
+        descending: tuple[bool, ...],
+        after: Cursor | None,
+        count: int,
+    ) -> list[Any]:
+        """The first actors of a span whose entries all begin with `base`.
+
+        If the directions are mixed, the leading fields that share one divide the span into levels.
+        The page then has the rest of the cursor's level, some whole levels, and the start of a last
+        one. The whole levels take one read, and the other two are pages themselves.
+        """
+        start, end = span
+        is_backward, leading = descending[0], _leading(descending)
+        first = len(self.declared.names) + 1 - len(descending)
+        is_mixed, inner, found = leading < len(descending), descending[leading:], list[Any]()
+        if after is not None:
+            low, high = self._level(base, first, after.values[:leading])
+            if is_mixed and low < high:
+                rest = Cursor(after.values[leading:], after.key)
+                found = self._page(low, (max(start, low), min(end, high)), inner, rest, count)
+            elif low < high:
+                at, beyond = self.keys.span(after.key)
+                low, high = low + at, low + beyond
+            start, end = (start, min(end, low)) if is_backward else (max(start, high), end)
+        if start >= end or len(found) == count:
+            return found
+        keys = self.index.keys(start, end, is_backward, count - len(found))
+        actors = _native.reach_actors(self.keys.actor.cls, keys)
+        if not is_mixed or not actors:
+            return found + actors
+        names = self.declared.names[first:]
+        levels = _levels(actors, names[:leading])
+        last = levels.pop()[0] if len(found) + len(actors) == count else None
+        for level in levels:
+            found += _arranged(level[::-1], names[leading:], inner) if level[1:] else level
+        if last is not None:
+            low, high = self._level(base, first, [getattr(last, name) for name in names[:leading]])
+            span = max(start, low), min(end, high)
+            found += self._page(low, span, inner, None, count - len(found))
+        return found
+
+    def _level(self, base: bytes, first: int, values: Sequence[Any]) -> Span:
+        """The entries that begin with `base`, and then have these values of the fields from `first`."""
+        low, high = base, base + TOP
+        for field, value in zip(self.declared.fields[first:], values, strict=False):
+            start, end = _bounds(field, value)
+            low, high = low + start, low + end
+            if start == end:  # The value lies between two integers.
+                break
+        return low, high
+
+
+def _walk(
+    page: Callable[[Cursor | None, int], list[Any]],
+    names: tuple[str, ...],
+    after: Cursor | None,
+    batch: int,
+    budget: list[int],
+) -> Iterator[Any]:
+    while True:
+        wanted = min(batch, budget[0]) or 1
+        actors = page(after, wanted)
+        if actors and not budget[0]:
+            raise Exhausted
+        budget[0] -= len(actors)
+        yield from actors
+        if len(actors) < wanted:
+            return
+        after = Cursor([getattr(actors[-1], name) for name in names], actors[-1].key)
+        batch *= 2
+
+
+def _leading(descending: tuple[bool, ...]) -> int:
+    """How many have the direction of the first."""
+    other = not descending[0]
+    return descending.index(other) if other in descending else len(descending)
+
+
+def _levels(actors: list[Any], names: tuple[str, ...]) -> list[list[Any]]:
+    return [[*level] for _, level in groupby(actors, attrgetter(*names))]
+
+
+def _arranged(actors: list[Any], names: tuple[str, ...], descending: tuple[bool, ...]) -> list[Any]:
+    """Order actors that were read from an index in the first of these directions."""
+    leading = _leading(descending)
+    if leading == len(descending):
+        return actors
+    rest = names[leading:], descending[leading:]
+    levels = _levels(actors, names[:leading])
+    return [actor for level in levels for actor in _arranged(level[::-1], *rest)]
+
 
 def path_of(
-    actor: ActorType, declared: DeclaredIndex, index: _native.Index, conditions: list[Condition]
+    keys: KeyOrder, declared: DeclaredIndex, index: _native.Index, conditions: list[Condition]
 ) -> Path:
     """The narrowest path through this index."""
     prefixes: list[tuple[bytes, ...]] = [()]
     used: list[tuple[IndexedField, Condition]] = []
-    ranges: list[Range] = []
+    ranges = [] if declared.fields else [Range((), PRESENT, END)]
     fixed_count = 0
     for field in declared.fields:
         tests = [test for test in conditions if test.field == field.name]
@@ -152,8 +240,24 @@ def path_of(
                 if max(start, low) < min(end, high):
                     ranges.append(Range(fixed, base + max(start, low), base + min(end, high)))
         break
-    is_exact = len(used) == len(conditions) and all(_is_exact(*pair) for pair in used)
-    return Path(actor, declared, index, ranges, fixed_count, bool(used), is_exact)
+    used_count = len(used)
+    for test in conditions if fixed_count == len(declared.fields) else ():
+        if test.operator == AMONG and (
+            len(ranges) == 1 or len(ranges) * len(test.value.spans) <= RANGES_MAX
+        ):
+            ranges = [part for within in ranges for part in _cut(within, test.value.spans)]
+            used_count += 1
+    is_exact = used_count == len(conditions) and all(_is_exact(*pair) for pair in used)
+    return Path(keys, declared, index, ranges, fixed_count, used_count > 0, is_exact)
+
+
+def _cut(within: Range, spans: list[Span]) -> Iterator[Range]:
+    """The parts of a range with these keys. All of its fields are fixed."""
+    base = b"".join(within.fixed) or PRESENT
+    for low, high in spans:
+        start, end = max(within.start, base + low), min(within.end, base + high)
+        if start < end:
+            yield Range(within.fixed, start, end)
 
 
 def exact_prefix(declared: DeclaredIndex, values: Iterable[Any]) -> bytes | None:

@@ -6,16 +6,13 @@ machine is created, so snapshots do not contain it. index.c keeps it up to date.
 """
 
 from collections.abc import Callable
-from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from math import ceil, floor, inf, isnan
+from math import ceil, floor, inf
 from operator import attrgetter
-from struct import pack
 from types import NoneType
 from typing import Any, TypeVar, cast, overload
-from uuid import UUID
 
 import attrs
 from msgspec import inspect
@@ -28,17 +25,17 @@ from ..fields.constraints import members
 from ..machine_state.state import State
 from ..protocol.failure import WrongValue
 from ..protocol.plain_text import shown
+from ..protocol.rules import Rules
 from ..schema.routes import ActorType, decode_key
 from ..table import Table
 from ..transaction.shapes import converter, hint_of, slot_owner
+from .keys import order_of, rank_of_parts
+from .sortable import ABSENT, ENCODERS, END, PRESENT, encode_integer, prefix_end
 
 T = TypeVar("T")
-ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
-"""The first byte of None, that of most other values, and a bound above all entries."""
-MICROSECOND = timedelta(microseconds=1)
-EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 DUPLICATES_SHOWN_MAX = 5
-INVERTED = bytes(range(255, -1, -1))
+KEY = "key"
+"""Every index ends with it. This is also the name of the index without fields."""
 
 
 @attrs.frozen
@@ -75,6 +72,7 @@ class Index:
             market: str = ""
             placed: int = 0
 
+    `Index("key")` serves pages and ranges of all actors by key.
     `unique`: a command that leaves two actors with the same values is rejected, unless one of the
     values is None. Subclasses inherit the index.
     """
@@ -113,9 +111,9 @@ class IndexedField:
         if self.kind is int and isinstance(value, float | Decimal):
             if abs(value) == inf:
                 return (END, END) if value > 0 else (PRESENT, PRESENT)
-            return _integer(ceil(value)), _integer(floor(value) + 1)
+            return encode_integer(ceil(value)), encode_integer(floor(value) + 1)
         encoded = self.encode(value)
-        return encoded, _prefix_end(encoded)
+        return encoded, prefix_end(encoded)
 
 
 @attrs.frozen
@@ -135,7 +133,7 @@ class DeclaredIndex:
 def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
     """The indexes that a class declares, by the names of their fields: first those of `index`.
     Raises DefinitionError."""
-    wanted = {
+    wanted: dict[tuple[str, ...], Options] = {
         (field.name,): options
         for field in attrs.fields(cls)
         if (options := field.metadata.get(Options))
@@ -143,8 +141,9 @@ def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
     for base in reversed(cls.__mro__):
         for compound in vars(base).get("__indexes__", ()):
             _check_compound(cls, compound)
-            is_unique = compound.fields in wanted and wanted[compound.fields].is_unique
-            wanted[compound.fields] = Options(is_unique or compound.unique, is_ordered=True)
+            names = _without_key(compound.fields)
+            is_unique = names in wanted and wanted[names].is_unique
+            wanted[names] = Options(is_unique or compound.unique, is_ordered=True)
     if not wanted:
         return {}
     if not issubclass(cls, _native.ActorBase):
@@ -154,7 +153,7 @@ def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
         for field in cast(inspect.DataclassType, inspect.type_info(cls)).fields
     }
     return {
-        ", ".join(names): DeclaredIndex(
+        ", ".join(names) or KEY: DeclaredIndex(
             tuple(_indexed_field(cls, name, infos[name]) for name in names),
             names,
             options.is_unique,
@@ -164,12 +163,31 @@ def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
     }
 
 
+def kept(actor: ActorType, rules: Rules) -> dict[str, DeclaredIndex]:
+    """The indexes of a class: those that it declares, and one for each beginning of a compound index.
+    Ties are ordered by key, so only such an index serves a page by the first fields."""
+    declared = cast(dict[str, DeclaredIndex], actor.indexes)
+    indexes = {**declared}
+    for compound in declared.values() if rules.lookups_paged else ():
+        for count in range(1, len(compound.names)):
+            name = ", ".join(names := compound.names[:count])
+            is_unique = name in declared and declared[name].is_unique
+            indexes[name] = DeclaredIndex(compound.fields[:count], names, is_unique, True)
+    return indexes
+
+
+def _without_key(names: tuple[str, ...]) -> tuple[str, ...]:
+    return names[:-1] if names[-1:] == (KEY,) else names
+
+
 def _check_compound(cls: type, compound: object) -> None:
     name = cls.__qualname__
     if not isinstance(compound, Index):
         raise DefinitionError(f'{name}: write indexes=[Index("first", "second")], not {compound!r}')
     known = attrs.fields_dict(cls)
-    for field in compound.fields:
+    if compound.unique and KEY in compound.fields:
+        raise DefinitionError(f"{name}: keys are unique already, so remove `unique` or the key")
+    for field in _without_key(compound.fields):
         if field not in known:
             raise DefinitionError(
                 f"{name} has no field {field!r} for its Index: name any of {', '.join(known)}. "
@@ -211,19 +229,23 @@ def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
     return instances
 
 
-def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, _native.Index]:
+def build(
+    actor: ActorType, state: State, rules: Rules, *, checks: bool = False
+) -> dict[str, _native.Index]:
     """The indexes of one actor type. With `checks`, raises IndexViolated if its data does not fit."""
     instances = in_service(actor, state)
     built: dict[str, _native.Index] = {}
-    for name, declared in cast(dict[str, DeclaredIndex], actor.indexes).items():
+    rank = None if order_of(actor, rules).parts is None else rank_of_parts
+    for name, declared in kept(actor, rules).items():
         slots = tuple(
             (slot_owner(actor.cls, field.name), field.name, KINDS.get(field.kind, 0))
             for field in declared.fields
         )
         refuse = partial(_refuse, f"another {actor.name} has this {name.replace(', ', ' and ')}")
-        field = declared.fields[0]
-        encode = declared.encode if len(slots) > 1 else field.encode
-        built[name] = _native.Index(slots, declared.is_unique, actor.key is int, encode, refuse)
+        encode = declared.fields[0].encode if len(slots) == 1 else declared.encode
+        built[name] = _native.Index(
+            slots, declared.is_unique, actor.key is int, encode, refuse, rank
+        )
         try:
             duplicates = built[name].fill(instances)
         except TypeError as error:
@@ -235,7 +257,7 @@ def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, 
                 for first, second in duplicates[:DUPLICATES_SHOWN_MAX]
             ]
             more = len(duplicates) - len(pairs)
-            where = field.where if len(slots) == 1 else f"{actor.name}({name})"
+            where = declared.fields[0].where if len(slots) == 1 else f"{actor.name}({name})"
             raise IndexViolated(
                 f"{where} is to be unique, but {'; '.join(pairs)}"
                 f"{f'; and {more} more' if more else ''}: correct the data with the present build"
@@ -245,81 +267,3 @@ def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, 
 
 def _refuse(reason: str) -> None:
     raise Rejected(reason)
-
-
-def is_nan(value: object) -> bool:
-    """Whether it is a float or a Decimal that has no order, and does not equal itself."""
-    return (
-        value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
-    )
-
-
-def sortable_key(kind: type, key: bytes) -> bytes:
-    """The bytes of a key as they follow the value in an entry."""
-    return bytes([key[-1] ^ 0x80]) + key[-2::-1] if kind is int else key
-
-
-def _prefix_end(prefix: bytes) -> bytes:
-    """The smallest byte string that is greater than every string with this prefix."""
-    kept = prefix.rstrip(END)
-    return kept[:-1] + bytes([kept[-1] + 1])
-
-
-def _integer(number: int) -> bytes:
-    """0x80 plus the length (minus, for a negative number), then the two's complement."""
-    length = ((~number | 1 if number < 0 else number).bit_length() + 7) // 8
-    digits = (number % (1 << 8 * length)).to_bytes(length)
-    if length <= 8:
-        return bytes([0x80 - length if number < 0 else 0x80 + length]) + digits
-    head = b"\x89" + pack(">I", length)
-    return (head.translate(INVERTED) if number < 0 else head) + digits
-
-
-def _bytes(data: bytes) -> bytes:
-    return PRESENT + data.replace(b"\0", b"\0\xff") + b"\0\0"
-
-
-def _float(number: float) -> bytes:
-    if isnan(number):
-        raise ValueError("NaN has no order")
-    bits = pack(">d", abs(number))
-    return b"\1" + bits.translate(INVERTED) if number < 0 else b"\2" + bits
-
-
-def _decimal(number: Decimal) -> bytes:
-    if number.is_nan():
-        raise ValueError("NaN has no order")
-    if not number:
-        return b"\2"
-    size = END
-    if number.is_finite():
-        digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
-        size = _integer(number.adjusted()) + digits.encode() + b"\0"
-    return b"\1" + size.translate(INVERTED) if number.is_signed() else b"\3" + size
-
-
-def _datetime(moment: datetime) -> bytes:
-    if moment.tzinfo is None:
-        raise ValueError("a datetime needs a time zone")
-    return _integer((moment - EPOCH) // MICROSECOND)
-
-
-def _time(moment: time) -> bytes:
-    if moment.tzinfo is not None:
-        raise ValueError("a time cannot have a time zone")
-    return _datetime(datetime.combine(EPOCH, moment, UTC))
-
-
-ENCODERS: dict[type, Callable[[Any], bytes]] = {
-    bool: _integer,
-    int: _integer,
-    float: _float,
-    str: lambda text: _bytes(text.encode()),
-    bytes: _bytes,
-    Decimal: _decimal,
-    date: lambda day: _integer(day.toordinal()),
-    datetime: _datetime,
-    time: _time,
-    timedelta: lambda span: _integer(span // MICROSECOND),
-    UUID: lambda id: PRESENT + id.bytes,
-}

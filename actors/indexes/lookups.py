@@ -5,21 +5,36 @@ are examined. The choice depends on counts alone, so that all replicas reach the
 Quarantined actors are never found, since replicas may disagree about them.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from typing import Any, NamedTuple, cast
 
+import attrs
 from attrs import define
 
 from .. import _native
 from ..errors import ContextMisuse, LimitExceeded
 from ..fields.text_keys import text_of_key
+from ..limit_warnings import near_limit
 from ..machine_state.state import State
+from ..protocol.rules import Rules
 from ..schema.routes import ActorType
 from ..transaction.shapes import field_names
-from .criteria import IN, OPERATORS, Condition, Cursor, Order, check_has_order, comparable
-from .index_paths import Exhausted, Path, exact_prefix, path_of
-from .indexes import END
+from .criteria import (
+    AMONG,
+    IN,
+    OPERATORS,
+    Condition,
+    Cursor,
+    Order,
+    check_has_order,
+    comparable,
+    incomparable,
+)
+from .index_paths import Exhausted, Path, Range, exact_prefix, path_of
+from .indexes import KEY, DeclaredIndex, kept
+from .keys import STARTS_WITH, KeyOrder, order_of, rank_of_parts
+from .sortable import END
 
 SCAN_MAX = 100_000
 """The most actors that one lookup may examine. Changing it needs a new rule."""
@@ -27,7 +42,9 @@ FEW = 256
 """Up to this many actors with one value are sorted instead of scanning the `order_by` index."""
 COUNT_MAX = 1 << 62
 """For lookups without a limit, such as those of invariants."""
-BY_KEY = Order((), (False,))
+KEY_CONDITIONS = {
+    f"{KEY}__{suffix}" if suffix else KEY: suffix for suffix in (*OPERATORS, IN, STARTS_WITH)
+}
 
 OrderBy = str | Sequence[str] | None
 
@@ -53,16 +70,31 @@ class Lookup:
     state: State
     indexes: dict[str, _native.Index]
     scan_max: int
-    is_planned: bool
-    """The rule `lookups_planned`."""
+    rules: Rules
+    is_planned: bool = attrs.field(init=False)
+    is_paged: bool = attrs.field(init=False)
+    _declared: dict[str, DeclaredIndex] = attrs.field(init=False)
+    _keys: KeyOrder = attrs.field(init=False)
+    _by_key: Order = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.is_planned, self.is_paged = self.rules.lookups_planned, self.rules.lookups_paged
+        self._declared, self._keys = kept(self.actor, self.rules), order_of(self.actor, self.rules)
+        self._by_key = Order((), (False,), text_of_key if self._keys.parts is None else _tuple_rank)
 
     def all(self) -> list[Any]:
         """All actors, in creation order."""
-        instances, quarantined = self.state.actors[self.actor.id], self.state.quarantined
+        return self._all(Search([], self._by_key, None, None))
+
+    def _all(self, search: Search) -> list[Any]:
+        instances = self.state.actors[self.actor.id]
         if len(instances) > self.scan_max:
-            raise self._too_many()
-        keys = list(instances)
-        if quarantined:
+            raise self._too_many(search)
+        self._note_examined(len(instances), search)
+        return self._in_service(list(instances))
+
+    def _in_service(self, keys: list[bytes]) -> list[Any]:
+        if quarantined := self.state.quarantined:
             keys = [key for key in keys if (self.actor.id, key) not in quarantined]
         return _native.reach_actors(self.actor.cls, keys)
 
@@ -73,6 +105,9 @@ class Lookup:
         if after is None and self.is_planned:
             keys = self._keys_without_plan(filters, order_by, limit)
             if keys is not None and len(keys) <= self.scan_max:
+                if len(keys) > self.scan_max // 2:
+                    search = Search(self._conditions(filters), self.order(order_by), limit, None)
+                    self._note_examined(len(keys), search)
                 return _native.reach_actors(self.actor.cls, keys)
         conditions = self._conditions(filters)
         order = self.order(order_by)
@@ -82,7 +117,7 @@ class Lookup:
         try:
             return self._planned(search) if self.is_planned else self._unplanned(search)
         except Exhausted:
-            raise self._too_many() from None
+            raise self._too_many(search) from None
 
     def count(self, filters: dict[str, Any]) -> int:
         """See `Actor.count`."""
@@ -97,27 +132,30 @@ class Lookup:
         for path in self._paths(conditions):
             if path.is_exact:
                 return path.count(len(self.state.actors[self.actor.id]))
+        search = Search(conditions, self._by_key, None, None)
         try:
-            return len(self._planned(Search(conditions, BY_KEY, None, None)))
+            return len(self._planned(search))
         except Exhausted:
-            raise self._too_many() from None
+            raise self._too_many(search) from None
 
     # Arguments
 
     def order(self, order_by: OrderBy) -> Order:
         """Ties are ordered by key, in the direction of the last field."""
         if order_by is None:
-            return BY_KEY
+            return self._by_key
         is_several = self.is_planned and not isinstance(order_by, str)
         terms = cast(Sequence[str], order_by if is_several else [order_by or ""])
         fields, descending = list[str](), list[bool]()
         for term in terms:
             descending.append(term.startswith("-"))
             if (field := term.removeprefix("-")) == "key":
-                return Order(tuple(fields), tuple(descending))
+                return Order(tuple(fields), tuple(descending), self._by_key.rank_key)
             self._check_field(field)
             fields.append(field)
-        return Order(tuple(fields), (*descending, descending[-1])) if fields else BY_KEY
+        if not fields:
+            return self._by_key
+        return Order(tuple(fields), (*descending, descending[-1]), self._by_key.rank_key)
 
     def _cursor(self, order: Order, order_by: OrderBy, after: Any) -> Cursor | None:
         if after is None:
@@ -149,18 +187,26 @@ class Lookup:
         return conditions
 
     def _condition(self, name: str, value: Any) -> Condition:
+        if name in KEY_CONDITIONS and self.is_paged:
+            return self._key_condition(name, value)
         field, _, suffix = name.rpartition("__")
         if field and suffix == IN and self.is_planned and name not in field_names(self.actor.cls):
             self._check_field(field)
-            if isinstance(value, str | bytes) or not isinstance(value, Iterable):
-                raise ContextMisuse(f"find: {name} needs a list or a set of values")
-            return Condition(field, IN, tuple(map(comparable, cast(Iterable[Any], value))))
+            return Condition(field, IN, tuple(map(comparable, _choices(name, value))))
         if not field or suffix not in OPERATORS:
             field, suffix = name, ""
         self._check_field(field)
         if suffix and value is None:
             raise ContextMisuse(f"find: {name} needs a value other than None")
         return Condition(field, suffix, value)
+
+    def _key_condition(self, name: str, value: Any) -> Condition:
+        operator = KEY_CONDITIONS[name]
+        try:
+            keys = self._keys.select(operator, _choices(name, value) if operator == IN else value)
+        except (TypeError, OverflowError) as error:
+            raise incomparable(name, value, error) from None
+        return Condition(KEY, AMONG, keys)
 
     def _check_field(self, name: str) -> None:
         if name not in field_names(self.actor.cls):
@@ -183,14 +229,14 @@ class Lookup:
             return None
         if order_by is None and len(filters) == 1:
             ((name, value),) = filters.items()
-            index = self.indexes.get(name)
+            index = self.indexes.get(name)  # For that of the key, `keys_of` returns None.
             keys = None if index is None else index.keys_of(value, limit)
             if not keys and (domain := self.actor.domains.get(name)):
                 domain.check(value)
             return keys
         if type(order_by) is str and (last := order_by.removeprefix("-")) != "key":
             name = ", ".join(names := (*filters, last))
-            declared = self.actor.indexes.get(name)
+            declared = self._declared.get(name)
             if declared and declared.is_ordered and declared.names == names:
                 start = exact_prefix(declared, filters.values())
                 if start is not None:  # If there are none, the plan checks the values.
@@ -201,17 +247,20 @@ class Lookup:
 
     def _planned(self, search: Search) -> list[Any]:
         """Read an index that has the order, or else sort the smallest set of candidates."""
+        for test in search.conditions:
+            if test.operator == AMONG and test.value.listed is not None:
+                return self._by_listed_keys(test.value.listed, search)
         ordered = list[Path]()
         narrowed = list[Path]()
         for path in self._paths(search.conditions, search.order):
-            if path.is_exact and path.has_whole(search.order):
+            if path.is_exact and self._is_total(path, search):
                 return self._in_order(path, search, self.scan_max)
             if path.sorted_fields(search.order):
                 ordered.append(path)
             if path.is_narrowed:
                 narrowed.append(path)
         # An index with only a part of the order, or with further fields, must read all ties.
-        ordered.sort(key=lambda path: not path.has_whole(search.order))
+        ordered.sort(key=lambda path: not self._is_total(path, search))
         if exact := next((path for path in ordered if path.is_exact), None):
             return self._in_order(exact, search, self.scan_max)
         size, smallest = self._smallest(narrowed)
@@ -249,14 +298,18 @@ class Lookup:
         return self._by_sorting(narrowing and self._path(narrowing.field, conditions), search)
 
     def _path(self, name: str, conditions: list[Condition]) -> Path:
-        return path_of(self.actor, self.actor.indexes[name], self.indexes[name], conditions)
+        return path_of(self._keys, self._declared[name], self.indexes[name], conditions)
 
-    def _paths(self, conditions: list[Condition], order: Order = BY_KEY) -> Iterator[Path]:
-        """Through the indexes that may help, those of several fields first."""
-        named = {*(test.field for test in conditions), *order.fields[:1]}
-        for name, declared in reversed(self.actor.indexes.items()):
-            if declared.names[0] in named:
+    def _paths(self, conditions: list[Condition], order: Order | None = None) -> Iterator[Path]:
+        """Through the indexes that may help, the last declared first."""
+        named = {test.field for test in conditions}
+        named.add(order.fields[0] if order and order.fields else KEY)
+        for name, declared in reversed(self._declared.items()):
+            if (declared.names or [KEY])[0] in named:
                 yield self._path(name, conditions)
+
+    def _is_total(self, path: Path, search: Search) -> bool:
+        return path.has_whole(search.order, may_mix=self.is_paged)
 
     def _smallest(self, paths: list[Path]) -> tuple[int, Path | None]:
         """A size above the limit stands for any larger one."""
@@ -268,57 +321,113 @@ class Lookup:
 
     # Reading
 
+    def _by_listed_keys(self, keys: list[bytes], search: Search) -> list[Any]:
+        if len(keys) > self.scan_max:
+            raise Exhausted
+        instances = self.state.actors[self.actor.id]
+        return _first(self._in_service([key for key in keys if key in instances]), search)
+
     def _by_sorting(self, path: Path | None, search: Search) -> list[Any]:
+        if path is None:
+            return _first(self._all(search), search)
         budget = [self.scan_max]
-        walks = (path.walk(within, budget) for within in path.ranges) if path else [self.all()]
-        # First the conditions, which may exclude values that have no order.
-        matching = [*filter(search.matches, chain.from_iterable(walks))]
-        return search.order.sorted(matching, search.after)[: search.limit]
+        found = _first(chain.from_iterable(path.walk(one, budget) for one in path.ranges), search)
+        self._note_examined(self.scan_max - budget[0], search)
+        return found
 
     def _in_order(self, path: Path, search: Search, examined_max: int) -> list[Any]:
         """The first actors of each range, merged."""
         _, order, limit, after = search
-        first, last = path.sorted_fields(order) or (0, 0)
-        is_total = path.has_whole(order)
-        is_backward, budget, found = order.descending[0], [examined_max], list[Any]()
+        is_total, budget, found = self._is_total(path, search), [examined_max], list[Any]()
+        is_filtered = not (path.is_exact and self.is_planned)
         for within in path.ranges:
-            if after is not None:
-                cursor = Cursor(after.values[: last - first], after.key)
-                within = path.beyond(within, first, cursor, is_backward, by_key=is_total)
-            actors = path.walk(within, budget, is_backward, limit)
-            if not (path.is_exact and self.is_planned):
-                actors = filter(search.matches, actors)
             if is_total:
-                found += islice(actors, limit)
-                continue
-            if after is not None:
-                actors = (actor for actor in actors if order.is_after(actor, after))
-            found += _with_ties(actors, limit, _values_of(order.fields[: last - first]))
+                actors = path.walk(within, budget, order.descending, after, limit)
+                found += islice(filter(search.matches, actors) if is_filtered else actors, limit)
+            else:
+                found += _with_ties(path, within, search, budget, is_filtered)
+        self._note_examined(examined_max - budget[0], search)
         return found if is_total and len(path.ranges) == 1 else order.sorted(found)[:limit]
 
-    def _too_many(self) -> LimitExceeded:
+    # The limit
+
+    def _note_examined(self, count: int, search: Search) -> None:
+        if count > self.scan_max // 2:
+            what = f"actors of {self.actor.name} in a lookup"
+            near_limit(what, count, self.scan_max, self._remedy(search))
+
+    def _too_many(self, search: Search) -> LimitExceeded:
+        problem = f"this lookup would scan more than {self.scan_max:,} actors of {self.actor.name}"
+        if self.is_paged:
+            return LimitExceeded(f"{problem}: {self._remedy(search)}")
         return LimitExceeded(
             f"this lookup would scan more than {self.scan_max:,} actors of {self.actor.name}: declare an "
             "index() on the field that it filters or sorts by, and page with `limit` and `after`"
             + (", or declare a compound Index of those fields" if self.is_planned else "")
         )
 
+    def _remedy(self, search: Search) -> str:
+        """Names the index with which a page of this search costs only what it holds."""
+        tests = [test for test in search.conditions if test.field != KEY]
+        equal = [test.field for test in tests if test.choices is not None]
+        ranged = [test.field for test in tests if test.field not in equal][:1]
+        sorted_by = search.order.fields or ranged
+        names = (*dict.fromkeys(name for name in equal if name not in sorted_by), *sorted_by)
+        steps = list[str]()
+        if not any(
+            one.names == names and (one.is_ordered or not sorted_by)
+            for one in self._declared.values()
+        ):
+            listed = ", ".join(f'"{name}"' for name in names or [KEY])
+            steps.append(f"declare Index({listed}) in the class's `indexes`")
+        if ranged and not search.order.fields:
+            steps.append(f'order by "{ranged[0]}"')
+        if search.limit is None or search.limit > self.scan_max // 2:
+            steps.append("page with `find(limit=..., after=...)` or use context.for_each")
+        return ", and ".join(steps) or "narrow it, since an index serves a range only on its order"
+
+
+def _choices(name: str, value: Any) -> Iterable[Any]:
+    if isinstance(value, str | bytes) or not isinstance(value, Iterable):
+        raise ContextMisuse(f"find: {name} needs a list or a set of values")
+    return cast(Iterable[Any], value)
+
+
+def _tuple_rank(key: Any) -> Any:
+    text = text_of_key(key)
+    return rank_of_parts(text.encode()) if isinstance(text, str) else text
+
+
+def _first(actors: Iterable[Any], search: Search) -> list[Any]:
+    # First the conditions, which may exclude values that have no order.
+    return search.order.sorted([*filter(search.matches, actors)], search.after)[: search.limit]
+
 
 def _is_sequence(value: Any, length: int) -> bool:
     return type(value) in (tuple, list) and len(value) == length
 
 
-def _values_of(fields: Sequence[str]) -> Callable[[Any], object]:
-    return lambda actor: [getattr(actor, field) for field in fields]
-
-
 def _with_ties(
-    actors: Iterator[Any], limit: int | None, rank: Callable[[Any], object]
+    path: Path, within: Range, search: Search, budget: list[int], is_filtered: bool
 ) -> list[Any]:
-    """The first actors, and all that rank as the last of them does: later fields decide those."""
+    """The first actors of a range that has only the beginning of the order, and all that rank as the
+    last of them does: later fields decide those."""
+    _, order, limit, after = search
+    first, last = path.sorted_fields(order) or (0, 0)
+    fields, is_backward = order.fields[: last - first], order.descending[0]
+    if after is not None:
+        within = path.from_values(within, first, after.values[: len(fields)], is_backward)
+    descending = (is_backward,) * (len(path.declared.names) + 1)
+    actors = path.walk(within, budget, descending, None, limit)
+    if is_filtered:
+        actors = filter(search.matches, actors)
+    if after is not None:
+        actors = (actor for actor in actors if order.is_after(actor, after))
     taken = [*islice(actors, limit)]
     for actor in actors if taken else ():
-        if rank(actor) != rank(taken[-1]):
+        if [getattr(actor, name) for name in fields] != [
+            getattr(taken[-1], name) for name in fields
+        ]:
             break
         taken.append(actor)
     return taken

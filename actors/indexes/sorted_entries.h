@@ -8,6 +8,7 @@
 #pragma once
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 
 enum { ENTRY_INLINE_BYTES = 24, LEAF_ENTRIES_MAX = 59, GROUP_LEAVES = 16 };
 
@@ -45,6 +46,18 @@ struct sorted_entries {
 struct cursor {
     size_t leaf, at; /* after the last entry: leaf == count */
 };
+
+/* As `encode_integer` in sortable.py. Its length comes first, so that a small number leaves room for the key. */
+static inline size_t encode_integer(int64_t number, uint8_t bytes[9])
+{
+    size_t length = number ? (71 - (size_t)__builtin_clzll((uint64_t)(number < 0 ? ~number | 1 : number))) / 8 : 0;
+    uint64_t word = __builtin_bswap64((uint64_t)number);
+    bytes[0] = (uint8_t)(number < 0 ? 0x80 - length : 0x80 + length);
+    memcpy(bytes + 1, (uint8_t *)&word + sizeof word - length, length);
+    return 1 + length;
+}
+/* tuple_keys.c. The rank is no longer than the key. Returns its length; 0: it takes Python. */
+size_t rank_of_parts(const uint8_t *key, size_t length, uint8_t *rank);
 
 /* 0: no memory. */
 int make_entry(struct entry *entry, const uint8_t *bytes, size_t length, size_t value_length);

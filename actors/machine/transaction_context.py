@@ -95,7 +95,9 @@ class TransactionContext(Context):
         if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
             self._encode_body = _encode_and_warn
         actors, results = self._app.actor_types, self._app.results
-        self._indexes = {id: indexes.build(actor, self._state) for id, actor in actors.items()}
+        self._indexes = {
+            id: indexes.build(actor, self._state, self._rules) for id, actor in actors.items()
+        }
         self._simple_effects = {
             (route.actor, route.message): (route, codec, patience_ns(route.message))
             for route in results.values()
@@ -262,8 +264,10 @@ class TransactionContext(Context):
     def _own_lookup(self, cls: type) -> Lookup:
         actor = self._actor_type(cls)
         self._note_read(actor, None)
-        indexes, is_planned = self._indexes[actor.id], self._rules.lookups_planned
-        self._lookups[cls] = Lookup(actor, self._state, indexes, self._scan_max, is_planned)
+        known = self._lookups.get(cls)
+        if known is None or known.scan_max != self._scan_max:
+            indexes = self._indexes[actor.id]
+            self._lookups[cls] = Lookup(actor, self._state, indexes, self._scan_max, self._rules)
         return self._lookups[cls]
 
     def _note_read(self, actor: ActorType, key: bytes | None) -> None:

@@ -162,6 +162,10 @@ class Rules:
     object_keys_encoded = Rule(7)
     """A value may hold both an attrs class as a dict's key and an integer beyond 64 bits. Before, such
     a message failed, and such an actor was quarantined at a snapshot."""
+    lookups_paged = Rule(8)
+    """Tuple keys are ordered part by part, a lookup may have conditions on the key, and a page in an
+    index's order examines only its own actors (indexes/lookups.py). Before, tuples were ordered as
+    JSON, and mixed directions or the first fields of a compound index examined all ties."""
     limits_adjustable = Rule(8)
     """A build may raise limits, a timer may be replaced at their limit, and the error of a limit names
     a remedy (limit_warnings.py). Before, limits were fixed with the cluster."""

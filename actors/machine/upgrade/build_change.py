@@ -22,7 +22,7 @@ from ...limits import Limits
 from ...machine_state.state import State
 from ...protocol.assigned_ids import assign
 from ...protocol.build_record import BuildRecord
-from ...protocol.rules import Rules
+from ...protocol.rules import FIRST, Rules
 from ...schema.routes import ActorType
 from ...snapshot import reader, writer
 from ...snapshot.actor_codec import ActorCodec
@@ -81,7 +81,7 @@ def convert(
     converted.actors |= moved
     converted.actors_count = state.actors_count
     for actor in new.actor_types.values():
-        indexes.build(actor, converted, checks=True)
+        indexes.build(actor, converted, Rules(FIRST), checks=True)  # Only the declared can fail.
     return converted
 
 

@@ -16,7 +16,7 @@ from ...codec.message_codec import KINDS
 from ...codec.records import field_names, is_record
 from ...codec.set_order import in_order
 from ...errors import StrictViolation
-from ...indexes.indexes import is_nan
+from ...indexes.sortable import is_nan
 from ...machine_state.state import State
 from ...schema.routes import ActorType, encode_body
 from ...snapshot.round_trip import class_of, parts_of, shared

@@ -175,6 +175,8 @@ def test_the_matches_are_sorted_if_the_walk_finds_too_few():
     with pytest.raises(ActorFailed, match="LimitExceeded"):
         crowded(wagers([]), 350, rules=6).latest("old")
     with pytest.raises(ActorFailed, match="compound Index"):
+        crowded(wagers([]), 10, rules=7).latest("old")
+    with pytest.raises(ActorFailed, match=r'declare Index\("market", "placed"\)'):
         crowded(wagers([]), 10).latest("old")
 
 

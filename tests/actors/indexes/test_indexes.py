@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, index, query
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.indexes import lookups
-from leftfold.actors.indexes.indexes import ENCODERS
+from leftfold.actors.indexes.sortable import ENCODERS
 from leftfold.actors.machine.machine import Machine
 
 KEYS = range(-150, 150)
@@ -266,7 +266,7 @@ def test_a_lookup_that_would_scan_too_many_is_refused_with_advice():
     for key in range(11):
         fold.at(Item, key).set_price(key)
     assert fold.at(Item, 0).count("cents", 0) == 2
-    with pytest.raises(ActorFailed, match=r"declare an index\(\) .* page with"):
+    with pytest.raises(ActorFailed, match=r'declare Index\("plain"\)'):
         fold.at(Item, 0).count("plain", 1)
     with pytest.raises(ActorFailed, match="has no field cent;"):
         fold.at(Item, 0).count("cent", 1)

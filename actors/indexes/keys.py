@@ -1,0 +1,158 @@
+"""The order of an actor class's keys, and the conditions on them.
+
+Each key has a rank: bytes that sort as the keys do, and that follow the value in an index's entry.
+A tuple is stored as JSON, and ranks part by part. index.c repeats that for the common parts.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from decimal import Decimal
+from functools import lru_cache
+from math import ceil, floor
+from typing import Any, NamedTuple, cast
+
+import msgspec
+from msgspec import inspect
+
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.unions import expanded
+from ..fields.text_keys import text_key_of, text_of_key
+from ..limits import Limits
+from ..protocol.rules import Rules
+from ..schema.routes import ActorType
+from .sortable import END, encode_integer, is_nan, prefix_end
+
+NONE_PART, TEXT_PART = b"\1", b"\2"
+"""The first byte of a tuple's part, unless it is an integer. In an entry, a zero follows the last."""
+INT_KEYS = range(-(1 << 63), 1 << 63)
+TOP = END * (Limits().key_bytes_max + 1)
+"""Above every rank. Only a key of bytes can begin with END."""
+NUMBERS = int, float, Decimal
+STARTS_WITH = "startswith"
+
+Span = tuple[bytes, bytes]
+"""The ranks from the first to before the second."""
+
+
+class KeyOrder(NamedTuple):
+    """How the keys of one class are ordered."""
+
+    actor: ActorType
+    parts: tuple[frozenset[type], ...] | None
+    """For tuples that rank part by part: the types that each part has in JSON."""
+    takes_numbers: bool
+    """Whether any number has a place among the keys, which are integers."""
+
+    def rank(self, key: Any) -> bytes:
+        """Raises TypeError for another type of key."""
+        if self.parts is not None:
+            text = text_of_key(key)
+            if not isinstance(text, str):
+                raise TypeError("the key must be a tuple")
+            return rank_of_parts(text.encode())
+        stored = self.actor.encode_key(key)
+        return bytes([stored[-1] ^ 0x80]) + stored[-2::-1] if self.actor.key is int else stored
+
+    def span(self, key: Any) -> Span:
+        """Where this key is, or would be. Raises TypeError."""
+        is_key = type(key) is int and key in INT_KEYS
+        if self.takes_numbers and not is_key and isinstance(key, NUMBERS) and not is_nan(key):
+            if not INT_KEYS.start <= key <= INT_KEYS.stop - 1:
+                return (b"", b"") if key < 0 else (TOP, TOP)
+            return self.rank(ceil(key)), max(self.rank(ceil(key)), self.rank(floor(key)) + b"\0")
+        rank = self.rank(key)
+        return rank, rank + (b"\0" if self.parts is None else b"\1")
+
+    def select(self, operator: str, value: Any) -> "KeySet":
+        """The keys that meet a condition. Raises TypeError."""
+        if operator == STARTS_WITH:
+            start = self._prefix(value)
+            return KeySet(self, [(start, prefix_end(start) if start.strip(END) else TOP)], None)
+        if operator in ("", "in"):
+            keys = [*cast(Iterable[Any], value)] if operator else [value]
+            stored = {self.actor.encode_key(key): self.span(key) for key in keys}
+            return KeySet(self, sorted(stored.values()), [*stored])
+        self._check_parts(value)
+        at, after = self.span(value)
+        spans = {"gt": (after, TOP), "gte": (at, TOP), "lt": (b"", at), "lte": (b"", after)}
+        return KeySet(self, [spans[operator]], None)
+
+    def _prefix(self, value: Any) -> bytes:
+        if self.parts is not None:
+            self._check_parts(value)
+            return self.rank(value)
+        if self.actor.key not in (str, bytes) or type(value) is not self.actor.key:
+            raise TypeError("only a tuple, a str or bytes has a beginning, which has the same type")
+        return value.encode() if isinstance(value, str) else value
+
+    def _check_parts(self, value: Any) -> None:
+        if self.parts is None:
+            return
+        given = _parts_of(text_of_key(value).encode()) if isinstance(value, tuple) else None
+        if given is None or len(given) > len(self.parts):
+            raise TypeError('give a tuple of a key\'s first parts, such as ("ann",)')
+        for number, (part, kinds) in enumerate(zip(given, self.parts, strict=False), 1):
+            if type(part) not in kinds:
+                raise TypeError(f"part {number} has another type in the keys")
+
+
+class KeySet(NamedTuple):
+    """The keys that meet a condition."""
+
+    order: KeyOrder
+    spans: list[Span]
+    """Sorted, and disjoint."""
+    listed: list[bytes] | None
+    """The keys as they are stored, if the condition names each."""
+
+    def has(self, key: Any) -> bool:
+        """Whether it has an actor's key."""
+        rank = self.order.rank(key)
+        at = bisect_right(self.spans, (rank, TOP))
+        return at > 0 and rank < self.spans[at - 1][1]
+
+
+def order_of(actor: ActorType, rules: Rules) -> KeyOrder:
+    """Under older rules, a tuple ranks as its JSON."""
+    text_key = text_key_of(actor.cls) if rules.lookups_paged else None
+    parts = None if text_key is None else _part_types(text_key.hint)
+    return KeyOrder(actor, parts, takes_numbers=rules.lookups_paged and actor.key is int)
+
+
+@lru_cache(CLASSES_MAX)
+def _part_types(hint: Any) -> tuple[frozenset[type], ...] | None:
+    info = expanded(inspect.type_info(hint))
+    if not isinstance(info, inspect.TupleType):
+        return None
+    return tuple(frozenset(_json_types(expanded(part))) for part in info.item_types)
+
+
+def _json_types(info: inspect.Type) -> Iterable[type]:
+    if isinstance(info, inspect.EnumType):
+        return (member.value.__class__ for member in info.cls)
+    if isinstance(info, inspect.LiteralType):
+        return map(type, info.values)
+    return [int if isinstance(info, inspect.IntType) else str]
+
+
+def rank_of_parts(stored: bytes) -> bytes:
+    """Dates and UUIDs sort as their strings do. Text that is no tuple's comes first."""
+    return b"".join(map(_rank_of_part, _parts_of(stored) or ()))
+
+
+def _parts_of(stored: bytes) -> list[Any] | None:
+    try:
+        return _decode_list(stored)
+    except ValueError:
+        return None
+
+
+_decode_list = msgspec.json.Decoder(list[Any]).decode
+
+
+def _rank_of_part(part: object) -> bytes:
+    if isinstance(part, int):
+        return encode_integer(part)
+    if part is None:
+        return NONE_PART
+    return TEXT_PART + str(part).encode().replace(b"\0", b"\0\xff") + b"\0\0"

@@ -1,0 +1,88 @@
+"""Encodes values as bytes that sort as the values do. No encoding is a prefix of another."""
+
+from collections.abc import Callable
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from math import isnan
+from struct import pack
+from typing import Any
+from uuid import UUID
+
+ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
+"""The first byte of None, that of most other values, and a bound above all entries."""
+MICROSECOND = timedelta(microseconds=1)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+INVERTED = bytes(range(255, -1, -1))
+
+
+def is_nan(value: object) -> bool:
+    """Whether it is a float or a Decimal that has no order, and does not equal itself."""
+    return (
+        value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
+    )
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """The smallest byte string that is greater than every string with this prefix."""
+    kept = prefix.rstrip(END)
+    return kept[:-1] + bytes([kept[-1] + 1])
+
+
+def encode_integer(number: int) -> bytes:
+    """0x80 plus the length (minus, for a negative number), then the two's complement."""
+    length = ((~number | 1 if number < 0 else number).bit_length() + 7) // 8
+    digits = (number % (1 << 8 * length)).to_bytes(length)
+    if length <= 8:
+        return bytes([0x80 - length if number < 0 else 0x80 + length]) + digits
+    head = b"\x89" + pack(">I", length)
+    return (head.translate(INVERTED) if number < 0 else head) + digits
+
+
+def _bytes(data: bytes) -> bytes:
+    return PRESENT + data.replace(b"\0", b"\0\xff") + b"\0\0"
+
+
+def _float(number: float) -> bytes:
+    if isnan(number):
+        raise ValueError("NaN has no order")
+    bits = pack(">d", abs(number))
+    return b"\1" + bits.translate(INVERTED) if number < 0 else b"\2" + bits
+
+
+def _decimal(number: Decimal) -> bytes:
+    if number.is_nan():
+        raise ValueError("NaN has no order")
+    if not number:
+        return b"\2"
+    size = END
+    if number.is_finite():
+        digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
+        size = encode_integer(number.adjusted()) + digits.encode() + b"\0"
+    return b"\1" + size.translate(INVERTED) if number.is_signed() else b"\3" + size
+
+
+def _datetime(moment: datetime) -> bytes:
+    if moment.tzinfo is None:
+        raise ValueError("a datetime needs a time zone")
+    return encode_integer((moment - EPOCH) // MICROSECOND)
+
+
+def _time(moment: time) -> bytes:
+    if moment.tzinfo is not None:
+        raise ValueError("a time cannot have a time zone")
+    return _datetime(datetime.combine(EPOCH, moment, UTC))
+
+
+ENCODERS: dict[type, Callable[[Any], bytes]] = {
+    bool: encode_integer,
+    int: encode_integer,
+    float: _float,
+    str: lambda text: _bytes(text.encode()),
+    bytes: _bytes,
+    Decimal: _decimal,
+    date: lambda day: encode_integer(day.toordinal()),
+    datetime: _datetime,
+    time: _time,
+    timedelta: lambda span: encode_integer(span // MICROSECOND),
+    UUID: lambda id: PRESENT + id.bytes,
+}
