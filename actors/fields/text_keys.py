@@ -4,6 +4,7 @@ Such a key is a string everywhere but in Python: an enum's value, or a tuple's i
 such as `["EURUSD",3]`. So the log, the protocols and the tools need no further type of key.
 """
 
+from collections.abc import Callable
 from datetime import date
 from enum import Enum
 from typing import Any, get_origin
@@ -34,6 +35,12 @@ class TextKey:
     """The type of one actor class's keys."""
 
     hint: Any
+    _parse: Callable[[str], Any] = attrs.field(init=False, eq=False, repr=False)
+
+    @_parse.default  # pyright: ignore[reportFunctionMemberAccess, reportUntypedFunctionDecorator]
+    def _parser(self) -> Callable[[str], Any]:
+        is_enum = hasattr(self.hint, "__members__")
+        return self.hint if is_enum else msgspec.json.Decoder(self.hint).decode
 
     @property
     def name(self) -> str:
@@ -43,8 +50,7 @@ class TextKey:
     def decode(self, text: str) -> Any:
         """Raises ValueError unless this is the one spelling of a key."""
         try:
-            is_enum = hasattr(self.hint, "__members__")
-            key: Any = self.hint(text) if is_enum else msgspec.json.decode(text, type=self.hint)
+            key = self._parse(text)
         except ValueError:
             raise ValueError(f"the key must be a {self.name}, and {text} is not") from None
         if (spelled := text_of_key(key)) != text:

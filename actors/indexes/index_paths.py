@@ -151,7 +151,8 @@ class Path:
         levels = _levels(actors, names[:leading])
         last = levels.pop()[0] if len(found) + len(actors) == count else None
         for level in levels:
-            found += _arranged(level[::-1], names[leading:], inner) if level[1:] else level
+            level.reverse()
+            found += level if len(inner) == 1 else _arranged(level, names[leading:], inner)
         if last is not None:
             low, high = self._level(base, first, [getattr(last, name) for name in names[:leading]])
             span = max(start, low), min(end, high)

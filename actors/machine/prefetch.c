@@ -11,6 +11,7 @@
  * handler runs, so a block of commands takes all steps at once, and waits for its lines in parallel.
  */
 #include "command_loop.h"
+#include "plain.h"
 #include "type_object.h"
 
 enum { SLOTS_AHEAD_BYTES = 1024, LINE_BYTES = 64, OTHER_ACTORS_MAX = 2, FIELDS_MAX = 3, MEDIUM_ACTORS_MIN = 256 };
@@ -183,6 +184,27 @@ size_t prefetch_block(struct command_loop *self, const uint8_t *slots, size_t at
         else if (!number) /* the next commands are probably alike */
             return at + SLOTS_AHEAD_BYTES;
         at += slot_padded(command.length);
+    }
+    fetch_records(&lookups);
+    fetch_objects(&lookups);
+    fetch_fields(&lookups, 1);
+    return at;
+}
+
+Py_ssize_t prefetch_actors(const struct actors *actors, PyObject *keys, Py_ssize_t at)
+{
+    const struct hash_table *table = items_of(actors->instances);
+    struct lookups lookups;
+    if (table->count < MEDIUM_ACTORS_MIN || Py_SIZE(keys) == 1)
+        return Py_SIZE(keys);
+    for (lookups.count = 0; lookups.count < PREFETCH_LOOKUPS_MAX && at < Py_SIZE(keys); at++) {
+        PyObject *stored = PyList_GetItem(keys, at);
+        struct key key;
+        if (!PyBytes_CheckExact(stored))
+            continue;
+        make_key(&key, KEY_BYTES, PyBytes_AsString(stored), (uint32_t)Py_SIZE(stored));
+        add_lookup(&lookups, table, key.hash, actors);
+        __builtin_prefetch(&table->cells[key.hash & table->mask]);
     }
     fetch_records(&lookups);
     fetch_objects(&lookups);

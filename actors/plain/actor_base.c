@@ -24,6 +24,11 @@ static PyObject *actor_key(PyObject *self, void *unused)
     Py_DECREF(new_type); /* the class keeps it */
     if (new_type == (PyObject *)&PyUnicode_Type)
         return PyUnicode_DecodeUTF8(PyBytes_AsString(key), Py_SIZE(key), NULL);
+    int64_t number; /* little-endian, like every machine that leftfold runs on */
+    if (new_type == (PyObject *)&PyLong_Type && Py_SIZE(key) == sizeof number) {
+        memcpy(&number, PyBytes_AsString(key), sizeof number);
+        return PyLong_FromLongLong(number);
+    }
     return PyObject_CallMethod(self, "__decode_key__", "OO", new_type, key);
 }
 
@@ -141,7 +146,9 @@ static PyObject *reach_actors(PyObject *module, PyObject *arguments)
         return NULL;
     struct actors *actors = checked_actors(transaction, class);
     PyObject *new_instances = actors ? PyList_New(0) : NULL;
-    for (Py_ssize_t at = 0; new_instances && at < Py_SIZE(keys); at++) {
+    for (Py_ssize_t at = 0, fetched = 0; new_instances && at < Py_SIZE(keys); at++) {
+        if (at == fetched)
+            fetched = prefetch_actors(actors, keys, at);
         PyObject *instance = reach_actor(transaction, actors, PyList_GetItem(keys, at), NULL);
         if (!instance || PyList_Append(new_instances, instance) < 0)
             Py_CLEAR(new_instances);

@@ -2,6 +2,9 @@
 #pragma once
 #include "transaction.h"
 
+/* prefetch.c: for the actors with the next of a list's keys. Returns where it stopped. */
+Py_ssize_t prefetch_actors(const struct actors *actors, PyObject *keys, Py_ssize_t at);
+
 extern PyTypeObject *actor_base_type, *method_type, *index_type;
 extern PyType_Spec actor_base_spec, method_spec, index_spec;
 

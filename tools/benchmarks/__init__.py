@@ -22,6 +22,7 @@ console.py      the console's three clicks        simulation.py   commands a sec
 live_queries.py a click's latency, with idle live queries and on another release
 fix.py          orders over FIX, against QuickFIX
 everyday.py     Decimals, timers, effects, lookups and new actors, next to a deposit
+pages.py        a page of a lookup among a million actors
 threads.py      threads that share a blocking client
 clicks.py       from a click to the other players, against Colyseus and Socket.IO
 
