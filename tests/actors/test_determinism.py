@@ -27,7 +27,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("legacy/context.py", "random"),
     ("legacy/nested_values.py", "datetime"),  # Only as field types.
     ("actors/testing.py", "datetime"),
-    ("indexes/indexes.py", "datetime"),  # Likewise.
+    ("indexes/sortable.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
     ("machine/upgrade/upgrade_checks.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
