@@ -20,7 +20,7 @@ BANNED = {
 # Exceptions, with their reasons.
 ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
-    ("machine/warnings/hidden_state.py", "random"),  # Only to recognize an app's own generator.
+    ("warnings/hidden_state.py", "random"),  # Only to recognize an app's own generator.
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
     ("legacy/context.py", "datetime"),
@@ -29,7 +29,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/testing.py", "datetime"),
     ("indexes/sortable.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
-    ("machine/upgrade/upgrade_checks.py", "datetime"),  # Likewise.
+    ("upgrade/upgrade_checks.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("cards/__init__.py", "datetime"),
