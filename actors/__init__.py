@@ -67,7 +67,7 @@ from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
 from .indexes.indexes import Index, index
 from .invariants import invariant
 from .message import Command, event, message
-from .migration import migration
+from .migration import FormerTimer, former, migration, take_timers
 from .plain.actor_class import Actor
 from .plain.methods import command, query, timer
 from .post import Returned
@@ -85,6 +85,7 @@ __all__ = [
     "DefinitionError",
     "Effect",
     "Fields",
+    "FormerTimer",
     "GaveUp",
     "Guest",
     "Index",
@@ -102,6 +103,7 @@ __all__ = [
     "effect",
     "effect_cancelled",
     "event",
+    "former",
     "handler",
     "index",
     "invariant",
@@ -115,6 +117,7 @@ __all__ = [
     "runs",
     "setting",
     "state",
+    "take_timers",
     "timer",
     "unchecked",
     "upcast",

@@ -195,7 +195,10 @@ class App:
 
     def migrations_after(self, table: Mapping[str, int]) -> list[str]:
         """The migrations that a log with this table of ids has yet to run (migration.py)."""
-        return [name for name in self.migrations if name not in table]
+        routes = self.migrations.items()
+        return [
+            name for name, route in routes if table.keys().isdisjoint(message_names(route.message))
+        ]
 
     def id_of(self, cls: type) -> int | None:
         """The wire id of a message class; None if it does not belong to this App."""

@@ -189,6 +189,10 @@ class IndexViolated(ActorsError):
     """A new build declares an index that the data does not fit; the message names the actors."""
 
 
+class BuildRefused(ActorsError):
+    """A new build could read the state, but would lose or corrupt a part of it."""
+
+
 class UnreadableVersion(ActorsError):
     """A value is of a version that its class does not read; the message names both versions."""
 

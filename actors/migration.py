@@ -2,22 +2,43 @@
 
 A migration is an internal command without a key, so its name gets an id from the log when its build
 becomes active, and keeps it forever (protocol/assigned_ids.py). That is the record of its having run.
-machine/machine.py runs them.
+machine/machine.py runs them, and machine/upgrade/former_state.py gives them what their build removes.
 """
 
-from collections.abc import Callable
-from typing import Any, TypeVar, cast
+import inspect
+import linecache
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from datetime import datetime, timedelta
+from io import StringIO
+from types import FunctionType
+from typing import Any, ClassVar, Protocol, TypeVar, cast, overload
 
 import attrs
 
 from . import _native
-from .errors import DefinitionError
+from .errors import ContextMisuse, DefinitionError
 from .plain.methods import command
 
 F = TypeVar("F", bound=Callable[..., None])
 
 
-def migration(function: F, /) -> F:
+@attrs.frozen
+class MigrationMark:
+    """What `@migration` notes on the message class of its function."""
+
+    source: str
+    """The definition as it was imported; empty if its module has no source."""
+    again: bool
+
+
+@overload
+def migration(function: F, /) -> F: ...
+@overload
+def migration(*, was: str | Iterable[str] = (), again: bool = False) -> Callable[[F], F]: ...
+def migration(
+    function: Any = None, /, *, was: str | Iterable[str] = (), again: bool = False
+) -> Any:
     """Mark a function that runs once, as a transaction, when an upgrade activates its build.
 
         class User(Actor[str]):
@@ -32,12 +53,107 @@ def migration(function: F, /) -> F:
     No command or query sees the new build before it has run. If it raises, the old build stays
     active. The log knows it by its name, and a new cluster does not run it. It gets the context if
     it has a parameter of type `Context`.
+
+    `was`: its former name, after a rename. `again`: it is meant to run although a migration with
+    the same code has run before. Without one of these, such a build is refused.
     """
-    method: Any = command(internal=True)(function)
-    if type(method) is not _native.Method or attrs.fields(method.message):
-        raise DefinitionError(
-            f"{function.__qualname__}: a @migration is a function outside of any class, whose only "
-            "parameter may be a Context"
-        )
-    method.message.__migration__ = True
-    return cast(F, method)
+
+    def decorate(function: Any) -> Any:
+        method: Any = command(internal=True, was=was)(function)
+        if type(method) is not _native.Method or attrs.fields(method.message):
+            raise DefinitionError(
+                f"{function.__qualname__}: a @migration is a function outside of any class, whose only "
+                "parameter may be a Context"
+            )
+        method.message.__migration__ = MigrationMark(_source_of(inspect.unwrap(function)), again)
+        return cast(Any, method)
+
+    return decorate if function is None else decorate(function)
+
+
+def _source_of(function: FunctionType) -> str:
+    """It is read during the import: by the time of an upgrade, the file may hold other code."""
+    code, module, lines = function.__code__, function.__globals__, list[str]()
+    with suppress(KeyError, AttributeError, ImportError):
+        spec = module["__spec__"]
+        lines = StringIO(spec.loader.get_source(spec.name), newline=None).readlines()
+    if not lines:
+        linecache.checkcache(code.co_filename)
+        lines = linecache.getlines(code.co_filename)
+    return "".join(inspect.getblock(lines[code.co_firstlineno - 1 :]))
+
+
+@attrs.frozen
+class FormerTimer:
+    """A timer of the previous build, as `take_timers` returns it.
+
+    ```python
+    def describe(timer: FormerTimer) -> str:
+        return f"at {timer.due}, with {timer.arguments}"
+    ```
+    """
+
+    id: int
+    due: datetime
+    arguments: dict[str, Any]
+    """By name."""
+    cron: str | None = None
+    """If it recurs, this and the next three are the arguments of `Context.schedule`."""
+    every: timedelta | None = None
+    zone: str | None = None
+    catch_up: bool = True
+
+
+class PreviousBuild(Protocol):
+    """What the previous build has left (machine/upgrade/former_state.py)."""
+
+    def fields_of(self, actor: Any) -> Any: ...
+    def take_timers(self, actor: Any, method: str) -> list[FormerTimer]: ...
+
+
+class Migrating:
+    """A class variable is safe: one thread runs all handlers of a process."""
+
+    previous: ClassVar[PreviousBuild | None] = None
+
+
+def former(actor: object) -> Any:
+    """In a migration: the fields that an `Actor` had in the previous build, as attributes. They
+    include those that the new build removes.
+
+        class User(Actor[str]):
+            cities: list[str] = []
+
+        @migration
+        def allow_several_cities() -> None:
+            for user in User.all():
+                user.cities = [former(user).city]
+
+    Each value is a copy, made of the new build's classes of the same names. An object whose class
+    is gone, or has lost fields, is a `SimpleNamespace`, and a member of an enum that is gone is its
+    value. A field that the upgrade leaves as it is has the value that the actor holds now.
+    """
+    return _previous("former").fields_of(actor)
+
+
+def take_timers(actor: object, method: str) -> list[FormerTimer]:
+    """In a migration: cancel the timers that the previous build has set for a method of an `Actor`,
+    and return them, earliest first. The new build need not have that method.
+
+        class Order(Actor[str]):
+            @timer
+            def cancel(self) -> None: ...
+
+        @migration
+        def cancel_instead_of_expiring() -> None:
+            for order in Order.all():
+                for old in take_timers(order, "expire"):
+                    order.context.set_timer(Order.cancel(), at=old.due)
+    """
+    return _previous("take_timers").take_timers(actor, method)
+
+
+def _previous(name: str) -> PreviousBuild:
+    if Migrating.previous is None:
+        raise ContextMisuse(f"`{name}` works only in a @migration, from cluster version 8 on")
+    return Migrating.previous

@@ -46,7 +46,7 @@ from .machine_state.state import Quarantine
 from .message import Command, message_version
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
-from .protocol.build_record import BuildRecord
+from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord
 from .protocol.failure import Code
 from .protocol.rules import NEWEST
 from .protocol.slot_layout import (
@@ -98,7 +98,7 @@ class CommandFailed(ActorsError):
 
 
 class UpgradeRefused(ActorsError, AssertionError):
-    """The new App cannot read the state that the old one left, or one of its migrations failed.
+    """The new App would misread or drop what the old one left, or one of its migrations failed.
 
     ```python
     class Lamp(Actor[str]):
@@ -302,13 +302,25 @@ class Folded:
         self.machine = Machine(
             old.app, old.limits, old.seed, strict=self._strict, state=old.state, load=self.app_of
         )
-        self.apply(EntryKind.UPGRADE, BuildRecord(str(len(self._offered) - 1), NEWEST).encode())
+        self._activate(BuildRecord(str(len(self._offered) - 1), NEWEST).encode(), "upgrade")
+
+    def roll_back(self, *, drop_values: bool = False) -> None:
+        """Return to the App before the last `upgrade`, as `leftfold upgrade --back` does. Raises
+        UpgradeRefused if that App cannot read the state, or lacks a field that holds a value, unless
+        `drop_values` allows that."""
+        if not self.machine.state.previous_build:
+            raise UpgradeRefused("the rollback is refused: there is no earlier App")
+        self._activate(DROPPING_ROLLBACK if drop_values else b"", "rollback")
+
+    def _activate(self, body: bytes, step: str) -> None:
+        old = self.app
+        self.apply(EntryKind.UPGRADE, body)
         if reason := self.machine.refused_build:
             error = self.machine.migration_error
-            raise UpgradeRefused(f"the upgrade is refused: {reason}") from error
-        self.apps.append(app)
+            raise UpgradeRefused(f"the {step} is refused: {reason}") from error
+        self.apps.append(self.app.written)
         with _issuing_warnings():
-            warn_of_broken_methods(old.app, self.app)
+            warn_of_broken_methods(old, self.app)
 
     def app_of(self, record: BuildRecord) -> App:
         """The App that a build record of this log names."""

@@ -30,7 +30,8 @@ schema/compatibility.py.
 """
 
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from difflib import get_close_matches
 from typing import Any, TypeAlias, TypeVar
 
 import msgspec
@@ -39,8 +40,11 @@ from attrs import frozen
 from . import _native
 from .class_scope import signature_of
 from .codec.integers import decoder, encode, read_extension
+from .codec.records import field_names, is_record
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .fields.field_rules import check_types
+from .fields.hooks import Decoding, Source
+from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.failure import describe_error
 
 Fields: TypeAlias = dict[str, Any]
@@ -60,7 +64,9 @@ _decode_fields = msgspec.msgpack.Decoder(Fields, ext_hook=read_extension).decode
 _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).decode
 
 
-def upcast(*, from_version: int, types: Mapping[str, object] | None = None) -> Callable[[L], L]:
+def upcast(
+    *, from_version: int, types: Mapping[str, object] | None = None, after: str | None = None
+) -> Callable[[L], L]:
     """Mark a static method that migrates the stored fields of one version to the next.
 
         class Wallet(Actor[str], version=1):
@@ -74,17 +80,20 @@ def upcast(*, from_version: int, types: Mapping[str, object] | None = None) -> C
     The fields are plain values, so a Decimal, a date or a UUID is a string, and an object is a dict.
     Those that `types` names arrive as that type, as with `types={"euros": Decimal}`.
 
-    Data that is several versions old passes through each upcaster in turn.
+    Data that is several versions old passes through each upcaster in turn. `after` names a migration
+    of an earlier release that this one relies on: a cluster that has not run it refuses the build.
     """
     if type(from_version) is not int or not 0 <= from_version < VERSION_MAX:
         raise DefinitionError(
             f"@upcast(from_version={from_version!r}): a version is an integer from 0 to "
             f"{VERSION_MAX - 1}"
         )
+    if after is not None and type(after) is not str:
+        raise DefinitionError("@upcast(after=...): give the name of a migration, as a string")
 
     def decorate(method: L) -> L:
         function: Any = getattr(method, "__func__", method)
-        function.__upcasts__ = from_version
+        function.__upcasts__, function.__after__ = from_version, after
         if types:
             function.__converts__ = {
                 name: _converter(function, name, types[name]) for name in types
@@ -121,6 +130,8 @@ class Versions:
     oldest: int
     # By source version, without gaps, starting at the oldest.
     steps: dict[int, tuple[str, Lift]]
+    fields: frozenset[str] = frozenset()
+    """Those of the current version."""
 
     def refusal(self, version: int) -> str | None:
         """Why data of this version cannot be read; None if it can."""
@@ -141,9 +152,26 @@ class Versions:
         refusal = self.refusal(version)
         if refusal is not None:
             raise UnreadableVersion(refusal)
+        is_checked = Decoding.source is Source.OTHER_BUILD and RUNNING_ENTRY.rules.values_kept
+        stored = tuple(fields) if is_checked else ()  # An upcaster may change the dict.
         for step in range(version, self.current):
             fields = self.lift_once(step, fields)
+        if is_checked and not self.fields.issuperset(fields):
+            for name in fields:
+                if name not in self.fields and name not in stored:
+                    raise UpcastFailed(self.invention(version, str(name), self.name, self.fields))
         return fields
+
+    def invention(self, version: int, name: str, owner: str, fields: Iterable[str]) -> str:
+        """The refusal of a field that the upcasters from this version on have added to an object of
+        the class `owner`, which has only these `fields`."""
+        upcasters = " or ".join(self.steps[step][0] for step in range(version, self.current))
+        nearest = get_close_matches(name, sorted(fields), n=1, cutoff=0)
+        hint = f"the nearest name is {nearest[0]!r}" if nearest else "it has none"
+        return (
+            f"{upcasters} writes {name!r}, which is not a field of {owner} ({hint}): correct the "
+            "name, or remove it from the result"
+        )
 
     def lift_once(self, step: int, fields: Fields) -> Fields:
         """Upcast the fields of this version to the next."""
@@ -211,7 +239,8 @@ def versions_of(cls: type, version: int, oldest: int) -> Versions:
             "snapshot or client holds older ones"
         )
     named = {step: (f"{owner}.{name}", lift) for step, (name, lift) in sorted(steps.items())}
-    return Versions(owner, version, oldest, named)
+    fields = frozenset(field_names(cls) if is_record(cls) else ())
+    return Versions(owner, version, oldest, named, fields)
 
 
 def upcasters(cls: type) -> list[tuple[str, Lift, int]]:

@@ -35,7 +35,7 @@ from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol.assigned_ids import assign
-from ..protocol.build_record import BuildRecord, python_of
+from ..protocol.build_record import BuildRecord, is_rollback, may_drop_values, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
 from ..schema.routes import Route
@@ -53,6 +53,8 @@ from .requests.web_requests import WebRequests
 from .session_slots import REFUSALS, SessionSlots
 from .transaction_executor import TransactionExecutor
 from .upgrade import build_change, upgrade_checks
+from .upgrade.former_state import serving_former_state
+from .upgrade.handover import ABORTED, Handover
 from .warnings.declaration_warnings import warn_about_declarations
 from .warnings.shared_counts import SharedCounts
 
@@ -115,6 +117,10 @@ class Machine:
         """In strict mode: the exception of a migration that has just failed."""
         self.migrated: list[str] = []
         """The migrations that ran when the build last changed."""
+        self.dropped_values: list[str] = []
+        """What was lost then, by an operator's consent."""
+        self.on_migrations: Callable[[dict[int, str]], None] = lambda _: None
+        """Called before migrations run, with their names by message id."""
         self.has_failed_reply = False
         """Whether the outputs of the last entry need `failures.explain` on their way to clients."""
         self._reads: set[Any] | None = None
@@ -234,8 +240,8 @@ class Machine:
             WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
-            # A rollback has no body, and the same leader as the entries before it.
-            if len(body) or kind == EntryKind.TERM_START:
+            # A rollback names no build, and has the same leader as the entries before it.
+            if not is_rollback(bytes(body)) or kind == EntryKind.TERM_START:
                 self._note_writer(bytes(body))
             if self.active_rules.differences_settled:
                 self.unsettled = quarantines.unsettled(self.app, self.state)
@@ -288,17 +294,19 @@ class Machine:
         before, former, former_app = self.build, self.state, self.app
         self._position[1] = self._position[2] = 0  # No command runs, whatever ends this process.
         if (former.index, 0) in self._skips:
+            self._abort(BuildRecord.read(body))
             return
-        withdrawn = ""
-        if kind == EntryKind.UPGRADE and not body and before is not None:
+        withdrawn, may_drop, handover = "", may_drop_values(body), None
+        if kind == EntryKind.UPGRADE and is_rollback(body) and before is not None:
             body, withdrawn = former.previous_build, before.name
         record = BuildRecord.read(body)
+        body = record.encode() if record and may_drop else body
         if record is None or body == former.build:
             return
         if kind == EntryKind.TERM_START and record.is_called(former.withdrawn_build):
             return
         self.refused_name = self.refused_build = ""
-        self.migrated, pending = [], list[str]()
+        self.migrated, self.dropped_values, pending = [], [], list[str]()
         if self._load is not None:
             app = self._load(record)
             try:
@@ -308,13 +316,21 @@ class Machine:
                     may_refuse = Rules(record.rules).upcasters_tried
                     numbered = app.numbered(build_change.ids_with(app, self.app, former))
                     upgrade_checks.check_upcasters(self.app, numbered, may_refuse=may_refuse)
+                    if before is not None and Rules(max(self.rules, record.rules)).values_kept:
+                        previous = BuildRecord.read(former.previous_build)
+                        goes_back = previous is not None and (
+                            record == previous or record.is_called(previous.name)
+                        )
+                        handover = Handover(self.app, numbered, former, goes_back, may_drop)
+                        handover.judge()
+                        handover.set_timers_aside()
                     self.state = build_change.convert(
                         self.app, app, self.state, self.limits, self.seed, body
                     )
                     self.app = app
                     pending = app.migrations_after(former.ids) if before else []
             except ActorsError as refused:
-                self._refuse(record, str(refused), before)
+                self._refuse(record, str(refused), before, handover)
                 return
         state = self.state
         is_same = before is not None and (
@@ -339,26 +355,49 @@ class Machine:
             state.timers.unpark(id)
         if old.runs_follow_zone_rules or new.runs_follow_zone_rules:
             follow_new_zones(state, former_build, new)
+        if not new.values_kept:
+            state.migrations = {}
+        elif handover is not None:
+            state.migrations = handover.applied
         if not new.old_data_forgotten:
             state.forgetting = Forgetting()
         if new.transactions and not old.transactions:
             adoption.adopt_all(self.app, state)
         elif old.transactions and not new.transactions:
             adoption.release_all(self.app, state)
-        if failure := self.migrate(pending):
+        if failure := self.migrate(pending, handover):
             if not old.transactions:  # The two states share containers.
                 adoption.release_all(self.app, state)
             self.app, self.state = former_app, former
-            self._refuse(record, failure, before)
+            self._refuse(record, failure, before, handover)
             self._prepare()
+        elif handover is not None:
+            self.dropped_values = handover.dropped
 
-    def _refuse(self, record: BuildRecord, reason: str, active: BuildRecord | None) -> None:
+    def _abort(self, record: BuildRecord | None) -> None:
+        """An operator has skipped the entry that names this build. Like one that was rolled back, it
+        is not tried again until an operator asks for that."""
+        if record is None or self.build is None or record.is_called(self.build.name):
+            return
+        if Rules(record.rules).values_kept:
+            self.state.withdrawn_build = self.refused_name = record.name
+            self.refused_build = ABORTED
+
+    def _refuse(
+        self,
+        record: BuildRecord,
+        reason: str,
+        active: BuildRecord | None,
+        handover: Handover | None,
+    ) -> None:
         assert self._load is not None
+        if handover is not None:
+            handover.restore_timers()
         self.refused_name, self.refused_build = record.name, reason[:REFUSAL_MAX]
         # Handlers import from the modules of the build that was loaded last.
         self._load(active or BuildRecord("", FIRST))
 
-    def migrate(self, names: list[str]) -> str:
+    def migrate(self, names: list[str], handover: Handover | None = None) -> str:
         """Run these migrations of the App, if any, and prepare for its commands. If one fails,
         nothing changes, and the reason is returned."""
         failure, error = "", None
@@ -367,7 +406,10 @@ class Machine:
             if not isinstance(self._executor, TransactionExecutor):
                 failure = f"the migration {names[0]} needs cluster version 6 or later"
             else:
-                failure = self._executor.migrate([self.app.migrations[name] for name in names])
+                routes = [self.app.migrations[name] for name in names]
+                self.on_migrations({route.message_id: route.method.name for route in routes})
+                with serving_former_state(handover):
+                    failure = self._executor.migrate(routes, handover and handover.judge_timers)
                 error = self._executor.last_error
         self.migrated, self.migration_error = [] if failure else names, error
         self._prepare()

@@ -26,8 +26,8 @@ from ..access import Guard
 from ..app_warnings import warn
 from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
-from ..context import CancelTimer, Lifetime
-from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
+from ..context import CancelTimer, Lifetime, Output
+from ..errors import BuildRefused, NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..fields.constraints import checker
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..machine_state.state import State
@@ -50,6 +50,7 @@ from .warnings import strict_mode
 from .warnings.lost_writes import DELETIONS_SAMPLE
 
 T = TypeVar("T")
+Judge = Callable[[list[Output]], None]
 
 
 class TransactionExecutor(Executor):
@@ -257,15 +258,18 @@ class TransactionExecutor(Executor):
         self.park(timer, self._end_without_reply(error, self._timers[timer.message_id], timer.key))
         return ordinal + 1
 
-    def migrate(self, routes: Sequence[Route]) -> str:
-        """Run these migrations as one transaction. Returns why it was rolled back, if it was."""
+    def migrate(self, routes: Sequence[Route], judge: Judge | None = None) -> str:
+        """Run these migrations as one transaction. Returns why it was rolled back, if it was.
+        `judge` sees their outputs before the commit, and may raise BuildRefused."""
         *earlier, last = routes
         self.begin(0, last.message_id)
         self.context._scan_max = sys.maxsize
         try:
-            self._transact(self._sends[last.message_id], NO_KEY, last.message(), earlier)
+            self._transact(self._sends[last.message_id], NO_KEY, last.message(), earlier, judge)
         except FATAL:
             raise
+        except BuildRefused as refused:
+            return str(refused)
         except BaseException as error:  # noqa: BLE001 (the migration's, whatever it is)
             self.last_error = error if self._strict else None
             stack = stack_of(error)
@@ -279,7 +283,12 @@ class TransactionExecutor(Executor):
         return ""
 
     def _transact(
-        self, target: Target, key: bytes, message: object, earlier: Sequence[Route] = ()
+        self,
+        target: Target,
+        key: bytes,
+        message: object,
+        earlier: Sequence[Route] = (),
+        judge: Judge | None = None,
     ) -> tuple[int, bytes]:
         """Commit a handler's work, and return its reply; or roll it back, and raise. `earlier`:
         migrations to run before it."""
@@ -288,13 +297,17 @@ class TransactionExecutor(Executor):
         try:
             if earlier:
                 for route in earlier:
+                    self._position[2] = route.message_id  # Operators see which one runs.
                     transaction.run(self._numbers[route], key, route.message())
+                self._position[2] = target.route.message_id
             reply = transaction.run(self._numbers[target.route], key, message)
             reply_id = 0 if reply is None else target.replies[type(reply)]
             # Before the sends, which may change what the reply refers to.
             body = self._with_stack(self.encode, reply) if reply_id else b""
             del reply  # The commit copies whatever has a second reference.
             transaction.prepare()
+            if judge is not None:
+                judge(self.outputs)
         except BaseException as error:
             self.context._keep_fields(error, [])
             self.context._release_locals(error)

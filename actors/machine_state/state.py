@@ -31,6 +31,18 @@ class Quarantine:
         return f"{self.code} {self.handler} at {where}: {self.error}"
 
 
+@frozen
+class AppliedMigration:
+    """What the log remembers of a migration that has run (machine/upgrade/migration_code.py)."""
+
+    code: str
+    """A hash of its body; empty if that is unknown."""
+    actor_types: tuple[int, ...]
+    """Those that it names."""
+    attributes: tuple[str, ...]
+    """Those that it reads, of any object."""
+
+
 @define
 class State:
     """The replicated state of one machine."""
@@ -52,7 +64,7 @@ class State:
     # that hold none.
     build: bytes = b""
     previous_build: bytes = b""
-    # The name of the build that an operator rolled back. Only an UPGRADE entry reactivates it.
+    # The name of the build that an operator rolled back or aborted. Only an UPGRADE entry reactivates it.
     withdrawn_build: str = ""
     # Left out of the repr, which can reach a reply through a handler's context.
     streams: Streams = field(factory=Streams, repr=False)
@@ -65,6 +77,10 @@ class State:
     forgetting: Forgetting = field(factory=Forgetting, repr=False, kw_only=True)
     # The ids that the log has given to names (protocol/assigned_ids.py).
     ids: dict[str, int] = field(factory=dict[str, int], repr=False)
+    # The migrations of earlier builds, by name; from cluster version 8 on.
+    migrations: dict[str, AppliedMigration] = field(
+        factory=dict[str, AppliedMigration], repr=False, kw_only=True
+    )
     # The log position at which each actor was created, for actors to which a post may be returned
     # (machine/lifetimes.py).
     creations: dict[tuple[int, bytes], tuple[int, int]] = field(

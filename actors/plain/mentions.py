@@ -88,7 +88,7 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
     elif isinstance(thing, FunctionType):
         yield getattr(thing, "__wrapped__", None)
         if not is_library(thing, packages):
-            yield from _named_by_function(thing)
+            yield from values_named_by(thing)
 
 
 def _is_code(member: str) -> bool:
@@ -98,7 +98,8 @@ def _is_code(member: str) -> bool:
     return not Definitions.rules.annotations_name_no_events and (Definitions.python or 0) >= 14
 
 
-def _named_by_function(function: FunctionType) -> Iterator[object]:
+def values_named_by(function: FunctionType) -> Iterator[object]:
+    """The globals and closure variables that a function uses."""
     names = list(dict.fromkeys(names_in(function.__code__)))
     values = values_named(function.__globals__, names, function.__qualname__)
     for cell in function.__closure__ or ():

@@ -7,5 +7,6 @@ entry_rules.py       those of the entry that is being applied
 failure.py           the codes and the text of failures
 rejection.py         the reason and the details in a REJECTED reply
 plain_text.py        shows untrusted strings safely
+syntax.py            Python code as words, for the hashes that identify builds and migrations
 file_paths.py        the paths of source files, on any system
 """

@@ -6,7 +6,11 @@ The body of a TERM_START or an UPGRADE entry is a build record if it contains a 
 
 `rules` is the cluster version (rules.py) that takes effect at that entry. The machine stores the
 record, and its owner turns the sources into an App (runtime/builds/build_loader.py). An entry
-without a zero byte changes nothing: the first release logged only the names.
+without a zero byte changes nothing: the first release logged only the names. But an UPGRADE entry
+without a body rolls back to the previous build.
+
+From cluster version 8 on, an operator may let an UPGRADE entry drop stored values. Then the highest
+bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK.
 """
 
 import re
@@ -16,10 +20,12 @@ from functools import lru_cache
 from struct import Struct
 
 import msgspec
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 END_OF_NAMES = b"\0"
+DROPPING_ROLLBACK = b"back, dropping values"
 _RULES = Struct("<H")
+_MAY_DROP = 1 << 15
 _PYTHON_IN_NAME = re.compile(rb"^[0-9a-f]{16} leftfold-\S+ python-3\.(\d{1,3})$", re.MULTILINE)
 
 
@@ -40,7 +46,7 @@ class BuildRecord:
         if not end or len(rest) < _RULES.size:
             return None
         (rules,) = _RULES.unpack_from(rest)
-        return cls(names.decode(errors="replace"), rules, rest[_RULES.size :])
+        return cls(names.decode(errors="replace"), rules & ~_MAY_DROP, rest[_RULES.size :])
 
     def encode(self) -> bytes:
         """The bytes that `read` reads."""
@@ -54,6 +60,26 @@ class BuildRecord:
     def is_called(self, name: str) -> bool:
         """Whether this is one of its names. A later leftfold may put another one first."""
         return bool(name) and name in self.names.split("\n")
+
+
+def is_rollback(body: bytes) -> bool:
+    """Whether an UPGRADE entry with this body activates the previous build."""
+    return body in (b"", DROPPING_ROLLBACK)
+
+
+def may_drop_values(body: bytes) -> bool:
+    """Whether an operator has let this UPGRADE entry drop stored values."""
+    rest = body.partition(END_OF_NAMES)[2]
+    is_marked = len(rest) >= _RULES.size and _RULES.unpack_from(rest)[0] & _MAY_DROP
+    return bool(is_marked) or body == DROPPING_ROLLBACK
+
+
+def dropping_values(body: bytes) -> bytes:
+    """The body of an UPGRADE entry that does the same as this one, but may drop stored values."""
+    record = BuildRecord.read(body)
+    if record is None:
+        return DROPPING_ROLLBACK
+    return evolve(record, rules=record.rules | _MAY_DROP).encode()
 
 
 @frozen

@@ -149,6 +149,10 @@ class Rules:
     lookups_planned = Rule(7)
     """A lookup chooses its index by counts, and has `count`, `__in` and several fields to order by
     (indexes/lookups.py). Before, it failed if the index of its order led through too many actors."""
+    values_kept = Rule(8)
+    """A build is refused if it would drop stored values without consent, if an upcaster invents a
+    field, or if a migration would run twice (machine/upgrade/handover.py). A build whose activation
+    was skipped waits for an operator. Before, all these builds were activated."""
     functions_removable = Rule(7)
     """A build without functions or migrations may follow one that has run some. Before, it was
     refused."""

@@ -24,6 +24,8 @@ from .schema import Type, split_type, text_of
 Schema = dict[str, Any]
 Limits = dict[str, Any]
 
+DROPPED = "is gone, and what was written in it is dropped"
+
 # A float represents every integer up to this one exactly.
 FLOAT_EXACT_MAX = 1 << 53
 
@@ -63,7 +65,7 @@ class FieldComparison:
                 )
                 if heir is None:
                     yield Fault(
-                        f"{where} is gone, and what was written in it is dropped",
+                        f"{where} {DROPPED}",
                         False,
                         "if it was renamed or is still wanted,",
                     )
@@ -116,15 +118,25 @@ class FieldComparison:
                 f"their class in `{TAG}`, and old bytes lack it"
             )
             return
+        pairs = list(self.pairs(old, new))
+        for old_type in olds:
+            other = next((reader for written, reader in pairs if written == old_type), None)
+            if other is None:
+                yield _changed(where, old, new)
+                return
+            yield from self._alternative(old_type, other, where)
+
+    def pairs(self, old: Type, new: Type) -> Iterator[tuple[Type, Type]]:
+        """Each alternative of the old type that the new one has a reader for, with that reader."""
+        olds, news = alternatives(self.old, old), alternatives(self.new, new)
+        old_classes, new_classes = _classes(olds), _classes(news)
         for old_type in olds:
             is_tagged = len(old_classes) > 1 and old_type in old_classes.values()
             other = (
                 new_classes.get(_tag(old_type)) if is_tagged else self._reader_of(old_type, news)
             )
-            if other is None:
-                yield _changed(where, old, new)
-                return
-            yield from self._alternative(old_type, other, where)
+            if other is not None:
+                yield old_type, other
 
     def _reader_of(self, old_type: Type, news: list[Type]) -> Type | None:
         """The alternative that would read the bytes of this one."""

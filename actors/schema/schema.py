@@ -121,6 +121,11 @@ class Description:
     # The names assigned so far, by class.
     _names: dict[object, str] = Factory(dict[object, str])
 
+    @property
+    def described(self) -> list[Any]:
+        """The nested classes and the enums that it has met."""
+        return [getattr(cls, "__origin__", cls) for cls in self._names]
+
     def body(self, info: msgspec.inspect.Type) -> dict[str, Any]:
         """The fields of a class, and the hooks that run when an instance is created."""
         assert isinstance(info, msgspec.inspect.DataclassType)

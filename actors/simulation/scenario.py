@@ -3,8 +3,9 @@
 The tests that `simulate` prints and that the console copies are written with it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 from attrs import evolve
@@ -145,9 +146,16 @@ class Scenario(Folded):
     def upgrade(self, app: App, *, invariants: Iterable[Invariant] = ()) -> None:
         """As in `Folded`, and with these invariants. Messages of the older version can still be
         sent."""
+        self._switch(partial(super().upgrade, app), invariants)
+
+    def roll_back(self, *, drop_values: bool = False, invariants: Iterable[Invariant] = ()) -> None:
+        """As in `Folded`, and with these invariants."""
+        self._switch(partial(super().roll_back, drop_values=drop_values), invariants)
+
+    def _switch(self, activate: Callable[[], None], invariants: Iterable[Invariant]) -> None:
         before, self._invariants = self._invariants, None
         try:
-            super().upgrade(app)
+            activate()
         except UpgradeRefused:
             self._invariants = before
             raise

@@ -4,9 +4,9 @@
 
     BUILD        a msgpack array: the records of the active build and of the previous one
                  (build_record.py), and the name of one that was rolled back; then, if there is one,
-                 the name of the build whose calls are not checked, and the table of assigned ids.
-                 Missing if the log has named no
-                 build
+                 the name of the build whose calls are not checked, the table of assigned ids,
+                 and from cluster version 8 on each `AppliedMigration`. Missing if the log has named
+                 no build
     HEADER       u32 format, then a msgpack map: `Header`
     ACTORS       many actors of one type: `ACTORS`, a msgpack array of keys, one of states
     PART         items of a large dict or list of an actor in the ACTORS record before: `PART`, the
@@ -48,7 +48,7 @@ from attrs import frozen
 from ..errors import SnapshotRefused
 from ..machine_state.forgetting import Forgetting
 from ..machine_state.receipts import Receipt
-from ..machine_state.state import Quarantine
+from ..machine_state.state import AppliedMigration, Quarantine
 from ..machine_state.streams import Streams
 from ..machine_state.timers import Dropped, Parked, Schedule, Timer
 from ..machine_state.wills import WillOwner
@@ -74,6 +74,7 @@ class Builds(NamedTuple):
     withdrawn: str
     unchecked: str = ""
     ids: dict[str, int] | None = None
+    migrations: dict[str, AppliedMigration] | None = None
 
 
 class Kind(IntEnum):

@@ -23,6 +23,7 @@ from ..fields.hooks import decoding_other_build
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT, decode_effect
 from ..machine_state.state import State
+from ..protocol.assigned_ids import FIRST_ASSIGNED
 from ..protocol.build_record import BuildRecord
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import FIRST, Rules
@@ -167,7 +168,7 @@ class Reader:
         except msgspec.DecodeError as error:
             raise SnapshotRefused(f"record 1 of the snapshot, BUILD: {error}") from error
         state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds[:4]
-        state.ids = builds.ids or {}
+        state.ids, state.migrations = builds.ids or {}, builds.migrations or {}
         build = BuildRecord.read(state.build)
         if build is not None:
             RUNNING_ENTRY.rules = Rules(build.rules)
@@ -381,12 +382,18 @@ def check_fits(app: App, header: Header) -> list[str]:
     return warnings
 
 
+def _shown(id: int, name: str) -> str:
+    """An id that the log has assigned means nothing to an app's author."""
+    return name if id >= FIRST_ASSIGNED else f"{id} ({name})"
+
+
 def _actor_refusal(app: App, id: int, summary: ActorTypeSummary) -> str | None:
     """Why the App cannot load these actors."""
     actor = app.actor_types.get(id)
-    where = f"the snapshot holds {summary.actors} actors of type {id} ({summary.name})"
+    where = f"the snapshot holds {summary.actors} actors of type {_shown(id, summary.name)}"
     if actor is None:
-        return f"{where}, which App {app.name!r} lacks: start an App that has it"
+        renamed = f', or give its new name was="{summary.name}"' * (id >= FIRST_ASSIGNED)
+        return f"{where}, which App {app.name!r} lacks: start an App that has it{renamed}"
     if actor.key.__name__ != summary.key:
         return (
             f"{where} with keys of type {summary.key}, and {actor.name} has keys of type "
@@ -398,8 +405,10 @@ def _actor_refusal(app: App, id: int, summary: ActorTypeSummary) -> str | None:
 
 def _timer_refusal(app: App, id: int, summary: TimerSummary) -> str | None:
     """Why the App cannot load these timers."""
-    where = f"the snapshot holds a timer with message {id} ({summary.name})"
+    where = f"the snapshot holds a timer with message {_shown(id, summary.name)}"
     route = app.timers.get(id)
+    if route is None and id >= FIRST_ASSIGNED:
+        return f"{where}, which App {app.name!r} lacks: start an App that has it"
     if route is None or route.actor.id != summary.actor_type:
         return (
             f"{where}, which no @on_timer method of actor type {summary.actor_type} takes: start an "

@@ -131,6 +131,8 @@ class Writer:
                 builds.append(state.unchecked_build)
             if state.ids:
                 builds.append(state.ids)
+            if state.migrations:  # Each has an id, so the items before it are there.
+                builds.append(state.migrations)
             yield records.record(Kind.BUILD, encode_body(builds))
         header = self.header()
         payload = records.encode_header(header)

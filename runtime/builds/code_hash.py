@@ -23,20 +23,20 @@ import sys
 import warnings
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from hashlib import blake2b
-from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
 from types import ModuleType
-from typing import Any, TypeVar, cast
+from typing import Any
 
 from attrs import define, field, frozen
 
 from ...actors.app import App
 from ...actors.clock import schedules
+from ...actors.protocol.syntax import significant, words
 from ..errors import OperatorError
 
-T = TypeVar("T")
 DIGEST_BYTES = 8
 SOURCES_MAX = 5_000
 OWN = __name__.partition(".")[0]
@@ -58,8 +58,6 @@ modules go into first_parts.json.xz: see first_release/rebuild.py."""
 LIBRARIES = {f"{OWN}.actors.cache": "lupa"}
 """Libraries that affect these apps' answers. Their presence and versions are hashed too."""
 INSTALLED = frozenset(("site-packages", "dist-packages"))
-IGNORED_FIELDS = frozenset(("ctx", "kind", "type_comment", "type_ignores"))
-"""Fields of a syntax tree that do not affect what the code does, or that follow from others."""
 
 
 def code_hash(app: App, module: str | None = None, code: "Code | None" = None) -> str:
@@ -239,35 +237,10 @@ class Code:
                     self._number(Source(name, file, root))
 
     def _words(self, source: Source, statements: list[ast.stmt]) -> Iterator[str]:
-        """Statements as words, which are the same for equal syntax trees on every version of
-        Python."""
-        # Without recursion: a sum of a thousand terms is a thousand nodes deep.
-        stack: list[object] = [statements]
-        while stack:
-            node = stack.pop()
-            if isinstance(node, ast.AST):
-                self.has_schedules |= _is_schedule(node)
-                yield f"({type(node).__name__}"
-                stack.append(")")
-                for name, value in reversed([*ast.iter_fields(node)]):
-                    if name in IGNORED_FIELDS:
-                        continue
-                    if isinstance(node, ast.Constant):
-                        value = _constant(value)
-                    elif isinstance(value, list):
-                        value = _significant(cast(list[object], value), node)
-                    if value not in (None, []):  # Later Pythons have fields that earlier ones lack.
-                        stack += (value, name)
-            elif isinstance(node, list):
-                parts: list[object] = ["["]
-                for imports, run in groupby(cast(list[object], node), _imports):
-                    if imports:
-                        parts += self._imported(source, run)
-                    else:
-                        parts += run
-                stack += ("]", *reversed(parts))
-            else:
-                yield str(node)
+        return words(statements, imported=partial(self._imported, source), visit=self._visit)
+
+    def _visit(self, node: ast.AST) -> None:
+        self.has_schedules |= _is_schedule(node)
 
     def _imported(self, source: Source, run: Iterator[Any]) -> Iterator[str]:
         """The names that adjacent imports bind, in alphabetical order, each with what it refers
@@ -312,33 +285,6 @@ def _statements(file: Path) -> list[ast.stmt]:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             parsed = ast.parse(source)
-            return _significant(parsed.body, parsed)
+            return significant(parsed.body, parsed)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return [ast.Expr(ast.Constant(source))]
-
-
-def _significant(parts: list[T], parent: ast.AST) -> list[T]:
-    """The parts without `pass`, docstrings and other strings that are statements; in an f-string,
-    without the empty strings that Python 3.12 adds."""
-    if isinstance(parent, ast.JoinedStr):
-        return [part for part in parts if not isinstance(part, ast.Constant) or part.value]
-    return [part for part in parts if not isinstance(part, ast.Pass) and not _is_bare_string(part)]
-
-
-def _is_bare_string(part: object) -> bool:
-    constant = part.value if isinstance(part, ast.Expr) else None
-    return isinstance(constant, ast.Constant) and isinstance(constant.value, str)
-
-
-def _imports(part: object) -> int:
-    """1 for an import, 0 for anything else; 2 for `import *`, which replaces what was imported
-    before it under the same names, and so keeps its position."""
-    if not isinstance(part, ast.Import | ast.ImportFrom):
-        return 0
-    return 2 if part.names[0].name == "*" else 1
-
-
-def _constant(value: object) -> str:
-    # Python refuses to write a number of thousands of digits in decimal, and which letters repr()
-    # prints depends on the version of Unicode.
-    return f"{type(value).__name__} {value:x}" if isinstance(value, int) else ascii(value)

@@ -109,12 +109,15 @@ class AdminRequests:
         if self.raft.role is not Role.LEADER:
             self._refuse(control, self._not_leader())
             return None
-        operation = self._body(control).get("operation")
+        request = self._body(control)
+        operation = request.get("operation")
         if operation not in ("back", "now"):
             self._refuse(control, f"{operation!r} is neither back nor now.")
             return None
         back = operation == "back"
         body = b"" if back else self.upgrades.now()
+        if request.get("drop_values") is True:
+            body = self.upgrades.dropping_values(body)
         refused = self.raft.refusal(len(body))
         reason = refused.sentence if refused else self.upgrades.refusal(back=back)
         if reason:

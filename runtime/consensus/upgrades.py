@@ -5,8 +5,8 @@ all replicas, and is recorded in the log (actors/protocol/build_record.py). Once
 the same build, the leader proposes an UPGRADE entry for it. New code therefore takes effect at the
 same entry everywhere, after the last voter has been restarted with it.
 
-The leader does not re-propose a build that an operator rolled back, or that failed to load the
-state. If the voters offer a new build when a term starts, the term's first entry names it.
+The leader does not re-propose a build that an operator rolled back or aborted, or that logic has
+refused. If the voters offer a new build when a term starts, the term's first entry names it.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,7 +14,8 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.build_record import BuildRecord, dropping_values
+from ...actors.protocol.rules import Rules
 from ...raft import Raft
 from ..protocol.build_names import Build
 from ..protocol.build_offer import BuildOffer
@@ -100,6 +101,13 @@ class Upgrades:
     def now(self) -> bytes:
         """The body of an UPGRADE entry with the offered build, which all voters offer."""
         return self.record(self._common_version() or self.offered.rules)
+
+    def dropping_values(self, body: bytes) -> bytes:
+        """The body of an UPGRADE entry, with the operator's consent to lose stored values. Under
+        older rules none is needed, and not every voter could read it."""
+        record = BuildRecord.read(body)
+        rules = Rules(self.active.rules if record is None else record.rules)
+        return dropping_values(body) if rules.values_kept else body
 
     def _common_version(self) -> int | None:
         """The newest cluster version that all voters support, if they offer the same build."""

@@ -278,6 +278,8 @@ class Logic:
         if entry.kind == EntryKind.TERM_START and self.machine.build is None:
             first = self.first_record(Build.read(body))
             body = body if first is None else memoryview(first.encode())
+        if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
+            self.machine.on_migrations = lambda names: self.report({"migrations": names})
         try:
             self.machine.apply(entry.index, entry.time_ns, entry.kind, body, outputs=self.outputs)
         except BuildUnavailable as error:
@@ -366,6 +368,7 @@ class Logic:
         """Tell consensus and the operator if an entry has activated or refused a build."""
         machine = self.machine
         build, refused = machine.build, machine.refused_build
+        self.counters.counters["build_refused"].set(self.offered.is_called(machine.refused_name))
         if build is None or (machine.state.build == before and not refused):
             return
         if machine.state.build != before:
@@ -567,7 +570,7 @@ class Logic:
         withdrawn, build = self.machine.state.withdrawn_build, self.machine.build
         if build is not None and self.offered.is_called(withdrawn):
             message = (
-                f"Build {withdrawn} of the app, with which this replica was started, was rolled back: build {build.name} "
+                f"Build {withdrawn} of the app, with which this replica was started, was rolled back or aborted: build {build.name} "
                 "stays active until `leftfold upgrade --now`."
             )
             self.report({"notice": message})

@@ -15,11 +15,13 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
         warn_of_broken_methods(old, machine.app)
         for name in machine.migrated:
             report({"notice": f"The migration {name} has run."})
+        for problem in machine.dropped_values:
+            report({"warning": f"Values were dropped, as the operator has allowed: {problem}."})
         is_rollback = bool(machine.state.withdrawn_build)
         for name in old.migrations if is_rollback else ():
             if name not in machine.app.migrations:
                 warning = (
                     f"The rollback does not undo the migration {name}. If the next build needs it "
-                    "to run again, give it a new name."
+                    "to run again, give it a new name and `again=True`."
                 )
                 report({"warning": warning})

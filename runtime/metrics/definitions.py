@@ -84,6 +84,7 @@ _SCHEMAS = {
             "snapshots",
             "quarantined",
             "broken_invariants",
+            "build_refused",
             "limits_half_used",
         ),
         histograms=("apply_ns", "fork_ns"),

@@ -51,6 +51,10 @@ class Stalls:
     observer: Callable[[str, dict[str, Any]], None]
     names: dict[str, str] = field(factory=dict[str, str], init=False)
     """The names of the active build's messages, by id."""
+    migrations: dict[str, str] = field(factory=dict[str, str], init=False)
+    """The names of the migrations that logic has begun last, by message id."""
+    migration: dict[str, Any] | None = field(default=None, init=False)
+    """The one that is running, with the wall-clock time at which it was first seen."""
     stuck: dict[str, Any] | None = field(default=None, init=False)
     """The command that keeps the replica from serving."""
     crashed_queries: deque[str] = field(
@@ -69,6 +73,7 @@ class Stalls:
         position, query = seen = running.running(), running.query_number()
         self._running_s += min(now_s - self._polled_s, STEP_S_MAX)
         self._polled_s = now_s
+        self._follow_migration(served=served)
         if seen != self._seen or position is None:
             self._seen, self._running_s, self._has_stack, self.stuck = seen, 0.0, False, None
             self._interrupted_ms = 0.0
@@ -86,7 +91,17 @@ class Stalls:
     def details(self) -> dict[str, Any]:
         """What is running, with the name of its message."""
         details = self.running.details()
+        if migration := self.migrations.get(str(details["message"])):
+            return details | {"name": migration, "is_migration": True}
         return details | {"name": self.names.get(str(details["message"]))}
+
+    def _follow_migration(self, *, served: bool) -> None:
+        details = self.details() if self.migrations and self.running.applying() else {}
+        if "is_migration" not in details:
+            self.migration = None
+        elif self.migration is None or self.migration["name"] != details["name"]:
+            remedy = self._remedy(details, served=served)
+            self.migration = details | {"started_s": time.time(), "remedy": remedy}
 
     def _warn(self, sentence: str) -> None:
         self.observer("warning", {"sentence": sentence})
@@ -102,17 +117,22 @@ class Stalls:
 
     def _stuck(self, *, served: bool) -> dict[str, Any]:
         details = self.details()
-        where = f"{details['index']}.{details['ordinal']}"
-        if served or self.config.peer_address:
-            remedy = f"`leftfold skip {where} --dir {self.config.directory}` skips it"
-        else:  # A replica without peers takes no requests before it is ready.
-            remedy = f"stop the replica, and start it with --skip {where}"
-        message = (
-            f"Stuck in the command at {where} ({message_name(details)}): no client is served until it "
-            f"ends. If it never will, {remedy}."
-        )
+        remedy = self._remedy(details, served=served)
+        what = f"Stuck in {position_name(details)}"
+        if "is_migration" in details:
+            what = f"The migration {details['name']} has run for {self._running_s:.0f} s"
+        message = f"{what}: no client is served until it ends. If it never will, {remedy}."
         self._warn(message)
         return details | {"sentence": message}
+
+    def _remedy(self, details: dict[str, Any], *, served: bool) -> str:
+        where, is_migration = f"{details['index']}.{details['ordinal']}", "is_migration" in details
+        if served or self.config.peer_address:
+            verb = "aborts" if is_migration else "skips"
+            remedy = f"`leftfold skip {where} --dir {self.config.directory}` {verb} it"
+        else:  # A replica without peers takes no requests before it is ready.
+            remedy = f"stop the replica, and start it with --skip {where}"
+        return remedy + "; the old build then serves until `leftfold upgrade --now`" * is_migration
 
     def _interrupt(self, query: int, running_ms: float, send_signal: Callable[[int], None]) -> None:
         budget_ms = self.config.query_budget_ms
@@ -159,12 +179,21 @@ class Stalls:
     def reset(self) -> None:
         """A new logic process starts."""
         self.running.clear()
-        self._seen, self.stuck = (None, 0), None
+        self._seen, self.stuck, self.migration, self.migrations = (None, 0), None, None, {}
+
+
+def position_name(details: dict[str, Any]) -> str:
+    """A running command or migration, in human-readable form."""
+    if "is_migration" in details:
+        return f"the migration {details['name']}"
+    return f"the command at {details['index']}.{details['ordinal']} ({message_name(details)})"
 
 
 def message_name(details: dict[str, Any]) -> str:
     """The message of a command or query, in human-readable form."""
     name = details.get("name")
+    if "is_migration" in details:
+        return f"the migration {name}"
     return f"{name + ', ' if name else ''}message {details['message']}"
 
 

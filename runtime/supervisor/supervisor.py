@@ -401,9 +401,9 @@ class Supervisor:
                 self.placement.poll()
                 idle_sync.poll(now)
                 watchdog.poll({name: child.process for name, child in self.children.items()})
-            stuck = self.stalls.stuck
+            before = self.stalls.stuck, self.stalls.migration
             self.stalls.poll(now, self.children[LOGIC].process.send_signal, served=self.served)
-            if self.stalls.stuck is not stuck:
+            if (self.stalls.stuck, self.stalls.migration) != before:
                 self._write_record()
 
     def _show_snapshot_progress(self) -> None:
@@ -507,6 +507,8 @@ class Supervisor:
                 self._serve()
             case {"messages": names}:
                 self.stalls.names = names
+            case {"migrations": names}:
+                self.stalls.migrations = names
             case {"ids": ids}:
                 self.ids = ids
                 self._write_record()
@@ -608,6 +610,7 @@ class Supervisor:
             "quarantined": self.quarantined,
             "ids": self.ids,
             "stuck": self.stalls.stuck,
+            "migration": self.stalls.migration,
             **self.details,
         }
         path = self.config.directory / "replica.json"

@@ -20,10 +20,11 @@ from attrs import define, field
 from cyclopts import Parameter
 from rich.console import Console
 
+from ...actors.machine.upgrade.handover import DROPS
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.web.config import DEFAULT_WEB_PORT
-from ..history.answer_difference import outputs_text
+from ..history.answer_difference import contrasted
 from ..history.log_reader import open_history
 from ..history.outputs import command_text
 from ..replicas.configured_app import default_app
@@ -121,8 +122,8 @@ def dev(
                 if changes:
                     forget_compiled(Path(path) for _, path in changes)
                     session.on_save()
-                elif session.offers_reset and _typed_line() == "reset":
-                    session.reset()
+                else:
+                    session.poll()
     return 0
 
 
@@ -181,6 +182,9 @@ class Session:
     console: Console
     offers_reset: bool = field(default=False, init=False)
     """Whether the saved code loads, but cannot read the data."""
+    offers_drop: bool = field(default=False, init=False)
+    """Whether it is refused only because it would drop stored values."""
+    _is_dropping: bool = field(default=False, init=False)
 
     def begin(self, *, fresh: bool) -> None:
         """Start the replica. The code may have changed since the last run."""
@@ -203,9 +207,31 @@ class Session:
         self.processes.stop()
         self._start()
 
+    def poll(self) -> None:
+        """Act on an answer to the last offer."""
+        answer = _typed_line() if self.offers_reset else None
+        if answer == "reset":
+            self.reset()
+        elif answer == "drop" and self.offers_drop:
+            self.drop()
+        elif self._is_dropping and self.processes.is_ready:
+            self._is_dropping = False
+            done = self._run(
+                "upgrade", "--now", "--drop-values", f"--dir={self.processes.directory}"
+            )
+            if done.returncode:
+                self._say(done.stderr.decode(errors="replace").strip().removeprefix("leftfold: "))
+
+    def drop(self) -> None:
+        """Restart with the saved code. Once it is ready, `poll` lets it drop the values."""
+        self.offers_reset = self.offers_drop = False
+        self.processes.stop()
+        self._start()
+        self._is_dropping = True
+
     def reset(self) -> None:
         """Restart with the saved code and empty data."""
-        self.offers_reset = False
+        self.offers_reset = self.offers_drop = False
         had_console = self.processes.stop_console()
         self.processes.stop()
         if aside := set_aside(self.processes.directory):
@@ -238,7 +264,8 @@ class Session:
             "upgrade", "--json", "--check", app, f"--dir={directory}", f"--last={self.last}"
         )
         result: dict[str, Any] = json_module.loads(process.stdout or b"{}")
-        self.offers_reset = bool(result.get("refused"))
+        self.offers_reset, self._is_dropping = bool(result.get("refused")), False
+        self.offers_drop = DROPS in (result.get("refused") or "")
         if not result:
             reason = process.stderr.decode(errors="replace").strip().removeprefix("leftfold: ")
             self._say(f"Not reloaded. {reason}")
@@ -246,6 +273,8 @@ class Session:
         if result["refused"]:
             how = "type `reset` and Enter" if _has_keyboard() else "run `leftfold dev --fresh`"
             self._say(f"The saved code cannot continue the log: {result['refused']}")
+            if self.offers_drop and _has_keyboard():
+                self._say("To drop these values and keep all other data, type `drop` and Enter.")
             self._say(f"Change the code and save again, or {how} to start with empty data.")
             return None
         return result
@@ -290,10 +319,11 @@ class Session:
         self.console.print(f"Of the last {compared}, the new code answers {count} differently:")
         # Not a table: one long reply would widen every row.
         for answer in result["answers"][:REPLIES_SHOWN_MAX]:
+            was, now = contrasted(answer["old"], answer["new"])
             self.console.print(
                 f"  {answer['index']}.{answer['ordinal']}  {command_text(answer['command'])}\n"
-                f"    was       {outputs_text(answer['old'])}\n"
-                f"    would be  {outputs_text(answer['new'])}"
+                f"    was       {was}\n"
+                f"    would be  {now}"
             )
         if count > REPLIES_SHOWN_MAX:
             self.console.print(f"and {count - REPLIES_SHOWN_MAX} more.")

@@ -54,6 +54,8 @@ class Processes:
     caller: str | None
     say: Callable[[str], None]
     has_fix: bool = False
+    is_ready: bool = field(default=False, init=False)
+    """Whether the replica has become ready since its last start."""
     _display: Display = field(
         default=Factory(lambda self: Display(self.directory), takes_self=True), init=False
     )
@@ -69,6 +71,7 @@ class Processes:
     def start(self) -> None:
         """Start the replica, and the servers once that is ready. If the log does not have the
         old sources, the saved code replays all of it."""
+        self.is_ready = False
         self._display.recovery_began_s = None  # The last start may have failed.
         self._display.quiet_until_s = time.monotonic() + QUIET_S
         address = ("--host", self.host, "--port", str(self.port))
@@ -108,6 +111,7 @@ class Processes:
     def _on_replica_event(self, event: str, fields: dict[str, Any]) -> None:
         if event == "ready":
             host, self.port = fields["address"]
+            self.is_ready = True
             if self.pages is not None and self._web is None:
                 self._start_web(address_text((host, self.port)), self.pages)
             if self.has_fix and self._fix is None:

@@ -12,6 +12,7 @@ is shown with both replies and both states; otherwise the final states are compa
 """
 
 import sys
+from itertools import zip_longest
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -347,8 +348,7 @@ def print_fields(console: Console, state: dict[str, Any], a: str, b: str) -> Non
             difference["actor"],
             str(difference["key"]),
             difference["field"],
-            _truncated(difference["a"]),
-            _truncated(difference["b"]),
+            *_truncated(difference["a"], difference["b"]),
         )
         table.add_row(*cells)
     console.print(table)
@@ -357,6 +357,10 @@ def print_fields(console: Console, state: dict[str, Any], a: str, b: str) -> Non
         console.print(f"and {more} more fields; --json has the first {DIFFERENCES_MAX}.")
 
 
-def _truncated(value: Any) -> str:
-    text = value if value == "absent" else repr(value)
-    return text if len(text) <= SHOWN_CHARACTERS else f"{text[:SHOWN_CHARACTERS]}…"
+def _truncated(*values: Any) -> list[str]:
+    """The values, or if they are long, the part in which they begin to differ."""
+    texts = [value if value == "absent" else repr(value) for value in values]
+    same = next((at for at, pair in enumerate(zip_longest(*texts)) if len({*pair}) > 1), 0)
+    start = 0 if same < SHOWN_CHARACTERS else same - SHOWN_CHARACTERS // 2
+    end = start + SHOWN_CHARACTERS
+    return [f"{'…' * bool(start)}{text[start:end]}{'…' * (len(text) > end)}" for text in texts]

@@ -6,7 +6,7 @@
     leftfold schema show bank:app       print the messages, the actors and their fields
 
 The file remembers the ids of removed classes, so that no other class reuses them.
-actors/schema/compatibility.py decides what a change breaks; this module has the commands and I/O.
+actors/machine/upgrade/frozen_schema.py decides what a change breaks; this module has the commands and I/O.
 """
 
 import contextlib
@@ -21,7 +21,8 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.errors import DefinitionError
-from ...actors.schema.compatibility import Incompatibility, compare, decode_schema, is_named, kept
+from ...actors.machine.upgrade.frozen_schema import applied_migrations, findings_for, to_freeze
+from ...actors.schema.compatibility import Incompatibility, decode_schema, is_named
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
@@ -61,7 +62,7 @@ def freeze(
         if not accept:
             raise
         old = None
-    findings = [] if old is None else compare(old, loaded.schema())
+    findings = [] if old is None else findings_for(old, loaded)
     breaks = any(item.breaks for item in findings)
     if breaks and not accept:
         _report(findings, json, compatible=False, frozen=False)
@@ -71,7 +72,7 @@ def freeze(
                 "affected."
             )
         return 1
-    new = kept(old, loaded.schema())
+    new = to_freeze(old, loaded)
     if new != old:
         _write(file, new)
     _report(findings, json, compatible=not breaks, frozen=True)
@@ -85,7 +86,7 @@ def freeze(
 
 
 def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
-    """Compare the app with the frozen schema; exit code 1 if the app could not read what is stored.
+    """Compare the app with the frozen schema; exit code 1 if the app would misread or drop stored data.
 
     Parameters
     ----------
@@ -104,9 +105,9 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
         )
     old = _read(file)
     loaded = _numbered(loaded, old, file)
-    findings = compare(old, loaded.schema())
+    findings = findings_for(old, loaded)
     breaks = any(finding.breaks for finding in findings)
-    is_frozen = kept(old, loaded.schema()) == old
+    is_frozen = to_freeze(old, loaded) == old
     _report(findings, json, compatible=not breaks, frozen=is_frozen)
     if not json and not breaks:
         rest = "" if is_frozen else f"; {file} is out of date: `leftfold schema freeze {app}`"
@@ -125,7 +126,10 @@ def show(app: str, /, *, json: bool = False) -> None:
         Print the schema as JSON, as `freeze` writes it.
     """
     loaded = load_app(app)
-    print(_text(loaded.schema()) if json else "\n".join(_lines(loaded)), end="" if json else "\n")
+    print(
+        _text(to_freeze(None, loaded)) if json else "\n".join(_lines(loaded)),
+        end="" if json else "\n",
+    )
 
 
 def _numbered(app: App, frozen: Schema, file: Path) -> App:
@@ -161,7 +165,9 @@ def _read(file: Path) -> Schema:
     try:
         if file.stat().st_size > SCHEMA_BYTES_MAX:
             raise ValueError(f"it has more than {SCHEMA_BYTES_MAX} bytes")
-        return decode_schema(file.read_bytes())
+        schema = decode_schema(file.read_bytes())
+        applied_migrations(schema)
+        return schema
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise OperatorError(

@@ -14,6 +14,7 @@ from typing import Annotated, Any
 
 from cyclopts import Parameter
 
+from ...actors.machine.upgrade.handover import ABORTED
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_SKIP, CONTROL_STATUS
 from ..history.log_position import parse_command
@@ -34,7 +35,8 @@ def skip(
 ) -> int:
     """Skip the command that a running cluster is stuck on. This cannot be undone.
 
-    Its client gets `Skipped`. A command that may have been answered is never skipped.
+    Its client gets `Skipped`. A command that may have been answered is never skipped. Skipping a
+    migration aborts its upgrade, and the old build serves until `leftfold upgrade --now`.
 
     Parameters
     ----------
@@ -59,10 +61,17 @@ def skip(
     entry: int = ask(leader, CONTROL_SKIP, operation="skip", **request)["index"]
     if not json:
         print(f"Entry {entry} skips command {index}.{ordinal}; replaying.", file=sys.stderr)
-    is_serving = _wait([replica for replica, _ in reached.values()], entry, wait_s)
+    status = _wait([replica for replica, _ in reached.values()], entry, wait_s)
+    is_serving = status is not None
+    was_aborted = any(before.get("build_refusal") == ABORTED for _, before in reached.values())
     if json:
         print(
             json_module.dumps({"skipped": [index, ordinal], "entry": entry, "serves": is_serving})
+        )
+    elif status and status.get("build_refusal") == ABORTED and not was_aborted:
+        print(
+            f"The upgrade is aborted, and clients are served again, by build {status['build']}. "
+            "`leftfold upgrade --now` tries it again."
         )
     elif is_serving:
         print(f"Command {index}.{ordinal} is skipped, and clients are served again.")
@@ -74,14 +83,14 @@ def skip(
     return 0 if is_serving else 1
 
 
-def _wait(replicas: list[Address], entry: int, wait_s: float) -> bool:
-    """Whether a leader applies the SKIP entry in time."""
+def _wait(replicas: list[Address], entry: int, wait_s: float) -> dict[str, Any] | None:
+    """The status of a leader that applies the SKIP entry in time."""
     deadline = time.monotonic() + wait_s
     while time.monotonic() < deadline:
         for replica in replicas:
             with suppress(OperatorError):  # It is restarting.
                 status = ask(replica, CONTROL_STATUS)
                 if status["role"] == "leader" and status["applied"] >= entry:
-                    return True
+                    return status
         time.sleep(POLL_S)
-    return False
+    return None

@@ -145,6 +145,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "failures": record.get("failures"),
         "quarantined": record.get("quarantined"),
         "stuck": record.get("stuck") if alive.get("supervisor") else None,
+        "migration": _migration(record) if alive.get("supervisor") else None,
         **ask_replica(directory),
         **_ask_cluster(directory),
         "backup": backup_status(directory, time.time()),
@@ -266,6 +267,13 @@ def show(report: dict[str, Any], *, verbose: bool = False) -> Group:
     return Group(_headline(report), *tables)
 
 
+def _migration(record: dict[str, Any]) -> dict[str, Any] | None:
+    if not (running := record.get("migration")):
+        return None
+    elapsed_s = round(max(0.0, time.time() - running["started_s"]), 1)
+    return {name: running[name] for name in ("name", "index", "remedy")} | {"elapsed_s": elapsed_s}
+
+
 def _headline(report: dict[str, Any]) -> Text:
     state = report["state"]
     if not report["alive"] and state not in FINAL_STATES:
@@ -275,7 +283,12 @@ def _headline(report: dict[str, Any]) -> Text:
     ]
     if report["error"]:
         lines.append(report["error"])
-    if report.get("stuck"):
+    if migration := report.get("migration"):
+        lines.append(
+            f"The migration {migration['name']} has run for {migration['elapsed_s']:.0f} s, and "
+            f"clients wait for it. To give up, {migration['remedy']}."
+        )
+    elif report.get("stuck"):
         lines.append(report["stuck"]["sentence"])
     lines.extend(failure_lines(report["failures"]))
     lines.extend(quarantine_lines(report["quarantined"]))

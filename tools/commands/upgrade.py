@@ -17,6 +17,7 @@ import msgspec
 from cyclopts import Parameter
 from rich.console import Console
 
+from ...actors.machine.upgrade.handover import DROPS
 from ...actors.protocol.rules import NEWEST
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
@@ -46,6 +47,7 @@ def upgrade(
     address: Connect = None,
     back: bool = False,
     now: bool = False,
+    drop_values: bool = False,
     check: str | None = None,
     last: Annotated[int, between(1, 1_000_000_000)] = 100_000,
     json: bool = False,
@@ -65,7 +67,11 @@ def upgrade(
         Roll back to the previous build. It stays active until another build is rolled out, or until
         --now.
     now
-        Undo --back: activate the build that all voters were started with.
+        Activate the build that all voters were started with, after it was rolled back, aborted or
+        refused.
+    drop_values
+        With --back or --now: go ahead although that build lacks fields or timer methods that are in
+        use. Their values and timers are lost.
     check
         Replay the last commands of the log with this app, as module:attribute in the current
         directory, and show which replies, events, effects, timers and states would differ. Run it
@@ -78,6 +84,8 @@ def upgrade(
     """
     if back + now + (check is not None) > 1:
         raise OperatorError("Give one of --back, --now and --check.")
+    if drop_values and not (back or now):
+        raise OperatorError("--drop-values is an option of --back and --now.")
     path = directory or default_directory()
     if check is not None:
         replica = replica_in(path)
@@ -95,8 +103,9 @@ def upgrade(
     leader, members = find_leader(addresses)
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
-        members = _switch(addresses, leader, members, "back" if back else "now")
+        members = _switch(addresses, leader, members, "back" if back else "now", drop_values)
     report = _report(members) | {"need_earlier_build": _need_earlier_build(leader, members)}
+    report["refusal"] = ask(leader, CONTROL_STATUS).get("build_refusal") or None
     if json:
         print(json_module.dumps(report))
     else:
@@ -108,10 +117,14 @@ def upgrade(
 
 
 def _switch(
-    addresses: list[Address], leader: Address, before: dict[str, Any], operation: str
+    addresses: list[Address],
+    leader: Address,
+    before: dict[str, Any],
+    operation: str,
+    drop_values: bool,
 ) -> dict[str, Any]:
     """Activate another build, and return the leader's member list afterwards."""
-    index = ask(leader, CONTROL_UPGRADE, operation=operation)["index"]
+    index = ask(leader, CONTROL_UPGRADE, operation=operation, drop_values=drop_values)["index"]
     deadline = time.monotonic() + APPLY_TIMEOUT_S
     while ask(leader, CONTROL_STATUS)["applied"] < index:
         if time.monotonic() > deadline:
@@ -124,6 +137,12 @@ def _switch(
     if members["build"] == before["build"]:
         # A leader of an earlier release does not send the reason.
         reason = ask(leader, CONTROL_STATUS).get("build_refusal") or "the replicas' output says why"
+        if reason.startswith(DROPS):
+            raise OperatorError(
+                f"Build {before['build']} stays active, since the other one would lose data: "
+                f"{reason.removeprefix(f'{DROPS}: ').partition('. ')[0]}. To lose it, run "
+                f"`leftfold upgrade --{operation} --drop-values`; `leftfold backup` saves it first."
+            )
         raise OperatorError(
             f"Build {before['build']} stays active, since the other one cannot load the state: "
             f"{reason.removesuffix('.')}. `leftfold upgrade --check` with its code shows more."
@@ -199,6 +218,8 @@ def _print(report: dict[str, Any]) -> None:
         )
     else:
         print("No replica needs an earlier build or its libraries to start.")
+    if report["refusal"]:
+        print(f"The last build that was tried is not used: {report['refusal'].removesuffix('.')}.")
     print(report["next"])
 
 
@@ -242,7 +263,7 @@ def _print_check(result: UpgradeCheck) -> None:
     for difference in result.shown[:SHOWN_MAX]:
         console.print(difference.summary())
     if result.answers > SHOWN_MAX:
-        console.print(f"  and {result.answers - SHOWN_MAX} more.")
+        console.print(f"  and {result.answers - SHOWN_MAX} more, which --json lists too.")
     if result.state.actors:
         print_different_actors(console, report)
     elif result.upcast.actors:

@@ -35,9 +35,21 @@ class Difference:
 
     def summary(self) -> str:
         """A human-readable line."""
-        was = "" if self.old is None else f"was {outputs_text(self.old)}, "
-        command = command_text(self.command)
-        return f"  {self.index}.{self.ordinal}  {command}: {was}would be {outputs_text(self.new)}"
+        old, new = contrasted(self.old or [], self.new)
+        was = "" if self.old is None else f"was {old}, "
+        return f"  {self.index}.{self.ordinal}  {command_text(self.command)}: {was}would be {new}"
+
+
+def contrasted(old: list[Line], new: list[Line]) -> tuple[str, str]:
+    """Summaries of two commands' outputs. What differs is added where they would leave it out, such
+    as the actor or the audience of an event."""
+    was, now = outputs_text(old), outputs_text(new)
+    for a, b in zip(old, new, strict=False):
+        if output_text(a) == output_text(b):
+            names = [name for name in a | b if repr(a.get(name)) != repr(b.get(name))]
+            for name in (name for name in names if name != "number" or was == now):
+                was, now = f"{was} [{name}={a.get(name)!r}]", f"{now} [{name}={b.get(name)!r}]"
+    return was, now
 
 
 def outputs_text(outputs: list[Line]) -> str:

@@ -286,12 +286,15 @@ def named_builds(
     state = empty(Limits())
     _, (state.build, state.previous_build, state.withdrawn_build) = _before(history)
     machine = Machine(app, state=state)
-    for position in (*history.skips, *((index, 0) for index in ignored)):
+    unchanged = set(ignored)
+    for position in history.skips:
         machine.skip(*position)
     activations: list[tuple[int, BuildRecord]] = []
     if machine.build is not None:
         activations.append((history.first, machine.build))
     for entry, body in history.build_entries():
+        if entry.index in unchanged:
+            continue
         state.index = entry.index - 1
         machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
         if machine.build is not None and (not activations or activations[-1][1] != machine.build):

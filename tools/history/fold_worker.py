@@ -47,7 +47,8 @@ import msgspec
 from ...actors import ActorsError, App
 from ...actors.machine.adoption import adopt_all
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.machine.upgrade.build_change import convert
+from ...actors.machine.upgrade.build_change import convert, ids_with
+from ...actors.machine.upgrade.handover import Handover
 from ...actors.machine.upgrade.upgrade_checks import check_upcasters
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST, Rules
@@ -260,9 +261,21 @@ def baseline(history: History, builds: Builds, first: int, last: int) -> Iterato
         check_upcasters(machine.app, local or machine.app, may_refuse=True)
     except ActorsError as refused:
         raise OperatorError(f"{refused}.") from None
-    pending = builds.local_app.migrations_after(machine.state.ids)
-    machine = _take_over(machine, history, builds.local_app)
-    yield from actors_of(_migrate(machine, history, pending)[0])
+    machine, handover = _hand_over(machine, history, builds.local_app)
+    _check_activation(history, builds, last)
+    yield from actors_of(_migrate(machine, history, handover)[0])
+
+
+def _check_activation(history: History, builds: Builds, index: int) -> None:
+    """Activate the app in `sources` after this entry, exactly as a replica would. Raises
+    OperatorError if it is refused."""
+    if builds.load is None:
+        return
+    machine = _before(history, builds, index + 1)
+    machine.refused_build, body = "", builds.local_record.encode()
+    machine.apply_entry(index + 1, machine.state.time_ns, EntryKind.UPGRADE, body)
+    if machine.refused_build:
+        raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
 
 
 def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
@@ -294,14 +307,13 @@ def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterato
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`."""
     before = _with_all_ids(history, builds, first)
-    pending = builds.local_app.migrations_after(before.state.ids)
-    machine = _take_over(before, history, builds.local_app)
+    machine, handover = _hand_over(before, history, builds.local_app)
     active = builds.record_at(history.last)
     if active.sources and active.rules < NEWEST:
         machine = _under_newest_rules(machine, active, history, first, last)
     if not builds.local_record.is_called(active.name):
         machine.check_calls(True)  # As they will be for a new build.
-    machine, _ = _migrate(machine, history, pending)  # Only the current state has to suit them.
+    machine, _ = _migrate(machine, history, handover)  # Only the current state has to suit them.
     yield from _continue(machine, builds.local_record, history, first, last)
     yield from actors_of(machine)
 
@@ -324,22 +336,23 @@ def migrated(history: History, builds: Builds, index: int) -> Iterator[bytes]:
     yield _line({"migrations": pending})
     if not pending:
         return
-    machine = _take_over(old, history, builds.local_app)
+    machine, handover = _hand_over(old, history, builds.local_app)
     yield from actors_of(machine)
     yield b"\n"
-    machine, failure = _migrate(machine, history, pending)
+    machine, failure = _migrate(machine, history, handover)
     if failure:
         raise OperatorError(f"{failure}.")
     yield from actors_of(machine)
 
 
-def _migrate(machine: Machine, history: History, names: list[str]) -> tuple[Machine, str]:
-    """The machine after these migrations, and why they failed, if they did."""
+def _migrate(machine: Machine, history: History, handover: Handover) -> tuple[Machine, str]:
+    """The machine after the pending migrations, and why they failed, if they did."""
+    names = handover.pending
     if names and machine.build is not None and not machine.active_rules.transactions:
         machine = _under_newest_rules(
             machine, machine.build, history, history.last + 1, history.last
         )
-    return machine, machine.migrate(names) if names else ""
+    return machine, machine.migrate(names, handover) if names else ""
 
 
 def _under_newest_rules(
@@ -376,9 +389,17 @@ def _continue(
 def _take_over(machine: Machine, history: History, app: App) -> Machine:
     """A machine of this app that continues from another one's state, whichever build the log
     names."""
+    return _hand_over(machine, history, app)[0]
+
+
+def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Handover]:
+    """The same, and what its migrations need. It drops whatever the app has no place for."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     try:
+        numbered = app.numbered(ids_with(app, machine.app, state))
+        handover = Handover(machine.app, numbered, state, may_drop=True)
         if app.written is not machine.app.written:
+            handover.set_timers_aside()
             state = convert(machine.app, app, state, limits, seed)
         successor = Machine(app, limits, seed, state=state)
     except ActorsError as refused:
@@ -386,7 +407,7 @@ def _take_over(machine: Machine, history: History, app: App) -> Machine:
         raise OperatorError(f"it cannot load the state of entry {state.index}: {reason}.") from None
     for position in history.skips:
         successor.skip(*position)
-    return successor
+    return successor, handover
 
 
 def _keys(machine: Machine, by_id: bool) -> Iterator[tuple[str, bytes, int]]:

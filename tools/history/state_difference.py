@@ -1,7 +1,7 @@
 """How two states of an actor differ: the paths of the fields, and their values on both sides."""
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import Any
 
 from attrs import define, field, frozen
@@ -52,6 +52,11 @@ class StateDifferences:
             if encode(a | {"actor": b["actor"]}) == encode(b):  # `==` would ignore order and types.
                 return
         of_actor = actor_differences(a, b)
+        first = next(of_actor, None)
+        if first is None:
+            assert a and b  # Whatever is counted is shown, if need be as a whole.
+            first = Difference(b["actor"], b["key"], "", a, b)
+        of_actor = chain([first], of_actor)
         room = DIFFERENCES_MAX - len(self.differences)
         self.differences += islice(of_actor, room)
         self.left_out += sum(1 for _ in of_actor)

@@ -19,9 +19,12 @@ from tempfile import TemporaryFile
 import attrs
 from attrs import define, field
 
+from ...actors.message import message_version
 from ...actors.protocol.rules import NEWEST
-from ...actors.protocol.slot_layout import EntryKind, SlotType
+from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...actors.schema.compatibility import Incompatibility, compare
+from ...actors.system_messages import system_requests as requests
+from ...actors.system_messages import web_requests
 from ...runtime.builds.app_build import build_of
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
@@ -35,6 +38,16 @@ from .replay_check import ReplayCheck, check_replay
 from .state_difference import StateDifferences, actor_differences
 
 SHOWN_MAX = 1_000
+ROUTINE = frozenset(
+    message_version(request)
+    for request in (
+        *(web_requests.KeepPresent, web_requests.SetWill, requests.Denied, requests.Fence),
+        *(requests.LeaseEffect, requests.FailEffect, requests.KeepHold, requests.ReleaseHold),
+        *(requests.NameCluster, requests.StoredDeadLetters),
+    )
+)
+"""The numbers of leftfold's own requests that run none of the app's commands. They are replayed, but
+do not count, or a few idle minutes would leave nothing else to compare."""
 
 
 @define
@@ -127,12 +140,21 @@ def last_commands(history: History, count: int) -> tuple[int, int]:
     total = 0
     for entry, body in history.entries((history.earliest or 0) + 1, history.last):
         if entry.kind == EntryKind.COMMANDS:
-            commands = sum(kind == SlotType.COMMAND for kind, _, _ in slots_of(body))
+            commands = sum(_is_compared(*slot) for slot in slots_of(body))
+            if counts and not commands:
+                continue
             counts.append((entry.index, commands))
             total += commands
             while total - counts[0][1] >= count:
                 total -= counts.popleft()[1]
     return (counts[0][0], total) if total else (history.last + 1, 0)
+
+
+def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
+    is_command = kind == SlotType.COMMAND
+    return is_command and not (
+        message_id == requests.SYSTEM and COMMAND.unpack_from(slot)[7] in ROUTINE
+    )
 
 
 def _compare(side: Side, result: UpgradeCheck) -> None:
@@ -160,6 +182,12 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
         _compare_upcast(side, result)
     if any("migration" in message for message in schema["schema"]["messages"].values()):
         _try_migrations(side, result)
+    if result.migrations:  # The build was not refused, so they have seen to all pending timers.
+        messages = active["schema"]["messages"].items()
+        timers = {int(id) for id, was in messages if was.get("taken", {}).get("kind") == "on_timer"}
+        result.findings = [
+            each for each in result.findings if each.kind != "message" or each.id not in timers
+        ]
 
 
 def _raises_a_version(old: Line, new: Line) -> bool:

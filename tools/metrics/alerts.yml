@@ -61,6 +61,12 @@ groups:
         annotations:
           summary: "The app of {{ $labels.job }} has used more than half of a limit."
           runbook: docs/operations/monitoring.md#leftfoldlimithalfused
+      - alert: LeftfoldBuildRefused
+        expr: max by (job) (leftfold_logic_build_refused) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster {{ $labels.job }} still runs its old code, because the new build was refused or aborted."
+          runbook: docs/operations/monitoring.md#leftfoldbuildrefused
       - alert: LeftfoldBackupFailing
         expr: leftfold_backup_failures > 0
         for: 10m

@@ -112,6 +112,7 @@ HELP = {
         "quarantined": "Actors that refuse commands because the replicas disagreed about them.",
         "broken_invariants": "Invariants of the app that did not hold in the last snapshot.",
         "limits_half_used": "Warnings since the start that the app has used over half of a limit.",
+        "build_refused": "1 if the build that this replica was started with was refused or aborted.",
         "apply_ns": "How long the handlers took to apply an entry.",
         "fork_ns": "How long the handlers were paused for a snapshot.",
     },
@@ -139,6 +140,7 @@ DOORBELL_HELP = {
     "spun": "Waits that found work while spinning, without blocking.",
 }
 GAUGES = {
+    "build_refused",
     *("connections", "sessions", "subscriptions", "output_bytes", "peers_linked"),
     *("commit_index", "applied_index", "durable_index", "snapshot_index", "log_first_index"),
     "broken_invariants",

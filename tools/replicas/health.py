@@ -27,7 +27,7 @@ from ...raft import Role
 from ...runtime.errors import OperatorError
 from ...runtime.replica.memory_use import usage_text
 from ...runtime.replica.topology import CONSENSUS
-from ...runtime.supervisor.stalls import message_name
+from ...runtime.supervisor.stalls import position_name
 from ...runtime.supervisor.supervisor import read_status
 from ..terminal.plurals import counted
 from .status_file import FINAL_STATES, is_leftfold, take_sample
@@ -61,8 +61,7 @@ def health_of(directory: Path) -> Health:
         )
     if record.get("stuck") and state not in FINAL_STATES:
         stuck = record["stuck"]  # Omit its message: it has a path, and anyone may ask.
-        position = f"{stuck['index']}.{stuck['ordinal']} ({message_name(stuck)})"
-        return Health(True, False, False, f"stuck in the command at {position}")
+        return Health(True, False, False, f"stuck in {position_name(stuck)}")
     if state != "ready":
         return Health(state not in FINAL_STATES, False, False, state)
     consensus = take_sample(directory).roles.get(CONSENSUS)

@@ -1,5 +1,10 @@
 """Hands the state to another build of the App.
 
 build_change.py    converts the state; build_change.c has the common case
+dropped_values.py  which fields a class loses, and who holds a value in them
+former_state.py    what a migration sees of the previous build
+frozen_schema.py   the verdicts of handover.py for `leftfold schema`, which has no state
+handover.py        refuses a build that would lose data without consent
+migration_code.py  recognizes a migration by its code, and finds the fields that it reads
 upgrade_checks.py  what another build would break although it can read the state
 """

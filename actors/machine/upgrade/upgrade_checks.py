@@ -1,13 +1,15 @@
 """What an upgrade would break although the new build can read the state: methods that clients can no
-longer call, and upcasters that compute with or compare the text of a Decimal.
+longer call, upcasters that compute with or compare the text of a Decimal, and those that write a field
+which their class lacks.
 
 The results depend on the code of the two builds alone, so all replicas agree on them.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
+from types import CodeType
 from typing import Any, NoReturn, cast
 
 from ...app import App
@@ -16,8 +18,8 @@ from ...codec.records import field_names, is_record
 from ...codec.unions import TAG
 from ...errors import UpcastFailed
 from ...message import message_versions
-from ...schema.compatibility import compare
-from ...schema.field_compatibility import Schema
+from ...schema.compatibility import Incompatibility, compare
+from ...schema.field_compatibility import Schema, alternatives
 from ...schema.schema import split_type
 from ...versions import Versions
 
@@ -58,7 +60,7 @@ def check_upcasters(old: App, new: App, *, may_refuse: bool) -> None:
     """Warn of an upcaster that would corrupt its data, or with `may_refuse` raise UpcastFailed."""
     schema = old.schema()
     remedy = 'Name the type of that field, as in @upcast(..., types={"euros": Decimal})'
-    for was, now in _versioned(schema, new):
+    for _, _, was, now in _versioned(schema, new):
         if step := _repeating_step(schema, was, now):
             problem = (
                 f"{step[0]} multiplies or adds the text of a Decimal, so 2 * 10 would become 1010"
@@ -69,6 +71,79 @@ def check_upcasters(old: App, new: App, *, may_refuse: bool) -> None:
         elif step := _comparing_step(schema, was, now):
             problem = f"{step[0]} compares the text of a Decimal, so 9 would be greater than 10"
             warn("W205", problem, remedy, at=step[1])
+
+
+def invented_fields(old: Schema, new: App) -> Iterator[Incompatibility]:
+    """The upcasters that add a field, at any depth, which the new class lacks.
+
+    A sample's made-up keys may end up as fields, so only names that the upcasters spell out count.
+    The conversion checks the actors' own fields again, on the real data (versions.py).
+    """
+    schema: Schema = {}
+    for table, id, was, now in _versioned(old, new):
+        schema = schema or new.schema()
+        if problem := _invention(old, was, schema, schema[table][id], now):
+            yield Incompatibility(table.removesuffix("s"), int(id), True, problem)
+
+
+def _invention(old: Schema, was: Schema, new: Schema, record: Schema, now: Versions) -> str:
+    steps = range(was["version"], now.current)
+    written = {text for step in steps for text in _strings(cast(Any, now.steps[step][1]).__code__)}
+    for variant in range(VARIANTS):
+        fields = _record(old, was, variant, 0)
+        stored, nested = (
+            {*fields},
+            {f["name"] for c in old["classes"].values() for f in c["fields"]},
+        )
+        with suppress(UpcastFailed):  # It need not cope with a sample.
+            for step in steps:
+                fields = now.lift_once(step, fields)
+            for owner, names, name in _unknown_keys(new, record, record["name"], fields, 0):
+                if name in written and name not in (stored if owner == record["name"] else nested):
+                    return now.invention(was["version"], name, owner, names)
+    return ""
+
+
+def _strings(constant: object) -> Iterator[str]:
+    if isinstance(constant, str):
+        yield constant
+    elif isinstance(constant, CodeType | tuple | frozenset):
+        for part in getattr(cast(Any, constant), "co_consts", cast(Any, constant)):
+            yield from _strings(part)
+
+
+def _unknown_keys(
+    schema: Schema, record: Schema, owner: str, fields: dict[Any, Any], depth: int
+) -> Iterator[tuple[str, list[str], Any]]:
+    """Each key of an upcaster's result that is not a field, after its class and that one's fields."""
+    types = {field["name"]: field["type"] for field in record["fields"]}
+    for name, value in fields.items():
+        if name in types:
+            for inner, found in _objects(schema, types[name], value) if depth < DEPTH_MAX else ():
+                shown = inner.partition("~")[0]
+                yield from _unknown_keys(schema, schema["classes"][inner], shown, found, depth + 1)
+        elif name != TAG:
+            yield owner, [*types], name
+
+
+def _objects(schema: Schema, type_: Any, value: Any) -> Iterator[tuple[str, dict[Any, Any]]]:
+    """The dicts in a plain value of this type that stand for objects, with their classes."""
+    options = [split_type(option)[:2] for option in alternatives(schema, type_)]
+    is_tagged = sum(kind == "class" for kind, _ in options) > 1
+    is_map, is_array = value.__class__ is dict, value.__class__ in (list, tuple)
+    for kind, inner in options:
+        parts: Iterable[tuple[Any, Any]] = ()
+        if kind == "class" and is_map:
+            if not is_tagged or value.get(TAG) == inner.partition("~")[0]:
+                yield inner, value
+        elif kind == "dict" and is_map:
+            parts = ((inner[1], item) for item in value.values())
+        elif kind == "tuple" and is_array:
+            parts = zip(inner, value, strict=False)
+        elif kind in ("list", "sequence", "set", "frozenset") and is_array:
+            parts = ((inner, item) for item in value)
+        for part in parts:
+            yield from _objects(schema, *part)
 
 
 def warn_of_broken_methods(old: App, new: App) -> None:
@@ -86,8 +161,8 @@ def warn_of_broken_methods(old: App, new: App) -> None:
             )
 
 
-def _versioned(old: Schema, new: App) -> Iterator[tuple[Schema, Versions]]:
-    """The classes that the new build upcasts, each with its old description."""
+def _versioned(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:
+    """The classes that the new build upcasts: each one's table, id, old description and upcasters."""
     versions = {
         "actors": {id: actor.versions for id, actor in new.actor_types.items()},
         "messages": {id: message_versions(cls) for id, cls in new.messages.items()},
@@ -95,7 +170,7 @@ def _versioned(old: Schema, new: App) -> Iterator[tuple[Schema, Versions]]:
     for table, by_id in versions.items():
         for id, was in old[table].items():
             if (now := by_id.get(int(id))) and now.oldest <= was["version"] < now.current:
-                yield was, now
+                yield table, id, was, now
 
 
 def _repeating_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, object] | None:

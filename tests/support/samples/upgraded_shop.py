@@ -12,7 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.build_record import DROPPING_ROLLBACK, BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
 from samples.written_log import WrittenLog
@@ -85,7 +85,7 @@ def write_log(directory: Path, first: Path, second: Path) -> tuple[WrittenLog, l
     log.commands(log.command("a", sell(100)))
     log.append(EntryKind.UPGRADE, [records[1]])
     log.commands(log.command("a", sell(100)), log.command("a", refund(30)))
-    log.append(EntryKind.UPGRADE)
+    log.append(EntryKind.UPGRADE, [DROPPING_ROLLBACK])
     log.commands(log.command("a", sell(100)))
     names = [record.name for body in records if (record := BuildRecord.read(body)) is not None]
     return log, names

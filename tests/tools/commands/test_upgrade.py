@@ -230,7 +230,10 @@ def test_an_operator_rolls_a_build_back_and_forward(
             second,
             [{"id": 1, "offers": second}],
         )
-        back = report_of("--back")
+        refused = upgrade(tmp_path, "--dir", directory, "--back", code=1)
+        assert "Till.sales is gone, and 1 Till actor holds a value in it" in refused.stderr
+        assert "Till.sales is gone" in report_of()["refusal"]
+        back = report_of("--back", "--drop-values")
         assert back["build"] == first
         assert "`leftfold upgrade --now` activates it" in back["next"]
         assert sold(running.port) == 40

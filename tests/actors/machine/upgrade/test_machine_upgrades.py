@@ -20,7 +20,7 @@ from sample_bank import control_slot
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.build_record import DROPPING_ROLLBACK, BuildRecord
 from leftfold.actors.protocol.rules import FIRST, NEWEST, UNKNOWN_FIELDS_REFUSED
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status, padded
 from leftfold.actors.schema.routes import encode_body
@@ -210,6 +210,8 @@ def test_restarts_after_a_rollback_do_not_reactivate_the_withdrawn_build() -> No
     apply(machine, record("third"), EntryKind.UPGRADE)
     apply(machine, command(1, 1, {"n": 1}))
     apply(machine, b"", EntryKind.UPGRADE)
+    assert "Counter.note is gone" in machine.refused_build
+    apply(machine, DROPPING_ROLLBACK, EntryKind.UPGRADE)
 
     assert machine.app is counters.first and machine.state.withdrawn_build == "third"
     assert answer(apply(machine, command(2, 1, {"n": 1}))) == {"n": 11}
@@ -477,7 +479,7 @@ def test_an_operator_can_skip_an_upgrade_that_crashed_the_process() -> None:
     machine.skip(4, 0)
     apply(machine, record("second"), EntryKind.UPGRADE)
 
-    assert machine.app is counters.first and not machine.refused_build
+    assert machine.app is counters.first and machine.state.withdrawn_build == "second"
     assert list(position) == [4, 0, 0], "no command is blamed"
     apply(machine, record("second"), EntryKind.UPGRADE)
     assert machine.app is counters.second

@@ -1,0 +1,183 @@
+"""What a migration sees of the previous build: the fields and the timers that its own build removes.
+
+The state of the previous build is only read, and each value is copied. A field that the upgrade does
+not convert may be shared by both states, so it is read from the new one: what a migration sees never
+depends on how a replica has converted its state.
+"""
+
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from enum import Enum
+from functools import cached_property
+from types import SimpleNamespace
+from typing import Any, cast
+
+import msgspec.inspect
+from attrs import Factory, define, evolve
+
+from ... import _native
+from ...clock.instants import datetime_of
+from ...codec.records import field_names, is_record
+from ...errors import ContextMisuse
+from ...fields.hooks import state_decoder
+from ...machine_state.timers import Timer
+from ...migration import FormerTimer, Migrating
+from ...schema.field_compatibility import FieldComparison, Schema
+from ...schema.routes import ActorType, encode_body
+from ...schema.schema import Description
+from ...snapshot.writer import named
+from ...table import Table
+from .dropped_values import Losses
+from .handover import Handover
+
+
+@contextmanager
+def serving_former_state(handover: Handover | None) -> Generator[None]:
+    """Migrations run in this block. Under older rules there is no handover."""
+    Migrating.previous = handover and FormerState(handover)
+    try:
+        yield
+    finally:
+        Migrating.previous = None
+
+
+class FormerFields:
+    """The result of `former`."""
+
+    def __init__(self, read: Callable[[str], object]) -> None:
+        self.__read = read
+
+    def __getattr__(self, name: str) -> object:
+        return self.__read(name)
+
+
+@define(eq=False, slots=False)
+class FormerState:
+    """Serves `former` and `take_timers` (migration.py) during one upgrade."""
+
+    _handover: Handover
+    _timers: dict[int, dict[bytes, list[Timer]]] = Factory(dict[int, dict[bytes, list[Timer]]])
+    """By message id and key, for the methods that were asked for."""
+    _copiers: dict[type, Callable[[Any], object]] = Factory(dict[type, Callable[[Any], object]])
+
+    def fields_of(self, actor: Any) -> FormerFields:
+        """See `former`."""
+        handover, (new, key) = self._handover, self._identify(actor)
+        stored = handover.state.actors.get(new.id, {}).get(key)
+        if stored is None:
+            raise ContextMisuse(f"{named(new, key)} did not exist in the previous build")
+        old, losses = handover.old.actor_types[new.id], handover.losses.get(new.id)
+
+        def read(name: str) -> object:
+            if name not in old.versions.fields:
+                raise AttributeError(f"{old.name} had no field {name!r} in the previous build")
+            is_converted = old.version != new.version or (losses and losses.affects(name))
+            return self._copy(getattr(stored if is_converted else actor, name))
+
+        return FormerFields(read)
+
+    def take_timers(self, actor: Any, method: str) -> list[FormerTimer]:
+        """See `take_timers`."""
+        new, key = self._identify(actor)
+        id = self._timer_ids.get((new.id, method))
+        if id is None:
+            return []  # A cluster that has skipped releases may never have had the method.
+        if id not in self._timers:
+            by_key = self._timers[id] = {}
+            for timer in self._handover.timers_with({id}):
+                by_key.setdefault(timer.key, []).append(timer)
+        taken = [self._describe(timer) for timer in self._timers[id].pop(key, ())]
+        for each in taken:
+            actor.context.cancel_timer(each.id)
+        return sorted(taken, key=lambda each: (each.due, each.id))
+
+    def _identify(self, actor: Any) -> tuple[ActorType, bytes]:
+        if not isinstance(actor, _native.ActorBase):
+            raise ContextMisuse(f"give an actor, as in Account.at(key), not {type(actor).__name__}")
+        new = self._handover.new.actor_type(type(actor))
+        return new, new.encode_key(cast(Any, actor).key)
+
+    @cached_property
+    def _timer_ids(self) -> dict[tuple[int, str], int]:
+        routes = self._handover.old.timers.items()
+        return {(route.actor.id, route.method.name.rpartition(".")[2]): id for id, route in routes}
+
+    def _describe(self, timer: Timer) -> FormerTimer:
+        pending = self._handover.with_details(timer)
+        message = self._handover.old.timers[timer.message_id].decode(timer.body)
+        due = datetime_of((pending.parked or timer).deadline_ns)
+        described = FormerTimer(timer.id, due, self._fields(message))
+        if (schedule := pending.schedule) is None:
+            return described
+        if schedule.cron:
+            described = evolve(described, cron=schedule.cron, zone=schedule.zone or None)
+        else:
+            described = evolve(described, every=timedelta(microseconds=schedule.every_ns // 1000))
+        return evolve(described, catch_up=schedule.catch_up)
+
+    # Values
+
+    def _copy(self, value: object) -> Any:
+        cls = type(value)
+        if cls not in self._copiers:
+            self._copiers[cls] = self._copier(cls)
+        return self._copiers[cls](value)
+
+    def _fields(self, record: object) -> dict[str, Any]:
+        return {name: self._copy(getattr(record, name)) for name in field_names(type(record))}
+
+    def _copier(self, cls: type) -> Callable[[Any], object]:
+        copy, heir = self._copy, self._classes.get(cls.__name__)
+        if issubclass(cls, Enum):
+            members = cast(Any, heir) if heir and issubclass(heir, Enum) else None
+            return lambda member: _member_of(members, member.value)
+        if is_record(cls):
+            if heir is not None and self._holds_all(heir, cls):
+                decode = state_decoder(heir)
+                return lambda record: decode(encode_body(record))
+            return lambda record: SimpleNamespace(**self._fields(record))
+        if hasattr(cls, "_fields"):
+            make = cast(Any, heir) if hasattr(heir, "_fields") else cls
+            return lambda items: make(*map(copy, items))
+        for mapping in (Counter, OrderedDict, Table, dict):
+            if issubclass(cls, mapping):
+                return lambda items: mapping({copy(key): copy(item) for key, item in items.items()})
+        for collection in (list, tuple, set, frozenset, deque):
+            if issubclass(cls, collection):
+                return lambda items: collection(map(copy, items))
+        return lambda scalar: scalar
+
+    def _holds_all(self, heir: type, cls: type) -> bool:
+        """Whether the new class can hold all that the old one did, at any depth."""
+        if not is_record(heir):
+            return False
+        (old, was), (new, now) = _schema_of(cls), _schema_of(heir)
+        faults = FieldComparison(old, new).fields(was, now, "")
+        return not any(fault.breaks for fault in faults) and not Losses(old, new, was, now)
+
+    @cached_property
+    def _classes(self) -> dict[str, type]:
+        """The new build's classes by name: those of its state and its messages, and then those in
+        the modules of its migrations."""
+        new, description = self._handover.new, Description()
+        roots = [*(actor.cls for actor in new.actor_types.values()), *new.messages.values()]
+        for info in msgspec.inspect.multi_type_info(roots):
+            description.body(info)
+        modules = (route.method.function.__globals__ for route in new.migrations.values())
+        found = [*description.described, *(value for each in modules for value in each.values())]
+        return {cls.__name__: cls for cls in reversed(found) if isinstance(cls, type)}
+
+
+def _schema_of(cls: type) -> tuple[Schema, Schema]:
+    """The schema of what a class contains, and its own description."""
+    description = Description()
+    body = description.body(msgspec.inspect.type_info(cls)) | {"name": cls.__name__}
+    return {"classes": description.classes, "enums": description.enums}, body
+
+
+def _member_of(members: Any, value: object) -> object:
+    with suppress(ValueError):
+        return value if members is None else members(value)
+    return value

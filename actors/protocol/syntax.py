@@ -1,0 +1,77 @@
+"""Python code as words, which are the same for equal syntax trees on every version of Python.
+
+Comments, docstrings, formatting and positions leave no trace. Builds and migrations are identified by
+hashes of these words, which logs hold, so the words must never change.
+"""
+
+import ast
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby
+from typing import Any, TypeVar, cast
+
+T = TypeVar("T")
+IGNORED_FIELDS = frozenset(("ctx", "kind", "type_comment", "type_ignores"))
+"""Fields of a syntax tree that do not affect what the code does, or that follow from others."""
+
+
+def words(
+    statements: list[ast.stmt],
+    *,
+    imported: Callable[[Iterator[Any]], Iterable[str]],
+    visit: Callable[[ast.AST], None] = lambda _: None,
+) -> Iterator[str]:
+    """`imported` gives the words for adjacent imports, and `visit` sees every other node."""
+    # Without recursion: a sum of a thousand terms is a thousand nodes deep.
+    stack: list[object] = [statements]
+    while stack:
+        node = stack.pop()
+        if isinstance(node, ast.AST):
+            visit(node)
+            yield f"({type(node).__name__}"
+            stack.append(")")
+            for name, value in reversed([*ast.iter_fields(node)]):
+                if name in IGNORED_FIELDS:
+                    continue
+                if isinstance(node, ast.Constant):
+                    value = _constant(value)
+                elif isinstance(value, list):
+                    value = significant(cast(list[object], value), node)
+                if value not in (None, []):  # Later Pythons have fields that earlier ones lack.
+                    stack += (value, name)
+        elif isinstance(node, list):
+            parts: list[object] = ["["]
+            for imports, run in groupby(cast(list[object], node), _imports):
+                if imports:
+                    parts += imported(run)
+                else:
+                    parts += run
+            stack += ("]", *reversed(parts))
+        else:
+            yield str(node)
+
+
+def significant(parts: list[T], parent: ast.AST) -> list[T]:
+    """The parts without `pass`, docstrings and other strings that are statements; in an f-string,
+    without the empty strings that Python 3.12 adds."""
+    if isinstance(parent, ast.JoinedStr):
+        return [part for part in parts if not isinstance(part, ast.Constant) or part.value]
+    return [part for part in parts if not isinstance(part, ast.Pass) and not _is_bare_string(part)]
+
+
+def _is_bare_string(part: object) -> bool:
+    constant = part.value if isinstance(part, ast.Expr) else None
+    return isinstance(constant, ast.Constant) and isinstance(constant.value, str)
+
+
+def _imports(part: object) -> int:
+    """1 for an import, 0 for anything else; 2 for `import *`, which replaces what was imported
+    before it under the same names, and so keeps its position."""
+    if not isinstance(part, ast.Import | ast.ImportFrom):
+        return 0
+    return 2 if part.names[0].name == "*" else 1
+
+
+def _constant(value: object) -> str:
+    # Python refuses to write a number of thousands of digits in decimal, and which letters repr()
+    # prints depends on the version of Unicode.
+    return f"{type(value).__name__} {value:x}" if isinstance(value, int) else ascii(value)

@@ -1,0 +1,33 @@
+"""Releases of an app as modules that exist only in memory."""
+
+import linecache
+import sys
+from itertools import count
+from types import ModuleType
+
+import pytest
+
+IMPORTS = """
+from dataclasses import dataclass, field
+from datetime import date, timedelta
+from decimal import Decimal
+from enum import Enum
+from leftfold import *
+ACTIONS = {}
+"""
+_numbers = count()
+
+
+@pytest.fixture
+def release(monkeypatch):
+    """Makes the module of an App with these actors."""
+
+    def make(source, actors="Account"):
+        module = ModuleType(f"release_{next(_numbers)}")
+        text, file = f"{IMPORTS}{source}\napp = App(actors=[{actors}])\n", f"{module.__name__}.py"
+        monkeypatch.setitem(sys.modules, module.__name__, module)
+        monkeypatch.setitem(linecache.cache, file, (len(text), None, text.splitlines(True), file))
+        exec(compile(text, file, "exec"), vars(module))  # noqa: S102
+        return module
+
+    return make
