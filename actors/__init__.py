@@ -9,6 +9,7 @@ Rejected   refuses a command with a reason            @state     a class nested 
 Fields, @upcast  read what an older version of a class wrote
 @effect, Effect, Retry, GaveUp, @on_result, @runs  side effects (effect.py, webhook.py)
 @migration changes the state once, when its build is activated (migration.py)
+Job        the counts of a job that `context.for_each` has started
 @audience  the callers who may receive an actor's events
 Guest, Unbounded  what an app tells its web server (access/web_options.py)
 @invariant what must hold after every command (invariants.py)
@@ -66,6 +67,7 @@ from .effect import (
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
 from .indexes.indexes import Index, index
 from .invariants import invariant
+from .machine_state.jobs import Job
 from .message import Command, event, message
 from .migration import FormerTimer, former, migration, take_timers
 from .plain.actor_class import Actor
@@ -89,6 +91,7 @@ __all__ = [
     "GaveUp",
     "Guest",
     "Index",
+    "Job",
     "PermanentError",
     "Rejected",
     "Retry",

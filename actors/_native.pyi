@@ -133,6 +133,7 @@ class CommandLoop:
         machine: object,
         state: object,
         holds: object,
+        jobs: object,
         skips: object,
         kept: list[tuple[int, bytes]] | None,
         numbers: tuple[int, int, int, int],
@@ -147,6 +148,16 @@ class CommandLoop:
         skips: set[tuple[int, int]] | None,
         /,
     ) -> bool: ...
+    def visit(
+        self,
+        call: tuple[int, int, bytes],
+        decode: Callable[[bytes], Any],
+        keys: list[bytes],
+        at: int,
+        waiting: list[bytes],
+        position: tuple[int, int, int],
+        /,
+    ) -> tuple[int, BaseException | None]: ...
     def answer(self, slot: bytes | memoryview, index: int, /) -> bytes | None: ...
     def answer_queries(
         self,

@@ -38,6 +38,7 @@ from .limit_warnings import (
     near_limit,
 )
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
+from .machine_state.jobs import Job, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
 from .machine_state.timers import Schedule, Timer
@@ -125,7 +126,25 @@ class Lifetime:
     """Warns if a deleted actor has changed since (machine/warnings/lost_writes.py)."""
 
 
-Output = Lifetime | Send | Emit | EmitTo | SetTimer | Timer | CancelTimer | Post
+@define(on_setattr=setters.NO_OP)
+class CancelJob:
+    """A job to cancel."""
+
+    id: int
+
+
+@define(on_setattr=setters.NO_OP)
+class JobSteps:
+    """The cause of consecutive steps of a job: one for each of these keys."""
+
+    job: StoredJob
+    keys: list[bytes]
+    first_ordinal: int
+    is_final: bool
+
+
+JobChange = StoredJob | CancelJob
+Output = Lifetime | Send | Emit | EmitTo | SetTimer | Timer | CancelTimer | Post | JobChange
 """C sets a timer by adding the `Timer` itself (machine/timer_calls.c)."""
 Mode = Literal["handler", "query"]
 
@@ -314,6 +333,37 @@ class Context:
         it, and the next command for its key creates a new one."""
         raise NotImplementedError
 
+    @abstractmethod
+    def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
+        """Start a job that sends the command to every actor of its class, or to those that `find`
+        returns for these filters now. Returns an id for `cancel_job`.
+
+        Each actor gets it exactly once, in a later transaction of its own. A rejection or a failure
+        is counted, and does not stop the job. `then` is a message for this actor or for a function,
+        which is sent at the end; its method finds the counts in `job`.
+        """
+        raise NotImplementedError
+
+    def cancel_job(self, id: int) -> None:
+        """Let a job visit no further actors. Its final method is still called."""
+        self._check_jobs("cancel_job")
+        self._check_handler("cancel_job")
+        if type(id) is not int:
+            raise ContextMisuse("cancel_job takes the id that context.for_each returned")
+        self._put(CancelJob(id))
+
+    @property
+    def job(self) -> Job:
+        """In the final method of a job: its counts."""
+        self._check_jobs("job")
+        if type(steps := self._cause) is not JobSteps or not steps.is_final:
+            raise ContextMisuse("context.job is for the method that for_each names in `then`")
+        return steps.job.progress()
+
+    def _check_jobs(self, name: str) -> None:
+        if not self._rules.jobs:
+            raise AttributeError(f"{name} needs cluster version 8: upgrade all replicas")
+
     def emit(self, event: object, *, to: Iterable[str | None] | None = None) -> None:
         """Send an event to the clients that subscribe to this actor.
 
@@ -460,6 +510,9 @@ class Context:
         cause = self._cause or (self._index, self._position[1], self.time_ns)
         if type(cause) is Timer:
             cause = cause.id, cause.deadline_ns, cause.body
+        elif type(cause) is JobSteps:
+            job, key = cause.job, cause.keys[self._position[1] - cause.first_ordinal]
+            cause = job.id, job.started_ns, job.retries, cause.is_final, key
         origin = route.actor.id, self._key, route.message_id
         key = effect_key(self._state, (self._seed, cause, origin, self._count_start(origin)))
         end_ns = NEVER_NS if span_ns is None else self.time_ns + span_ns

@@ -17,6 +17,7 @@ OUTPUTS_REMEDY = (
     "use context.for_each, or raise App(outputs_per_command_max=...) if it must be atomic"
 )
 TIMERS_REMEDY = "raise App(timers_max=...)"
+JOBS_REMEDY = "start fewer and larger ones"
 BYTES_REMEDY = "keep the data in an actor, send its key, and read it with a query"
 REPLY_REMEDY = "return less, and read the rest with a query"
 DEPTH_REMEDY = "use a loop, or continue in a timer"

@@ -24,6 +24,8 @@ SENDERS_MAX = 1_024
 STREAM_NAME_BYTES_MAX = 128
 CLUSTER_NAME_MAX = 48
 DEAD_LETTERS_MAX = 100
+JOBS_MAX = 10_000
+"""That run at the same time."""
 MIGRATION_OUTPUTS_MAX = 20_000_000
 """A migration may emit an event, or set a timer, for every actor."""
 RAISED_MAX = {"outputs_per_command_max": MIGRATION_OUTPUTS_MAX, "timers_max": 100_000_000}

@@ -20,6 +20,7 @@ from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
 from hashlib import blake2b
 from itertools import islice
+from math import inf
 from typing import Any, TypeVar, overload
 
 import msgspec
@@ -41,6 +42,7 @@ from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
 from .machine.upgrade.upgrade_checks import warn_of_broken_methods
 from .machine.warnings.hidden_state import HiddenState
+from .machine_state.jobs import BATCH_STEPS_MAX, Job, encode_batch
 from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
@@ -66,6 +68,7 @@ from .schema.routes import encode_body, key_and_message, reply_types
 from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)
 from .snapshot.reader import LoadBuild
 from .system_messages import system_requests as requests
+from .system_messages.job_requests import RetryJob
 from .transaction.conversion import warn_of_subclasses
 
 A = TypeVar("A")
@@ -405,14 +408,15 @@ class Folded:
     def advance(self, by: timedelta = timedelta(), /, *, seconds: float = 0, ns: int = 0) -> None:
         """Advance log time and fire due timers, with a TIME entry at each deadline and at the end.
 
-        If a timer's method fails, time stops there, the timer is parked, and CommandFailed is
-        raised.
+        Jobs run to their end on the way, and take no time. If a timer's method fails, time stops
+        there, the timer is parked, and CommandFailed is raised.
         """
         before = self.machine.failures.counts.total()
         end_ns = (
             self.time_ns + by // timedelta(microseconds=1) * 1000 + round(seconds * SECOND_NS) + ns
         )
         while True:
+            self.run_jobs()
             deadline = self.machine.next_deadline_ns
             if deadline is None or deadline > end_ns:
                 break
@@ -421,6 +425,27 @@ class Folded:
             self._raise_if_failed_since(before)
         self.time_ns = end_ns
         self.apply(EntryKind.TIME, b"")
+
+    @property
+    def jobs(self) -> list[Job]:
+        """The running and the ended jobs, oldest first."""
+        return sorted((job.progress() for job in self.machine.state.jobs), key=lambda job: job.id)
+
+    def run_jobs(self, steps: int | None = None) -> None:
+        """Run the jobs to their end, or for this many visits and final methods. If one of those has
+        failed, CommandFailed is raised afterwards."""
+        before, left = self.machine.failures.counts.total(), inf if steps is None else steps
+        while left > 0 and (running := self.machine.state.jobs.running):
+            job = next(iter(running.values()))
+            count = int(min(left, job.steps_left, BATCH_STEPS_MAX))
+            self.apply(EntryKind.TIME, encode_batch([(job.id, count)]))
+            left -= count
+        self._raise_if_failed_since(before)
+
+    def retry_job(self, id: int) -> None:
+        """Visit again the actors that an ended job has missed, as an operator would."""
+        self.ask_system(RetryJob(id))
+        self.run_jobs()
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry at the current time; returns its outputs."""

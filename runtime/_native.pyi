@@ -93,6 +93,7 @@ class Lib:
     WIRE_SETTLED: Final[int]
     WIRE_REPLAY_VERDICT: Final[int]
     WIRE_MEMORY: Final[int]
+    WIRE_JOBS: Final[int]
     WIRE_FORGETTING: Final[int]
     WIRE_NEW_SEGMENT: Final[int]
     CONTROL_SNAPSHOT: Final[int]

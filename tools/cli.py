@@ -73,6 +73,7 @@ TASKS = {
         "replay": "Replay a replica's log to any position; show the state there, or debug a "
         "handler.",
         "parked": "List the timers and effect results whose handler failed; retry or discard them.",
+        "jobs": "Show the progress of jobs; cancel them, or retry their failures.",
         "quarantined": "List the actors that are out of service; release or delete them.",
         "diff": "Compare two positions in a log, two replicas, or two versions of an app.",
     },

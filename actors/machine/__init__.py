@@ -18,6 +18,7 @@ sweeps.py         removes events and replies that are too old to keep
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read
 self_test.py      checks that the patches to CPython work
+jobs/             one command for many actors
 upgrade/          hands the state to another build of the App
 warnings/         finds code that would not do what its author expects
 recording/        what web servers and tools observe

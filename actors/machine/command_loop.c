@@ -461,6 +461,7 @@ static PyMethodDef methods[] = {
     {"apply", loop_apply, METH_VARARGS, "(body, index, time_ns, clock_ns, skips or None): every slot, in order. Whether one failed."},
     {"answer", answer_query, METH_VARARGS, "See command_loop.h."},
     {"answer_queries", answer_queries, METH_VARARGS, "See Machine.answer_queries."},
+    {"visit", visit_actors, METH_VARARGS, "See Visits._visit_in_c."},
     {"apply_entries", apply_entries, METH_VARARGS, "See Machine.apply_entries."},
     {NULL, NULL, 0, NULL},
 };

@@ -78,6 +78,8 @@ int apply_commands(struct command_loop *self, struct execution *execution, const
                    PyObject *skips);
 /* entry_loop.c */
 PyObject *apply_entries(PyObject *self, PyObject *arguments);
+/* jobs/visit_loop.c */
+PyObject *visit_actors(PyObject *self, PyObject *arguments);
 /* query_loop.c */
 PyObject *answer_queries(PyObject *self, PyObject *arguments);
 
@@ -123,6 +125,8 @@ size_t prefetch_block(struct command_loop *self, const uint8_t *slots, size_t at
 
 /* Run the command, and answer it. */
 int run(struct command_loop *self, const struct execution *execution);
+/* Emit the events of a transaction that has committed, and apply its other outputs. */
+int apply_outputs(struct command_loop *self, const struct execution *execution);
 /* The ANSWER to a QUERY slot, as bytes; None if the query is left to Python. */
 PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t bytes, uint64_t index);
 /* The same for Python: (slot, index). */

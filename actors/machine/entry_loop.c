@@ -13,7 +13,7 @@ static PyObject *names[NAMES];
 struct entry_loop {
     struct command_loop *commands;
     struct entry_source *source;
-    PyObject *machine, *state, *holds, *skips, *kept;
+    PyObject *machine, *state, *holds, *jobs, *skips, *kept;
     unsigned long long index;
     long long time_ns, jumps_ns;
     int knows_deadline; /* whether the source has one that follows from sessions alone, */
@@ -107,7 +107,7 @@ static int apply_entry(struct entry_loop *loop)
     source->has_failures = (uint32_t)commands->has_failures;
     return (!bytes || note_outputs(loop, outputs, bytes)) && find_deadline(loop) &&
            source->give(source, outputs, bytes) && !has_dropped && !commands->has_failures &&
-           quarantined == PyDict_Size(commands->quarantined);
+           quarantined == PyDict_Size(commands->quarantined) && !PyDict_Size(loop->jobs);
 }
 
 PyObject *apply_entries(PyObject *self, PyObject *arguments)
@@ -116,8 +116,8 @@ PyObject *apply_entries(PyObject *self, PyObject *arguments)
     unsigned long long address;
     unsigned int digest;
     if (!make_names() ||
-        !PyArg_ParseTuple(arguments, "KOOO!OO(KLLI)", &address, &loop.machine, &loop.state, &PyDict_Type, &loop.holds,
-                          &loop.skips, &loop.kept, &loop.index, &loop.time_ns, &loop.jumps_ns, &digest))
+        !PyArg_ParseTuple(arguments, "KOOO!O!OO(KLLI)", &address, &loop.machine, &loop.state, &PyDict_Type, &loop.holds,
+                          &PyDict_Type, &loop.jobs, &loop.skips, &loop.kept, &loop.index, &loop.time_ns, &loop.jumps_ns, &digest))
         return NULL;
     loop.source = (struct entry_source *)(uintptr_t)address;
     loop.source->digest = digest;

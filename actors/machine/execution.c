@@ -293,6 +293,11 @@ static inline int commit_outputs(struct command_loop *self, const struct executi
     return 1;
 }
 
+int apply_outputs(struct command_loop *self, const struct execution *execution)
+{
+    return commit_outputs(self, execution, (struct transaction *)self->transaction);
+}
+
 /* An encoded reply. */
 struct encoded {
     uint16_t id;

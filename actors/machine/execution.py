@@ -25,11 +25,12 @@ from .. import _native
 from ..access import OWNER, USERS, Guard
 from ..app import App
 from ..codec.message_codec import codec_for
-from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
+from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
 from ..errors import Rejected, StrictViolation
 from ..limit_warnings import ACTORS_REMEDY, REPLY_REMEDY, near_limit
 from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
+from ..machine_state.jobs import StoredJob
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Timer
@@ -535,6 +536,10 @@ class Executor(ABC):
             elif type(output) is Post:
                 number += 1
                 self.emit_post(output, number)
+            elif type(output) is StoredJob:
+                state.jobs.running[output.id] = output
+            elif type(output) is CancelJob:
+                state.jobs.cancel(output.id)
         outputs.clear()
 
     def emit_post(self, post: Post, number: int) -> None:

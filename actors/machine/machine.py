@@ -31,6 +31,7 @@ from ..errors import ActorsError
 from ..fields.text_keys import Key
 from ..limits import MIGRATION_OUTPUTS_MAX, Limits
 from ..machine_state.forgetting import Forgetting, Sweep
+from ..machine_state.jobs import Batch, Jobs, read_batch
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
@@ -40,11 +41,13 @@ from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
 from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
+from ..snapshot.jobs import check_jobs_can_continue
 from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
 from . import adoption, quarantines, sweeps
 from .execution import SKIPPED_TEXT, Executor, Watch
 from .failures import Failures
+from .jobs.visits import RecentSteps, Visits
 from .legacy.quarantining import QuarantiningExecutor
 from .recording.witness import Witness
 from .requests import inspection, system
@@ -133,6 +136,7 @@ class Machine:
         self._watch = watch
         self._witness = Witness()
         self._counts = SharedCounts()
+        self._job_steps = RecentSteps()
         self._metrics = figures
         self._load = load
         self._checks_calls: bool | None = None
@@ -228,6 +232,11 @@ class Machine:
             clock_ns = time_ns - state.jumps_ns
             skips = self._skips or None
             self.has_failed_reply = self._commands.apply(body, index, time_ns, clock_ns, skips)
+        elif kind == EntryKind.TIME and (batch := self.batch_in(body)):
+            executor = self._executor
+            assert isinstance(executor, TransactionExecutor)
+            self.fired = []
+            Visits(state, executor, self._commands, self._skips, self._job_steps).run(batch)
         elif kind == EntryKind.TIME:
             may_sweep = len(body) and self.active_rules.old_data_forgotten
             if may_sweep and (sweep := Sweep.read(bytes(body))):
@@ -260,16 +269,21 @@ class Machine:
             state.digest = crc32(run, state.digest)
         return run
 
+    def batch_in(self, body: Any) -> Batch:
+        """The steps of jobs that a TIME entry with this body stands for, if any."""
+        return read_batch(bytes(body)) if len(body) and self.active_rules.jobs else []
+
     def apply_entries(self, source: int, kept: list[tuple[int, bytes]] | None) -> None:
         """Like `apply_entry`, but in C: for the entry that the `struct entry_source` at this
         address has taken, and the next ones. `kept` gets the index and the outputs of each. It
         returns early after a quarantine or a dropped hold, so that the caller can tell the
-        operator."""
+        operator, and after each entry while a job runs."""
         state = self.state
         self._executor.begin_entry(state.index, state.time_ns)
         numbers = state.index, state.time_ns, state.jumps_ns, state.digest
+        holds, jobs = state.streams.holds, state.jobs.running
         self._commands.apply_entries(
-            source, self, state, state.streams.holds, self._skips or None, kept, numbers
+            source, self, state, holds, jobs, self._skips or None, kept, numbers
         )
 
     def drop_holds(self) -> bool:
@@ -311,6 +325,7 @@ class Machine:
             app = self._load(record)
             try:
                 check_zones(former, body)
+                check_jobs_can_continue(former.jobs, Rules(record.rules))
                 is_other = app.written is not self.app.written
                 if is_other or build_change.resets_fields(app, self.rules, record.rules):
                     may_refuse = Rules(record.rules).upcasters_tried
@@ -359,6 +374,8 @@ class Machine:
             state.migrations = {}
         elif handover is not None:
             state.migrations = handover.applied
+        if not new.jobs:
+            state.jobs = Jobs()
         if not new.old_data_forgotten:
             state.forgetting = Forgetting()
         if new.transactions and not old.transactions:
@@ -542,9 +559,10 @@ class Machine:
         return self.state.events.answer(bytes(slot), self.state.index, self.app.actor_types)
 
     def actor_behind(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
-        """The actor whose effect or imported command ran at a recent position, if any."""
+        """The actor whose effect, imported command or job ran at a recent position, if any."""
         recent = reversed(self._executor.indirect)
-        return next(((route, key) for at, route, key in recent if at == (index, ordinal)), None)
+        found = next(((route, key) for at, route, key in recent if at == (index, ordinal)), None)
+        return found or self._job_steps.actor_at(index, ordinal)
 
     def refused_line(self, index: int, ordinal: int) -> str:
         """What to append to the failure at a recent position: the line of the call that was

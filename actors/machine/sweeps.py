@@ -1,7 +1,7 @@
 """Applies a sweep (machine_state/forgetting.py): removes the state's copies of past data.
 
-Events, stored replies, dropped results and the reasons of dead letters go once they are older than a
-quarter of the period. The rest is for the snapshots and the log that hold them too
+Events, stored replies, dropped results, ended jobs and the reasons of dead letters go once they are
+older than a quarter of the period. The rest is for the snapshots and the log that hold them too
 (runtime/consensus/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
@@ -30,6 +30,7 @@ def apply(state: State, sweep: Sweep) -> None:
         marks.append(_mark(state, state.index - 1, state.events.oldest_ns or now_ns))
     cutoff_ns = now_ns - sweep.period_ns // KEPT_SHARE
     state.events.expire(cutoff_ns)
+    state.jobs.expire(cutoff_ns)
     dropped = state.timers.dropped
     for id in [id for id, item in dropped.items() if item.timer.deadline_ns <= cutoff_ns]:
         del dropped[id]
@@ -106,4 +107,5 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
     elif parked_ns <= cutoff_ns:
         forgetting.parked_timer = timer
     dropped_ns = (item.timer.deadline_ns for item in state.timers.dropped.values())
-    return min(replies_ns, events_ns, parked_ns, *dropped_ns)
+    jobs_ns = (job.started_ns for job in state.jobs)
+    return min(replies_ns, events_ns, parked_ns, *dropped_ns, *jobs_ns)

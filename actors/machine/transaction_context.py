@@ -39,6 +39,7 @@ from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
+from .jobs.starting import new_job
 from .recording.creation_log import CreationLog
 from .warnings import strict_mode
 from .warnings.lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
@@ -157,6 +158,12 @@ class TransactionContext(Context):
         state.actors_count -= 1
 
     _delete = delete
+
+    def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
+        self._check_jobs("for_each")
+        self._check_handler("for_each")
+        self._put(job := new_job(self, command, filters, then))
+        return job.id
 
     def start(self, effect: Effect[Any]) -> str:
         actor = self._actor

@@ -6,6 +6,7 @@ session_table.c      the table of sessions as a Python object
 timers.py            messages scheduled for later
 timer_table.c        finds timers by id, actor and deadline
 pending_effects.py   effects that have no result yet
+jobs.py              commands for many actors, and who has yet to get them
 streams.py           exporters' retention holds and importers' positions
 receipts.py          replies by idempotency key
 forgetting.py        the period after which deleted data is gone, and how far that has got

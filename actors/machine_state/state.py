@@ -8,6 +8,7 @@ from attrs import Factory, define, field, frozen
 
 from ..table import Table
 from .forgetting import Forgetting
+from .jobs import Jobs
 from .receipts import Receipts
 from .retained_events import RetainedEvents
 from .sessions import Sessions
@@ -74,6 +75,7 @@ class State:
     random_key: bytes = field(default=b"", repr=False, kw_only=True)
     receipts: Receipts = field(factory=Receipts, repr=False)
     wills: Wills = field(factory=Wills, repr=False)
+    jobs: Jobs = field(factory=Jobs, repr=False, kw_only=True)
     forgetting: Forgetting = field(factory=Forgetting, repr=False, kw_only=True)
     # The ids that the log has given to names (protocol/assigned_ids.py).
     ids: dict[str, int] = field(factory=dict[str, int], repr=False)

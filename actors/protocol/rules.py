@@ -170,6 +170,8 @@ class Rules:
     """Tuple keys are ordered part by part, a lookup may have conditions on the key, and a page in an
     index's order examines only its own actors (indexes/lookups.py). Before, tuples were ordered as
     JSON, and mixed directions or the first fields of a compound index examined all ties."""
+    jobs = Rule(8)
+    """A handler can start a job, and a TIME entry may be a batch of jobs (machine_state/jobs.py)."""
     limits_adjustable = Rule(8)
     """A build may raise limits, a timer may be replaced at their limit, and the error of a limit names
     a remedy (limit_warnings.py). Before, limits were fixed with the cluster."""

@@ -44,7 +44,7 @@ from .guidance import Guide
 from .run import Run
 from .scenario import Scenario
 from .source import fields_of, is_record
-from .steps import Advance, Ask, Finish, History, Restart, ReturnPost, Setup, Step, Upgrade
+from .steps import Advance, Ask, Finish, History, Restart, ReturnPost, RunJobs, Setup, Step, Upgrade
 
 T = TypeVar("T")
 Strategy = st.SearchStrategy[Any]
@@ -57,6 +57,7 @@ KEYS: dict[type, Sequence[Any]] = {
     UUID: [UUID(int=number, version=4) for number in (1, 2, 3)],
 }
 NAMED_CALLERS = ("ann", "bob", "cy")
+JOB_STEPS = (1, 1, 2, 100)
 PAUSES_S = (0, 1, 60, 3_600, 86_400)
 START = datetime.fromtimestamp(START_NS // SECOND_NS, UTC)
 POOL_SIZE = 64
@@ -176,6 +177,8 @@ class Generator:
         roll = rng.random()
         if roll < 0.01:
             return Restart()
+        if scenario.machine.state.jobs.running and rng.random() < 0.3:
+            return RunJobs(rng.choice(JOB_STEPS))
         if roll < (0.15 if timers.by_id else 0.03):
             return Advance(self._pause_s(scenario))
         if roll < 0.35 and timers.effects.by_key and (effects := scenario.effects):

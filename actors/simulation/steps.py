@@ -70,6 +70,13 @@ class ReturnPost(_Step):
 
 
 @frozen
+class RunJobs(_Step):
+    """The running jobs take this many steps."""
+
+    steps: int
+
+
+@frozen
 class Restart(_Step):
     """The replica restarts from a snapshot."""
 
@@ -79,7 +86,7 @@ class Upgrade(_Step):
     """The previous version of the App is replaced. Without this step, a history has no such version."""
 
 
-Step = Ask | Advance | Finish | ReturnPost | Restart | Upgrade
+Step = Ask | Advance | Finish | ReturnPost | RunJobs | Restart | Upgrade
 History = Sequence[Step]
 
 
@@ -111,6 +118,8 @@ def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
         case ReturnPost(number):
             if number < len(scenario.posts):
                 scenario.return_post(scenario.posts[number])
+        case RunJobs(steps):
+            scenario.run_jobs(steps)
         case Restart():
             scenario.restart()
         case Upgrade():
@@ -161,6 +170,8 @@ def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], 
                 call = f"finish({effect}, {source.of(step.message)})"
             case ReturnPost(number):
                 call = f"return_post(scenario.posts[{number}])"
+            case RunJobs(steps):
+                call = f"run_jobs({steps})"
             case Restart():
                 call = "restart()"
             case Upgrade():

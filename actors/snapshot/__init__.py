@@ -5,6 +5,7 @@ writer.py         state to records          reader.py         records to state
 actor_codec.py    how the instances of one actor type are encoded
 large_fields.py   large dicts and lists, which are written piece by piece
 table_runs.py     the items of a Table, which C encodes in place
+jobs.py           jobs, and whether a build can continue them
 batching.py       how many actors are encoded at once
 depth.py          a higher recursion limit for deeply nested states
 comparison.py     the digests by which replicas compare their states

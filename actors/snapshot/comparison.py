@@ -21,6 +21,7 @@ from attrs import define, evolve, field, frozen
 
 from ..app import App
 from ..machine_state.forgetting import Forgetting
+from ..machine_state.jobs import Jobs
 from ..machine_state.receipts import Receipts
 from ..machine_state.retained_events import RetainedEvents
 from ..machine_state.sessions import Sessions
@@ -30,6 +31,7 @@ from ..machine_state.timers import Timers, TimerTable
 from ..schema.routes import encode_body
 from ..table import Table as StateTable
 from . import format as records
+from . import jobs
 from .depth import more_depth
 from .writer import Writer
 
@@ -93,12 +95,14 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         timers=_timers(state),
         streams=Streams(),
         receipts=Receipts(),
+        jobs=Jobs(),
         forgetting=Forgetting(),
     )
     for record in Writer(app, bare, seed, False).records():
         hasher.add(record)
     for part in _sessions(state):
         hasher.add(part)
+    hasher.add(jobs.positions(state.jobs))
     return hasher.value()
 
 
@@ -148,7 +152,7 @@ def _table(state: State, group: Group) -> Table:
     rest = crc32(state.unchecked_build.encode() + state.random_key, rest)
     for part in _sessions(state):
         rest = crc32(part, rest)
-    values[REST] = rest
+    values[REST] = crc32(jobs.positions(state.jobs), rest)
     return result
 
 

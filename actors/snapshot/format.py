@@ -18,6 +18,8 @@
     CREATIONS    a msgpack array of ((actor type, key), (index, ordinal)); from version 6 on
     DROPPED      a msgpack array of `Dropped`, oldest first; from cluster version 7 on
     SCHEDULES    a msgpack array of `Schedule`; from cluster version 6 on
+    JOBS         a msgpack array of (is running, `StoredJob` without its keys); from version 8 on
+    JOB_KEYS     a msgpack array of (job id, were missed, a run of keys); from version 8 on
     RANDOM_KEY   32 bytes; from cluster version 6 on, if the app uses `context.secure_rng`
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on
@@ -92,6 +94,8 @@ class Kind(IntEnum):
     STREAMS = 9
     PARKED = 16
     SCHEDULES = 30
+    JOBS = 40
+    JOB_KEYS = 41
     RANDOM_KEY = 31
     RECEIPTS = 20
     WILLS = 21
@@ -106,6 +110,8 @@ ORDER: tuple[int, ...] = (
     Kind.CREATIONS,
     Kind.DROPPED,
     Kind.SCHEDULES,
+    Kind.JOBS,
+    Kind.JOB_KEYS,
     Kind.RANDOM_KEY,
     Kind.STREAMS,
     Kind.RECEIPTS,

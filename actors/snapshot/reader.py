@@ -31,7 +31,7 @@ from ..schema.compatibility import of_stored
 from ..schema.routes import encode_body
 from ..table import Table
 from . import format as records
-from . import large_fields
+from . import jobs, large_fields
 from .actor_codec import ActorCodec
 from .depth import more_depth
 from .format import ActorTypeSummary, Header, Kind, TimerSummary
@@ -114,6 +114,8 @@ class Reader:
             Kind.CREATIONS: self._creations,
             Kind.DROPPED: self._dropped,
             Kind.SCHEDULES: self._schedules,
+            Kind.JOBS: self._jobs,
+            Kind.JOB_KEYS: self._job_keys,
             Kind.RANDOM_KEY: self._random_key,
             Kind.STREAMS: self._streams,
             Kind.RECEIPTS: self._receipts,
@@ -286,6 +288,12 @@ class Reader:
     def _schedules(self, payload: memoryview) -> None:
         schedules = records.decode_schedules(payload)
         self.state.timers.schedules |= {schedule.timer_id: schedule for schedule in schedules}
+
+    def _jobs(self, payload: memoryview) -> None:
+        jobs.read_jobs(self.state.jobs, payload, self.app, self._schema)
+
+    def _job_keys(self, payload: memoryview) -> None:
+        jobs.read_job_keys(self.state.jobs, payload)
 
     def _random_key(self, payload: memoryview) -> None:
         self.state.random_key = bytes(payload)

@@ -29,7 +29,7 @@ from ..protocol.rules import FIRST, Rules
 from ..schema.routes import ActorType, decode_key, encode_body
 from ..table import Table
 from . import format as records
-from . import large_fields, round_trip
+from . import jobs, large_fields, round_trip
 from .actor_codec import ActorCodec
 from .batching import cut
 from .depth import more_depth
@@ -163,6 +163,8 @@ class Writer:
         yield from self._items(Kind.DROPPED, state.timers.dropped.values(), records.decode_dropped)
         schedules = state.timers.schedules.values()
         yield from self._items(Kind.SCHEDULES, schedules, records.decode_schedules)
+        yield from self._items(Kind.JOBS, jobs.without_keys(state.jobs), jobs.decode_jobs)
+        yield from self._items(Kind.JOB_KEYS, jobs.keys_of(state.jobs), jobs.decode_job_keys)
         if state.random_key:
             yield records.record(Kind.RANDOM_KEY, state.random_key)
         if state.streams != Streams():

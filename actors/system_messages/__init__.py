@@ -1,5 +1,6 @@
 """The requests that the machine answers itself, and their replies. All of them are replicated state.
 
 system_requests.py   what workers, exporters and importers ask
+job_requests.py      what operators ask about jobs
 web_requests.py      what web servers ask
 """

@@ -20,6 +20,7 @@ disk_handover.py      transfers leadership when the leader's disk is full or slo
 logic_lag.py          measures how far logic is behind, and transfers leadership if it is stuck
 memory_room.py        decides when memory is full
 memory_refusal.py     which commands are still taken then
+job_batches.py        when a leader proposes the next batch of jobs
 standstill.py         warns the operator when commits or elections are stalled
 upgrades.py           decides when a new build of the application takes effect
 state_repair.py       replaces state that failed the replay check, or stops the replica

@@ -45,6 +45,7 @@ from .drain import Drain
 from .forgetting_schedule import ForgettingSchedule
 from .idle_digest import IdleDigest
 from .ingress import Ingress
+from .job_batches import JobBatches
 from .journal_writes import JournalWrites
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
@@ -139,6 +140,7 @@ class Consensus:
     time_entry: int = field(default=0, init=False)
     """The index of the newest TIME entry of this term."""
     proposals: Proposals = field(init=False)
+    jobs: JobBatches = field(factory=JobBatches, init=False)
     idle_digest: IdleDigest = field(init=False)
 
     # Lifecycle
@@ -212,6 +214,8 @@ class Consensus:
             done += self._take_ingress(now_ns)
         if now_ns >= self.timer_due_ns:
             done += self._propose_time(now_ns)
+        if self.jobs.is_offered:
+            done += self._propose_job_batch(now_ns)
         done += self._process_ready()
         pending = self.feed.pending
         if pending or self.draining or not self.skips_given:
@@ -364,6 +368,8 @@ class Consensus:
                 self.divergence.take_ordinals(slot)
             elif kind == slots.MEMORY:
                 self.memory.measured(*unpack_memory(slot))
+            elif kind == slots.JOBS:
+                self.jobs.take(slot)
             elif kind == slots.CULPRIT:
                 self.divergence.settlement.take(slot)
             elif kind == slots.SETTLED:
@@ -473,6 +479,16 @@ class Consensus:
         ):
             return 0
         self.time_entry = self.propose(EntryKind.TIME, b"", now_ns)
+        return 1
+
+    def _propose_job_batch(self, now_ns: int) -> int:
+        """Jobs wait while the disk is full, and most of them while memory is."""
+        term, memory = self.raft.term, self.memory
+        body = self.jobs.due(term, is_memory_full=bool(memory.refusal))
+        if not (body and self._may_propose_time() and self._has_room_for(len(body))):
+            return 0
+        self.jobs.proposed(term, self.propose(EntryKind.TIME, body, now_ns))
+        self._measure_memory(now_ns)  # Jobs may fill it long before the next housekeeping.
         return 1
 
     def _record_last_digest(self, now_ns: int) -> None:

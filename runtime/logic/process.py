@@ -67,6 +67,7 @@ from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .entry_io import EntryIO
 from .failure_reports import FailureReports
+from .jobs import JobDriver
 from .quarantine_reports import QuarantineReports
 from .query_guard import QueryGuard
 from .recent_outputs import RecentOutputs
@@ -81,6 +82,8 @@ APPLY_RUN_BYTES = 512 * 1024
 COLLECT_EVERY_BYTES = 1024 * 1024
 """The garbage collector scans each new object once in any case. Running it often keeps the pauses
 short: at most a millisecond per 10,000 new objects."""
+JOB_STEP_BYTES = 64
+"""For that purpose, a step of a job counts as a small command."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 SLEEP_NS = 100_000_000
@@ -126,6 +129,8 @@ class Logic:
     """Called when another build has become active."""
     changes: Callable[[BuildRecord], str] = lambda _: ""
     """Returns a message that names the libraries that have changed since a build first ran."""
+    clock_ns: Callable[[], int] = field(default=monotonic_ns, kw_only=True)
+    """Paces jobs, by way of the log."""
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
     """The last verdict on the replay that was sent to consensus."""
     swept: int = field(default=0, init=False)
@@ -140,6 +145,7 @@ class Logic:
     skips: list[tuple[int, int]] = field(factory=list[tuple[int, int]], init=False)
     quarantine_reports: QuarantineReports = field(init=False)
     failure_reports: FailureReports = field(init=False)
+    jobs: JobDriver = field(init=False)
     watched: Ends = field(init=False)
     watched_restoring: Ends = field(init=False)
 
@@ -162,6 +168,7 @@ class Logic:
         self.failure_reports = FailureReports(
             self.report, on_near_limit=self.counters.counters["limits_half_used"].add
         )
+        self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
         self.watched = (self.apply,)
         self.watched_restoring = (self.restore,)
         for part in pack_offered_build(self.offered.encode(), self.applied.capacity // 8):
@@ -174,6 +181,8 @@ class Logic:
         if not self.replaying and not self.verdict.is_wrong:
             self.quarantine_reports.poll(self.machine)
             self.failure_reports.poll(self.machine)
+            if offer := self.jobs.poll(self.machine):
+                self._write(self.applied, offer)
             while self.machine.dropped_holds:
                 name, reason = self.machine.dropped_holds.popitem()
                 message = (
@@ -275,6 +284,8 @@ class Logic:
         build, app = self.machine.state.build, self.machine.app
         words = self.running_command.words
         words[RUNNING] = APPLYING
+        batch = self.machine.batch_in(body) if entry.kind == EntryKind.TIME else []
+        began_ns = self.clock_ns() if batch else 0
         if entry.kind == EntryKind.TERM_START and self.machine.build is None:
             first = self.first_record(Build.read(body))
             body = body if first is None else memoryview(first.encode())
@@ -290,6 +301,8 @@ class Logic:
             self._report_verdict()
             return 0
         words[RUNNING] = IDLE
+        if batch:
+            self.jobs.applied(self.machine, batch, began_ns, len(self.outputs.egress))
         if is_checked:
             self.replay_digests.after(entry, body, self.machine.digest, self.machine.app)
             if self.replay_digests.verdict is not self.verdict:
@@ -328,7 +341,7 @@ class Logic:
             self.outputs.egress = bytearray()
         else:
             egress.clear()
-        self._collect(len(slot))
+        self._collect(len(slot) + JOB_STEP_BYTES * sum(steps for _, steps in batch))
         self.counters.counters["entries"].add()
         return entry.index
 

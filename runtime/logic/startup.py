@@ -96,6 +96,7 @@ def start_logic(
         on_replay=on_replay,
         on_build=on_build,
         changes=loader.changes,
+        clock_ns=wiring.clock.monotonic_ns,
     )
 
 

@@ -86,6 +86,7 @@ _SCHEMAS = {
             "broken_invariants",
             "build_refused",
             "limits_half_used",
+            *("jobs_running", "jobs_with_failures", "job_visits_left"),
         ),
         histograms=("apply_ns", "fork_ns"),
         words={"handlers": HANDLER_WORDS * HANDLERS_MAX},

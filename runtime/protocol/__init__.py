@@ -12,6 +12,7 @@ build_names.py            how the log and other replicas name a build of an app
 build_offer.py            the build and cluster version that a replica offers to the others
 build_slots.py            what logic tells consensus about builds
 memory_slots.py           how consensus learns what logic has freed
+job_slots.py              how logic offers the next batch of jobs
 forgetting_slots.py       the messages of a replica that forgets old data
 oldest_copy.py            what keeps the oldest copy of deleted data
 log_line.py               a handler's log record, from logic to the supervisor

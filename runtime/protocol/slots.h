@@ -72,6 +72,7 @@ enum wire_type {
     WIRE_SETTLED = 69,
     WIRE_REPLAY_VERDICT = 70,
     WIRE_MEMORY = 71,
+    WIRE_JOBS = 90,
     WIRE_FORGETTING = 73,
     WIRE_NEW_SEGMENT = 74
 };

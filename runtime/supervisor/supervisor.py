@@ -163,6 +163,8 @@ class Supervisor:
     close."""
     resp_port: int | None = field(default=None, init=False)
     snapshotting: int = field(default=0, init=False)
+    jobs: dict[str, Any] | None = field(default=None, init=False)
+    """The last report on jobs (runtime/logic/jobs.py)."""
     failures: dict[str, Any] | None = field(default=None, init=False)
     """The last report on failed handlers (runtime/logic/failure_reports.py)."""
     quarantined: dict[str, Any] | None = field(default=None, init=False)
@@ -242,7 +244,7 @@ class Supervisor:
         restarts = 0
         while True:
             self.generation += 1
-            self.failures = None
+            self.failures = self.jobs = None
             self.served = self.settled = self.listening = self.restart = False
             self.recovered = None
             try:
@@ -489,6 +491,9 @@ class Supervisor:
                 self.observer("snapshot", fields)
             case {"role": fields}:
                 self.observer("role", fields)
+            case {"jobs": fields}:
+                self.jobs = fields
+                self._write_record()
             case {"failures": fields}:
                 self.failures = fields
                 self._write_record()
@@ -607,6 +612,7 @@ class Supervisor:
             "pids": {"supervisor": os.getpid()}
             | {name: child.process.pid for name, child in self.children.items()},
             "failures": self.failures,
+            "jobs": self.jobs,
             "quarantined": self.quarantined,
             "ids": self.ids,
             "stuck": self.stalls.stuck,

@@ -33,6 +33,7 @@ def test_the_page_of_limits_has_the_values_of_the_source():
         "Levels": f"{constant_in_c('transaction/shape.h', 'DEPTH_MAX'):,}",
         "Actors": f"{replicated.actors_max:,}",
         "Pending timers": f"{replicated.timers_max:,}",
+        "Jobs": f"{limits.JOBS_MAX:,}",
         "Events": f"{replicated.events_kept_max:,}, up to {replicated.events_kept_bytes_max >> 20}",
         "Exporters": limits.HOLDS_MAX,
         "Sources": limits.SOURCES_MAX,

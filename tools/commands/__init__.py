@@ -7,6 +7,7 @@ upgrade.py  certificates.py                  new code, new certificates
 web.py  types.py                             serve browsers
 fix.py                                       accept FIX connections
 work.py  effects.py                          run effects, and list those that are pending
+jobs.py                                      list, follow, cancel and retry jobs
 parked.py                                    list, retry and discard failed timers and results
 quarantined.py                               list, release and delete quarantined actors
 export.py  import_.py  streams.py            write to streams, and read from them

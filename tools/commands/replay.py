@@ -51,6 +51,7 @@ CAUSES = {
     Via.RETURNED_POST: "the returned post",
     Via.ON_LEAVE: "the onLeave command",
     Via.POST: "the post",
+    Via.JOB: "the job",
 }
 """The steps whose handler the log does not name."""
 LATER_STEPS_MAX = 5

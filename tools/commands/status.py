@@ -22,6 +22,7 @@ from ...actors.system_messages.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.tls_renewal import expiry_warning
 from ...runtime.logic.failure_reports import failure_lines
+from ...runtime.logic.jobs import job_lines
 from ...runtime.logic.quarantine_reports import quarantine_lines
 from ...runtime.protocol.release import UNNUMBERED, Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
@@ -143,6 +144,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "generation": record["generation"],
         "error": record.get("error"),
         "failures": record.get("failures"),
+        "jobs": record.get("jobs"),
         "quarantined": record.get("quarantined"),
         "stuck": record.get("stuck") if alive.get("supervisor") else None,
         "migration": _migration(record) if alive.get("supervisor") else None,
@@ -291,6 +293,7 @@ def _headline(report: dict[str, Any]) -> Text:
     elif report.get("stuck"):
         lines.append(report["stuck"]["sentence"])
     lines.extend(failure_lines(report["failures"]))
+    lines.extend(job_lines(report.get("jobs")))
     lines.extend(quarantine_lines(report["quarantined"]))
     if report["alive"] and report["port"]:
         lines.append(f"listens on {report['address']}:{report['port']}")

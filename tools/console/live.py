@@ -9,6 +9,7 @@ import attrs
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
+from ...runtime.logic.jobs import job_lines
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, LOGIC, PROCESSES
 from ..metrics.handler_times import HandlerNames, handler_counts, measure_handlers
 from ..metrics.sample import HOPS, Reading, Window, take_reading
@@ -79,6 +80,7 @@ class Live:
                     if (row := self._replica(directory, window)) is not None
                 ],
                 "recent": is_busy,
+                "jobs": [*job_lines(status.get("jobs"))],
                 "history_s": HISTORY_S,
                 "history": [
                     point | {"age_s": time.monotonic() - at_s} for at_s, point in self._history

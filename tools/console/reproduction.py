@@ -234,6 +234,9 @@ class Reproduction:
         if step.via == Via.RETURNED_POST:
             self._refuse("A test cannot begin with a returned post.")
             return ""
+        if step.via == Via.JOB:
+            self._refuse("A test cannot begin in the middle of a job.")
+            return ""
         if step.via not in (Via.EFFECT, Via.TIMER, Via.SCHEDULE):
             return self._command(step)
         assert self._timer is not None

@@ -19,6 +19,7 @@ from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.unions import TAG
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.requests.system import DECODERS, inner_command
+from ...actors.machine_state.jobs import read_batch
 from ...actors.machine_state.pending_effects import Outcome
 from ...actors.message import message_names, message_version
 from ...actors.protocol.build_record import BuildRecord
@@ -94,6 +95,8 @@ def _entry_line(entry: EntryHeader, body: memoryview) -> Line:
         "time_ns": entry.time_ns,
         "kind": NAMES.get(EntryKind(entry.kind), str(entry.kind)),
     }
+    if entry.kind == EntryKind.TIME and (batch := read_batch(bytes(body))):
+        line["job_steps"] = {str(id): steps for id, steps in batch}
     if entry.kind == EntryKind.SKIP:
         index, ordinal, _ = SKIP_BODY.unpack_from(body)
         line["skipped"] = f"{index}.{ordinal}"

@@ -1,6 +1,6 @@
 """What each position of an entry ran and how that ended, for SQL and the console.
 
-A step is a command, a timer, the result of an effect, a returned post or a migration. Its outcome is the one
+A step is a command, a timer, the result of an effect, a returned post, a migration or a job's visit. Its outcome is the one
 that its handler had, also where the reply in the log only says that a message was consumed.
 Whatever can change an actor in an entry of commands or of time is a step.
 """
@@ -68,6 +68,7 @@ class Via(StrEnum):
     EFFECT = auto()
     RETURNED_POST = auto()
     MIGRATION = auto()
+    JOB = auto()
     INTERNAL = auto()
     """A request that leftfold's own programs sent to the machine, and that reached no handler."""
 
@@ -196,6 +197,11 @@ class Steps(Witness):
             version, route = app.versions.get(id, 0), app.timers[id]
             via = Via.SCHEDULE if is_scheduled else Via.TIMER
         self._see(position, Step(via, route, route.message.__name__, id, version, timer.key, body))
+
+    def job_step(self, position: Position, route: Route, key: bytes, body: bytes) -> None:
+        """A visit, or a final method."""
+        name, id, version = route.message.__name__, route.message_id, route.versions.current
+        self._see(position, Step(Via.JOB, route, name, id, version, key, body))
 
     def result(
         self, position: Position, actor_type: int, key: bytes, message: object, result: object

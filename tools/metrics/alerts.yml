@@ -43,6 +43,12 @@ groups:
         annotations:
           summary: "{{ $value }} timers or results of {{ $labels.job }} have failed, and are waiting for a retry."
           runbook: docs/operations/monitoring.md#leftfoldtimersparked
+      - alert: LeftfoldJobFailed
+        expr: max by (job) (leftfold_logic_jobs_with_failures and leftfold_up == 1) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} jobs of {{ $labels.job }} have failures, and are waiting for a retry."
+          runbook: docs/operations/monitoring.md#leftfoldjobfailed
       - alert: LeftfoldActorsQuarantined
         expr: leftfold_logic_quarantined > 0
         labels: {severity: warning}

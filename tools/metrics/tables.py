@@ -10,6 +10,7 @@ from rich.text import Text
 
 from ...actors.protocol.plain_text import one_line
 from ...runtime.logic.failure_reports import failure_lines
+from ...runtime.logic.jobs import job_lines
 from ...runtime.logic.quarantine_reports import quarantine_lines
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
@@ -44,6 +45,7 @@ def headline(window: Window) -> Text:
     if status.get("error"):
         lines.append(str(status["error"]))
     lines.extend(failure_lines(status.get("failures")))
+    lines.extend(job_lines(status.get("jobs")))
     lines.extend(quarantine_lines(status.get("quarantined")))
     rates = [f"{window.rate(process, name):,.0f} {label}/s" for label, process, name in RATES]
     if window.seconds:

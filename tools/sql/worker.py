@@ -19,6 +19,7 @@ from attrs import define, field
 
 from ...actors import App
 from ...actors.machine.requests.web_requests import OWNERS_PER_ENTRY_MAX
+from ...actors.machine_state.jobs import BATCH_STEPS_MAX
 from ...actors.machine_state.wills import WILLS_PER_OWNER_MAX
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
@@ -219,7 +220,7 @@ class Loader:
 def _apply_timers(machine: Replay, entry: EntryHeader, body: memoryview, last: int) -> bytes:
     """Apply a TIME entry up to an ordinal. Its body does not list what runs, so it cannot be cut."""
     count_max = machine.limits.timers_per_entry + OWNERS_PER_ENTRY_MAX * WILLS_PER_OWNER_MAX
-    for ordinal in range(last + 1, count_max):
+    for ordinal in range(last + 1, max(count_max, BATCH_STEPS_MAX)):
         machine.skip(entry.index, ordinal)
     return machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
 

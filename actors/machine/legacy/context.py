@@ -49,6 +49,12 @@ class Context(context.Context):
     def delete(self) -> None:
         raise _absent("delete")
 
+    def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
+        raise _absent("for_each")
+
+    def _check_jobs(self, name: str) -> None:
+        raise _absent(name)
+
     def schedule(
         self,
         message: object,

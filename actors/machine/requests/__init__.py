@@ -5,6 +5,7 @@ effects.py        leases and results, for workers
 imports.py        stream positions and dead letters, for importers
 web_requests.py   idempotency keys, presence and live queries, for web servers
 parked_timers.py  lists, retries and discards timers and results that have failed
+jobs.py           lists, starts, cancels and retries jobs
 quarantined_actors.py  lists and releases quarantined actors
 inspection.py     one actor as plain values, for people
 """

@@ -22,12 +22,13 @@ from ...protocol.assigned_ids import ACTOR, Claim, assign
 from ...protocol.failure import shortened
 from ...protocol.slot_layout import Status
 from ...schema.routes import encode_body
+from ...system_messages import job_requests, web_requests
 from ...system_messages import system_requests as requests
-from ...system_messages import web_requests
 from ...system_messages.system_requests import SYSTEM, Done
 from ..execution import Answer, Executor
 from .effects import Effects
 from .imports import Imports, check_name
+from .jobs import JobRequests
 from .parked_timers import ParkedTimers
 from .quarantined_actors import QuarantinedActors
 from .web_requests import WebRequests
@@ -190,7 +191,10 @@ class Keys:
 Methods = dict[
     type,
     tuple[
-        type[Effects | ParkedTimers | QuarantinedActors | Imports | Keys | WebRequests] | None,
+        type[
+            Effects | JobRequests | ParkedTimers | QuarantinedActors | Imports | Keys | WebRequests
+        ]
+        | None,
         Callable[[Any, Any], object],
     ],
 ]
@@ -209,6 +213,10 @@ COMMANDS: Methods = {
     requests.ReleaseActor: (QuarantinedActors, QuarantinedActors.release),
     requests.RetryDropped: (ParkedTimers, ParkedTimers.retry_dropped),
     requests.DiscardDropped: (ParkedTimers, ParkedTimers.discard_dropped),
+    job_requests.StartJob: (JobRequests, JobRequests.start),
+    job_requests.CancelJob: (JobRequests, JobRequests.cancel),
+    job_requests.RetryJob: (JobRequests, JobRequests.retry),
+    job_requests.DiscardJob: (JobRequests, JobRequests.discard),
     requests.KeepHold: (None, _keep_hold),
     requests.ReleaseHold: (None, _release_hold),
     requests.ImportMessage: (Imports, Imports.take),
@@ -234,6 +242,7 @@ QUERIES: Methods = {
     requests.ListEffects: (Effects, Effects.rows),
     requests.ListParked: (ParkedTimers, ParkedTimers.rows),
     requests.ListQuarantined: (QuarantinedActors, QuarantinedActors.rows),
+    job_requests.ListJobs: (JobRequests, JobRequests.rows),
     requests.ListDropped: (ParkedTimers, ParkedTimers.dropped_rows),
     requests.FindCancelled: (Effects, Effects.find_cancelled),
     requests.ReadEvents: (None, _read_events),

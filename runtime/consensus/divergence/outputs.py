@@ -16,6 +16,7 @@ from struct import Struct
 
 from attrs import define, field, frozen
 
+from ....actors.machine_state.jobs import read_batch
 from ....actors.protocol.slot_layout import COMMAND, EntryKind
 from ....raft import Entry, Raft, Role
 from ...protocol import slots
@@ -251,7 +252,7 @@ def notice_for(raft: Raft, verdict: Verdict, id: int) -> Diverged:
 def command_at(entry: Entry, ordinal: int) -> str:
     """Describe what an entry has at an ordinal, as far as that is possible without the app."""
     if entry.kind == EntryKind.TIME:
-        return "a timer that was due"
+        return "a step of a job" if read_batch(bytes(entry.body)) else "a timer that was due"
     if entry.kind != EntryKind.COMMANDS:
         return ""
     for at, (kind, message, slot) in enumerate(slots.slots_of(memoryview(entry.body))):

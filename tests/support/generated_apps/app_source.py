@@ -324,7 +324,7 @@ class _Actor:
             return
         method, was = method_name(field, name), method_name(former, name)
         self._method("command", method, body, accepted, returns, was, writes=field)
-        if route.later in ("timer", "schedule"):
+        if route.later in ("timer", "schedule", "job"):
             body = self._write(field, name, field.argument)
             if route.later == "schedule":
                 body += "\ncontext.cancel_timer(self.alarm)\nself.alarm = 0\nself.ticks += 1"
@@ -396,7 +396,7 @@ class _Actor:
             reply = f"{returns}({reply})"
             self.module.message(returns, "", [("value", "int")])
         self._method("query", "ticks_now", f"return {reply}", returns=returns)
-        if any(call.route == "timer" for call in self.calls):
+        if any(call.route in ("timer", "job") for call in self.calls):
             self._method("timer", "tick", "self.ticks += 1")
         if any(call.source == "onLeave" for call in self.calls):
             self._method("command", "left", "self.ticks += 1")

@@ -56,7 +56,7 @@ class InProcess(World):
             self._finish(call)
         elif later == "attempt":
             self._cancel_attempt(call)
-        elif later in ("timer", "schedule", "cancelled"):
+        elif later in ("timer", "schedule", "cancelled", "job"):
             self.advance()
 
     def _finish(self, call):
@@ -101,6 +101,8 @@ class InProcess(World):
             actor = self.scenario.actor(self.evaluate(type_.name), self.python_key(type_, key))
             expect("state", source(actor), source(model.record(number, values)[1]))
         self.check_searches(self.python_query(self.scenario.query))
+        counts = [(job.done, job.rejected, job.failed) for job in self.scenario.jobs]
+        expect("counts of the jobs", counts, [job[1:] for job in model.jobs])
         expect("dropped results", len(self.scenario.dropped), len(model.dropped))
         expect("verdict of the invariant", self.scenario.is_sound, model.is_sound(model.state))
 

@@ -1,6 +1,6 @@
 """The oracle: what a history must lead to, by the manual. It imports nothing from leftfold."""
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from .cases import CONFIDANT, CREATE, ENDINGS, GUARDS, REASON, Call
 from .field_types import NONE, Class, Type
@@ -44,7 +44,7 @@ class Run:
         return self.via not in LATER.values()
 
 
-LATER = {"timer": "timer", "schedule": "schedule", "returned": "returned_post"}
+LATER = {"timer": "timer", "schedule": "schedule", "returned": "returned_post", "job": "job"}
 LATER |= dict.fromkeys(EFFECTS, "effect")
 
 
@@ -73,6 +73,8 @@ class Model:
     """Calls whose write was rejected in a result or a returned post."""
     pending: list = field(factory=list)
     """Calls whose effect no worker runs."""
+    jobs: list = field(factory=list)
+    """Each job's call, and how many of its visits were done, were rejected and have failed."""
     last_writes: dict = field(factory=dict)
     """By (actor number, key, field number): the run that last changed its value."""
 
@@ -162,6 +164,8 @@ class Model:
         command = self._log(before, via, caller, address, self.message(call), *outcome)
         if route.later == "never":
             self.pending.append(call)
+        elif route.later == "job":
+            self._run_job(call)
         elif route.later and route.later != "attempt":
             self._run_later(call)
         if route.later == "timer":
@@ -176,19 +180,25 @@ class Model:
         self._log(self.state, "client", CONFIDANT, *sent, "OK")
         self._run_later(call)
 
+    def _run_job(self, call):
+        keys = [key for number, key in self.state if number == call.actor]
+        statuses = [self._run_later(evolve(call, key=key)).status for key in keys]
+        self.jobs.append((call, *map(statuses.count, ("OK", "REJECTED", "FAILED"))))
+        self.tick(call, "job", None, "tick")
+
     def _run_later(self, call):
         actor, before, later = self.actors[call.actor], self.state, ROUTES[call.route].later
         status, reason = self._write(call)
         if later == "schedule":
             self._update(call, {len(actor.fields) + 1: self.ticks(call) + 1})
-        if status == "FAILED":
+        if status == "FAILED" and later != "job":
             self.parked.append(call)
         elif status == "REJECTED" and later in (*EFFECTS, "returned"):
             self.dropped.append(call)
         type_ = later_type(actor, actor.fields[call.field], call.route)
         message = type_, type_.of(call.value, call.ending)
         outcome = status, reason, NONE, None, ROUTES[call.route].attempts is not None
-        self._log(before, LATER[later], None, (call.actor, call.key), message, *outcome)
+        return self._log(before, LATER[later], None, (call.actor, call.key), message, *outcome)
 
     def is_missing(self, call):
         """Whether the call's actor has yet to be created by a command of its own."""

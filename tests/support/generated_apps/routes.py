@@ -18,8 +18,8 @@ from .field_types import NONE, STR, Class
 class Route:
     body: str
     later: str = ""
-    """What runs the write: "timer", "schedule", "returned", or one of `EFFECTS`. If empty, the
-    command does."""
+    """What runs the write: "timer", "schedule", "returned", one of `EFFECTS`, or a "job", which
+    writes to every actor of the class. If empty, the command does."""
     has_reply: bool = False
     endings: tuple = tuple(ENDINGS)
     is_function: bool = False
@@ -68,6 +68,7 @@ ROUTES = {
         later="schedule",
         endings=SUCCESSES,
     ),
+    "job": Route("context.for_each({later}, then={tick})", later="job"),
     "recursion": Route("use_the_whole_stack()\n{write}\nreturn {reply}", has_reply=True),
     "effect": Route("context.start({later})", later="effect", worker="return {result}"),
     "cancel": Route("context.cancel_effect(context.start({later}))", later="cancelled", attempts=0),

@@ -16,7 +16,7 @@ let state = { ...INITIAL };
 let overview = { steps: 0, types: [] };
 const ARRIVALS = {
   idempotency_key: "with an idempotency key", on_leave: "on leaving", import: "imported", post: "posted",
-  timer: "timer", schedule: "schedule", effect: "effect result", returned_post: "returned post",
+  timer: "timer", schedule: "schedule", effect: "effect result", returned_post: "returned post", job: "job",
 };
 const now = () => Math.min(state.at ?? Infinity, overview.steps);
 
@@ -321,6 +321,7 @@ const drawLive = pane("#live", async () => {
     card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections"],
       live.replicas.map((replica) => [replica.name, replica.state, replica.role || "–", replica.term,
         count(replica.commands_per_s), count(replica.entries_per_s), count(replica.connections)]))),
+    ...(live.jobs.length ? [card("Jobs", live.jobs.map((line) => h("p", {}, line)))] : []),
     card(`Latency of a batch, median, ${since}`, table("table.grid", ["Process", "Step", "", "Queued", "Working", "p99"],
       live.hops.map((hop) => [hop.process, hop.name, bar(hop), duration(hop.wait_p50_ns), duration(hop.work_p50_ns), duration(hop.work_p99_ns)]))),
     card(`Slowest handlers, ${since}`, table("table.grid", ["Handler", "Calls", "Mean"],

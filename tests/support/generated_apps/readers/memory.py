@@ -86,6 +86,7 @@ def _sweep(world):
     snapshot = b"".join(scenario.machine.snapshot())
     expect("values that are left", _left_in([snapshot], past_values(world)), [])
     world.model.dropped.clear()
+    world.model.jobs.clear()
     scenario.restart()
     world.check_state()
 

@@ -44,6 +44,19 @@ def _parked(world):
     _check_waiting(world, "parked", world.model.dropped, "message", "dropped")
 
 
+@reader("jobs", "jobs", replicas=1)
+def _jobs(world):
+    listed = parse_json(world.ask_cluster("jobs", "--json", "--limit", "1000").stdout)["jobs"]
+    rows = sorted(listed, key=lambda row: row["id"])
+    expected = []
+    for call, *counts in world.model.jobs:
+        actor = world.model.actors[call.actor]
+        expected.append([later_type(actor, actor.fields[call.field], call.route).name, *counts])
+    columns = "command", "done", "rejected", "failed"
+    expect("list", [[row[column] for column in columns] for row in rows], expected)
+    world.ask_cluster("jobs")
+
+
 @reader("effects", "effects", replicas=1)
 def _effects(world):
     _check_waiting(world, "effects", world.model.waiting, "effect")

@@ -1,0 +1,76 @@
+"""Chooses the next batch of the running jobs: short enough that other clients hardly wait, and none at
+all while an exporter is far behind.
+
+Nothing here is state. The leader writes its choice into the log, so it may depend on a clock.
+"""
+
+from collections import Counter
+from math import ceil
+
+from attrs import define, field
+
+from ...app import App
+from ...machine_state.jobs import BATCH_STEPS_MAX, Batch
+from ...machine_state.state import State
+
+BATCH_NS = 3_000_000
+BATCH_BYTES = 1 << 20
+"""The time that a batch should take, and the size of its events."""
+BATCH_JOBS_MAX = 32
+FIRST_STEPS = 16
+"""A command's pace starts here, and at most doubles with each batch."""
+HOLD_SHARE = 4
+"""Jobs wait while 1/N of a hold's limit is used. That leaves the rest to clients' commands."""
+
+
+def awaited_hold(state: State) -> str | None:
+    """The exporter that jobs have to wait for, if any."""
+    kept = state.events.kept
+    for name, hold in state.streams.holds.items():
+        room = hold.bytes_max // HOLD_SHARE
+        if not hold.dropped and kept.size_bytes > room and kept.bytes_after(hold.position) > room:
+            return name
+    return None
+
+
+@define(eq=False)
+class Pacer:
+    """Learns how many steps of each command fit into a batch."""
+
+    _paces: dict[int, float] = field(factory=dict[int, float])
+    """By message id."""
+
+    def plan(self, app: App, state: State, *, must_free: bool = False) -> Batch:
+        """The jobs whose turn it is. `must_free`: only those that may run while memory is full."""
+        batch: Batch = []
+        share, room = 0.0, BATCH_STEPS_MAX
+        for job in state.jobs.running.values():
+            id = job.command.message_id
+            if (
+                must_free
+                and job.waiting
+                and not (app.commands.get(id) or app.timers[id]).method.frees
+            ):
+                continue
+            pace = self._paces.get(id, FIRST_STEPS)
+            steps = min(job.steps_left, ceil((1 - share) * pace), room)
+            batch.append((job.id, steps))
+            share, room = share + steps / pace, room - steps
+            if share >= 1 or not room or len(batch) == BATCH_JOBS_MAX:
+                break
+        return batch
+
+    def learn(self, batch: Batch, state: State, took_ns: int, output_bytes: int) -> None:
+        """This batch has been applied. Another replica may have planned it."""
+        steps = Counter[int]()
+        for id, count in batch:
+            if job := state.jobs.find(id):
+                steps[job.command.message_id] += count
+        paces = {id: self._paces.get(id, FIRST_STEPS) for id in steps}
+        share = sum(steps[id] / pace for id, pace in paces.items())
+        holds = (hold.bytes_max // HOLD_SHARE for hold in state.streams.holds.values())
+        load = max(took_ns / BATCH_NS, output_bytes / max(1, min([BATCH_BYTES, *holds])), 1e-9)
+        # A small batch says little about a full one, so it can only slow the pace down.
+        factor = min(share / load, 2 if share > 0.5 else 1)
+        for id, pace in paces.items():
+            self._paces[id] = min(max(1, factor * pace), BATCH_STEPS_MAX)

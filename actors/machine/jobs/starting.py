@@ -1,0 +1,102 @@
+"""Makes a job from the arguments of `context.for_each`. It joins the state when its command commits."""
+# It is a part of the context:
+# pyright: reportPrivateUsage=false
+
+import sys
+from typing import TYPE_CHECKING, Any
+
+from ... import _native
+from ...errors import ContextMisuse, LimitExceeded, Rejected
+from ...indexes.lookups import Lookup
+from ...limit_warnings import JOBS_REMEDY, near_limit
+from ...limits import JOBS_MAX
+from ...machine_state.jobs import StoredCall, StoredJob, runs_of
+from ...message import as_inherited
+from ...protocol.failure import Undecodable
+from ...schema.routes import NO_KEY, Route
+
+if TYPE_CHECKING:
+    from ..transaction_context import TransactionContext
+
+
+def new_job(
+    context: "TransactionContext", command: object, filters: dict[str, Any], then: object
+) -> StoredJob:
+    """Raises if the job could never run."""
+    route = _route_of(context, command, "its command")
+    if route.actor.is_keyless:
+        raise ContextMisuse(f"for_each: {route.method.name} is a function, and has no actors")
+    if filters and not issubclass(route.actor.cls, _native.ActorBase):
+        raise ContextMisuse(f"for_each: filters need a subclass of Actor, not {route.actor.name}")
+    running = len(context._state.jobs.running)
+    if running >= JOBS_MAX:
+        raise Rejected(f"{JOBS_MAX} jobs are running: try again later, or {JOBS_REMEDY}")
+    if running > JOBS_MAX // 2:
+        near_limit("running jobs in all", running, JOBS_MAX, JOBS_REMEDY)
+    call, (final, final_key) = _stored(context, route, command), _final_call(context, then)
+    total, runs = _matching(context._own_lookup(route.actor.cls), filters)
+    id = context._state.timers.reserve(context.position)
+    return StoredJob(id, context.time_ns, call, final, final_key, total, runs)
+
+
+def _route_of(context: "TransactionContext", message: object, role: str) -> Route:
+    route = context._app._routes.get(type(message))
+    if route is None or route.method.kind == "query":
+        name = getattr(message, "__qualname__", type(message).__qualname__)
+        raise ContextMisuse(
+            f"for_each: {role} is {name}; call a @command or a @timer method on its class, as in "
+            "Bet.pay(winner), and list that class in the App"
+        )
+    if route.method.creates:
+        raise ContextMisuse(
+            f"for_each: {route.method.name} creates its actor, which exists already"
+        )
+    return route
+
+
+def _final_call(context: "TransactionContext", then: object) -> tuple[StoredCall | None, bytes]:
+    if then is None:
+        return None, NO_KEY
+    assert context._actor is not None
+    then = as_inherited(then, context._actor.cls)
+    route = _route_of(context, then, "`then`")
+    if route.actor is not context._actor and not route.actor.is_keyless:
+        raise ContextMisuse(
+            f"for_each: `then` is {route.method.name}; give a method of the actor that starts the "
+            "job, or a function"
+        )
+    return _stored(context, route, then), NO_KEY if route.actor.is_keyless else context._key
+
+
+def _stored(context: "TransactionContext", route: Route, message: object) -> StoredCall:
+    context._check_constraints(message)
+    body = context._encode(message)
+    try:
+        route.decode(body)
+    except MemoryError:
+        raise
+    except Exception as error:
+        raise Undecodable(f"{route.method.name} was sent with a wrong value: {error}") from error
+    return StoredCall(route.actor.id, route.message_id, route.versions.current, body)
+
+
+def _matching(lookup: Lookup, filters: dict[str, Any]) -> tuple[int, list[bytes]]:
+    """How many actors match, and their keys. If the table or an index has exactly those, no actor
+    is examined, and so their number has no limit."""
+    actor, conditions = lookup.actor, lookup._conditions(filters)
+    if not conditions:
+        instances = lookup.state.actors[actor.id]
+        return len(instances), [*runs_of(instances)]
+    if path := next((path for path in lookup._paths(conditions) if path.is_exact), None):
+        keys = list[bytes]()
+        for within in path.ranges:
+            keys += path.index.keys(within.start, within.end, False, sys.maxsize)
+        return len(keys), [*runs_of(keys)]
+    try:
+        found = lookup.find(filters, None, None, None)
+    except LimitExceeded:
+        raise LimitExceeded(
+            f"for_each would examine more than {lookup.scan_max:,} actors of {actor.name}: declare "
+            "an index of exactly these fields, or leave a condition out and test it in the command"
+        ) from None
+    return len(found), [*runs_of(actor.encode_key(each.key) for each in found)]

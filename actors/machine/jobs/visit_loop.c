@@ -1,0 +1,126 @@
+/* Visits a job's actors, for as long as each exists and its command succeeds.
+ *
+ * It does the same as `Visits._step` in visits.py, and a test compares the two. That file has every other case.
+ */
+#include "command_loop.h"
+
+enum { PREFETCH_VISITS = 16 };
+
+struct visits_of_job {
+    const struct route *route;
+    unsigned short message_id;
+    PyObject *body, *decode, *keys;
+    PyObject *waiting; /* a list, which a cancellation empties */
+};
+
+static const uint8_t *key_at(const struct visits_of_job *job, Py_ssize_t at, uint32_t *length)
+{
+    PyObject *key = PyList_GetItem(job->keys, at);
+    *length = (uint32_t)Py_SIZE(key);
+    return (const uint8_t *)PyBytes_AsString(key);
+}
+
+/* Among very many actors, each lookup misses the cache three times. A block of them waits for its lines in parallel. */
+static void prefetch_visits(const struct visits_of_job *job, Py_ssize_t first)
+{
+    const struct hash_table *table = items_of(job->route->actors->instances);
+    Py_ssize_t count = Py_SIZE(job->keys) - first < PREFETCH_VISITS ? Py_SIZE(job->keys) - first : PREFETCH_VISITS;
+    struct key keys[PREFETCH_VISITS];
+    const struct record *records[PREFETCH_VISITS];
+    if (!is_large(table))
+        return;
+    for (Py_ssize_t at = 0; at < count; at++) {
+        uint32_t length;
+        const uint8_t *bytes = key_at(job, first + at, &length);
+        make_key(&keys[at], KEY_BYTES, bytes, length);
+        __builtin_prefetch(&table->cells[keys[at].hash & table->mask]);
+    }
+    for (Py_ssize_t at = 0; at < count; at++)
+        __builtin_prefetch(records[at] = hash_table_guess(table, keys[at].hash));
+    for (Py_ssize_t at = 0; at < count; at++)
+        if (records[at])
+            __builtin_prefetch(object_in(records[at]->value), 1);
+}
+
+/* Each visit gets a message of its own, since a handler may keep its arguments. NULL, perhaps without an exception: it is
+ * left to Python. */
+static PyObject *decode_message(const struct visits_of_job *job)
+{
+    const uint8_t *body = (const uint8_t *)PyBytes_AsString(job->body);
+    PyObject *new_message = job->route->codec ? codec_decode(job->route->codec, body, (size_t)Py_SIZE(job->body)) : NULL;
+    if (!new_message && !PyErr_Occurred())
+        new_message = PyObject_CallFunctionObjArgs(job->decode, job->body, NULL);
+    if (!new_message && PyErr_ExceptionMatches(PyExc_Exception) && !PyErr_ExceptionMatches(PyExc_MemoryError))
+        PyErr_Clear();
+    return new_message;
+}
+
+/* Returns None, or the exception with which it was rolled back. Steals the message. */
+static PyObject *visit(struct command_loop *self, const struct execution *execution, const struct route *route, PyObject *key,
+                       PyObject *instance, PyObject *new_message)
+{
+    struct transaction *transaction = (struct transaction *)self->transaction;
+    if (!begin_transaction(transaction, 0)) {
+        Py_DECREF(new_message);
+        return NULL;
+    }
+    PyObject *new_reply = run_route(transaction, route, key, instance, new_message);
+    int is_valid = new_reply && look_up_class(transaction, route->replies, (PyObject *)Py_TYPE(new_reply));
+    if (new_reply && !is_valid)
+        Py_XDECREF(PyObject_CallFunctionObjArgs(self->wrong_reply, new_reply, NULL));
+    Py_XDECREF(new_reply);
+    release_message_of(route->codec, new_message);
+    if (!is_valid || !prepare_commit(transaction))
+        return roll_back_transaction(transaction) ? take_raised() : NULL;
+    return commit_transaction(transaction) && apply_outputs(self, execution) ? Py_NewRef(Py_None) : NULL;
+}
+
+/* Advances `at` to the first actor that has not been visited successfully. Returns what `visit` does. */
+static PyObject *visit_from(struct command_loop *self, struct execution *execution, const struct visits_of_job *job, Py_ssize_t *at)
+{
+    uint64_t *position = self->position.buf;
+    for (; *at < Py_SIZE(job->keys) && Py_SIZE(job->waiting); ++*at, execution->ordinal++) {
+        if (*at % PREFETCH_VISITS == 0)
+            prefetch_visits(job, *at);
+        position[1] = execution->ordinal;
+        position[2] = job->message_id;
+        uint32_t length;
+        const uint8_t *key = key_at(job, *at, &length);
+        PyObject *instance = table_object(job->route->actors->instances, key, length);
+        PyObject *new_message = instance ? decode_message(job) : NULL;
+        if (!new_message)
+            break;
+        PyObject *new_error = visit(self, execution, job->route, PyList_GetItem(job->keys, *at), instance, new_message);
+        if (new_error != Py_None)
+            return new_error;
+        Py_DECREF(new_error);
+    }
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+}
+
+PyObject *visit_actors(PyObject *object, PyObject *arguments)
+{
+    struct command_loop *self = (struct command_loop *)object;
+    struct transaction *transaction = (struct transaction *)self->transaction;
+    struct visits_of_job job;
+    Py_ssize_t route, at;
+    unsigned long long index;
+    unsigned int ordinal;
+    long long time_ns;
+    if (!PyArg_ParseTuple(arguments, "(nHS)OO!nO!(KIL)", &route, &job.message_id, &job.body, &job.decode, &PyList_Type, &job.keys,
+                          &at, &PyList_Type, &job.waiting, &index, &ordinal, &time_ns))
+        return NULL;
+    if (!self->executor || self->transaction == Py_None || route < 0 || route >= transaction->routes_count || at < 0)
+        return PyErr_Format(PyExc_AssertionError, "a job cannot run here");
+    if (!note_decimal_context(transaction))
+        return NULL;
+    job.route = &transaction->routes[route];
+    struct execution execution = {.index = index, .ordinal = ordinal, .time_ns = time_ns};
+    struct handler_times *handlers = (struct handler_times *)self->handlers;
+    handlers->thread = begin_handlers();
+    struct stack_limits limits = allow_stack(handlers->calls_max);
+    PyObject *new_error = visit_from(self, &execution, &job, &at);
+    end_allowance(limits);
+    end_handlers(&handlers->thread);
+    return new_error ? Py_BuildValue("nN", at, new_error) : NULL;
+}

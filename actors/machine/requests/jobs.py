@@ -1,0 +1,116 @@
+"""An operator's requests about jobs (system_messages/job_requests.py)."""
+
+from attrs import define
+
+from ...app import App
+from ...errors import Rejected
+from ...limits import JOBS_MAX
+from ...machine_state.jobs import Miss, StoredCall, StoredJob, runs_of
+from ...machine_state.state import State
+from ...protocol.failure import shortened
+from ...snapshot.jobs import current_call
+from ...snapshot.writer import named
+from ...system_messages import job_requests as requests
+from ...system_messages.system_requests import Done
+from ..execution import Executor
+from ..jobs.pacing import awaited_hold
+
+ROWS_MAX = 16
+
+
+@define(eq=False)
+class JobRequests:
+    """Lists, starts, cancels, retries and discards them."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def rows(self, request: requests.ListJobs) -> requests.JobRows:
+        """One replica answers a query, so a failure may have the exception's message."""
+        jobs = sorted(
+            (job for job in self.state.jobs if request.id in (None, job.id)),
+            key=lambda job: (job.id in self.state.jobs.running, job.has_failures, job.id),
+            reverse=True,
+        )
+        recent = self.executor._failures.recent.values()  # pyright: ignore[reportPrivateUsage]
+        explained = {failure.replicated: shortened(str(failure)) for failure in recent}
+        rows = [self._row(job, explained) for job in jobs[request.skip :][:ROWS_MAX]]
+        return requests.JobRows(rows, len(jobs), awaited_hold(self.state))
+
+    def start(self, request: requests.StartJob) -> requests.JobRow:
+        """The message is checked as a client's would be."""
+        state, target = self.state, self.executor.commands.get(request.message_id)
+        if target is None or target.actor.is_keyless or target.route.method.creates:
+            raise Rejected("a job needs a command that clients may send to actors that exist")
+        self._check_room()
+        call = StoredCall(target.actor.id, request.message_id, request.version, request.body)
+        call = self._readable(call)
+        id, keys = state.timers.reserve(self.executor.context.position), target.instances
+        job = StoredJob(id, state.time_ns, call, None, b"", len(keys), [*runs_of(keys)])
+        state.jobs.running[id] = job
+        return self._row(job, {})
+
+    def cancel(self, request: requests.CancelJob) -> Done:
+        """Nothing changes if it has visited all of its actors."""
+        return Done(self.state.jobs.cancel(self._job(request.id).id))
+
+    def retry(self, request: requests.RetryJob) -> requests.JobRow:
+        """Builds may have changed its messages since it ended."""
+        job = self._ended(request.id)
+        if not job.missed and not job.then_failure:
+            raise Rejected("nothing of this job was rejected or has failed")
+        self._check_room()
+        job.command, job.then = self._readable(job.command), job.then and self._readable(job.then)
+        self.state.jobs.retry(job)
+        return self._row(job, {})
+
+    def discard(self, request: requests.DiscardJob) -> Done:
+        """Its missed actors can no longer be retried."""
+        del self.state.jobs.ended[self._ended(request.id).id]
+        return Done(True)
+
+    def _job(self, id: int) -> StoredJob:
+        if job := self.state.jobs.find(id):
+            return job
+        raise Rejected(f"there is no job {id}")
+
+    def _ended(self, id: int) -> StoredJob:
+        if id in self.state.jobs.running:
+            raise Rejected(f"job {id} is still running: wait for its end, or cancel it")
+        return self._job(id)
+
+    def _check_room(self) -> None:
+        if len(self.state.jobs.running) >= JOBS_MAX:
+            raise Rejected(f"{JOBS_MAX} jobs are running: try again later")
+
+    def _readable(self, call: StoredCall) -> StoredCall:
+        try:
+            return current_call(self.app, call)
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 (a validator may raise anything)
+            raise Rejected("the active build has no method that can take its message") from None
+
+    def _row(self, job: StoredJob, explained: dict[str, str]) -> requests.JobRow:
+        """A later build may have removed the classes of an ended job."""
+        actor = self.app.actor_types.get(job.command.actor_type)
+
+        def miss_row(miss: Miss) -> requests.MissRow:
+            name = "a removed actor" if actor is None else shortened(named(actor, miss.key))
+            return requests.MissRow(name, explained.get(miss.reason, miss.reason))
+
+        return requests.JobRow(
+            job.progress(),
+            command_name(self.app, job),
+            job.started_ns,
+            None if job.id in self.state.jobs.running else job.ended_ns,
+            [*map(miss_row, job.misses)],
+            explained.get(job.then_failure, job.then_failure),
+        )
+
+
+def command_name(app: App, job: StoredJob) -> str:
+    """As in `Bet.pay`."""
+    cls = app.messages.get(job.command.message_id)
+    return f"message {job.command.message_id}" if cls is None else cls.__name__

@@ -1,0 +1,210 @@
+"""Jobs: a stored command, the keys of the actors that have yet to get it, and counts.
+
+The keys are fixed when the job starts. So each actor is visited once, whatever happens meanwhile to
+its fields, to the indexes or to the build, and a job ends even if its command creates actors.
+
+A job advances only in a *batch*: a TIME entry whose body names jobs, and how many steps each takes.
+The leader chooses both (machine/jobs/pacing.py), so how fast a job runs is in the log, and is no part
+of the state. machine/jobs/ starts and runs them.
+"""
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from struct import Struct
+
+import msgspec
+from attrs import Factory, define, frozen
+
+RUN_KEYS = 1_024
+"""Keys are stored in runs of up to this many, each a msgpack array."""
+MISSES_SHOWN = 5
+ENDED_MAX = 1_000
+ENDED_KEYS_MAX = 2_000_000
+"""The keys of rejected visits that ended jobs without any failure keep for a retry."""
+BATCH_STEPS_MAX = 4_096
+
+_PREFIX = b"visits"
+_PART = Struct("<QI")
+
+Batch = list[tuple[int, int]]
+"""Pairs of a job's id and a number of steps. A step is a visit, or the call of the final method."""
+
+encode_keys = msgspec.msgpack.Encoder().encode
+decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
+
+
+def runs_of(keys: Iterable[bytes]) -> Iterator[bytes]:
+    """These keys as they are stored."""
+    rest = iter(keys)
+    while run := [*islice(rest, RUN_KEYS)]:
+        yield encode_keys(run)
+
+
+def encode_batch(batch: Batch) -> bytes:
+    """The body of a TIME entry; empty for an empty batch. It never has the 32 bytes of entropy."""
+    return _PREFIX + b"".join(_PART.pack(*part) for part in batch) if batch else b""
+
+
+def read_batch(body: bytes) -> Batch:
+    """The batch in the body of a TIME entry; empty if it is none."""
+    parts = body.removeprefix(_PREFIX)
+    is_batch = len(parts) < len(body) and not len(parts) % _PART.size
+    return [*_PART.iter_unpack(parts)] if is_batch else []
+
+
+@frozen
+class Job:
+    """How far a job has got. Its final method finds this in `context.job`.
+
+    ```python
+    class Branch(Actor[str]):
+        @command
+        def pay_bonus(self) -> None:
+            self.context.for_each(Account.deposit(5), then=Branch.report())
+
+        @timer
+        def report(self) -> None:
+            job: Job = self.context.job
+            print(job.done, "of", job.total)
+
+    fold = Folded(App(actors=[Account, Branch]))
+    fold.at(Account, "alice").deposit(100)
+    fold.at(Branch, "north").pay_bonus()
+    fold.advance()
+    assert fold.jobs[0].done == 1
+    ```
+
+    Of the `total` actors, each is `done`, `rejected`, `failed`, `deleted` before its turn, or `left`.
+    `retries` counts how often an operator has retried the rejected and the failed.
+    """
+
+    id: int
+    total: int
+    done: int
+    rejected: int
+    failed: int
+    deleted: int
+    left: int
+    cancelled: bool
+    retries: int
+
+
+@frozen
+class StoredCall:
+    """A message of a job, and the type of the actors that take it."""
+
+    actor_type: int
+    message_id: int
+    version: int
+    body: bytes
+
+
+@frozen
+class Miss:
+    """A visit that was rolled back."""
+
+    key: bytes
+    reason: str
+
+
+@define
+class StoredJob:
+    """One job, running or ended."""
+
+    id: int
+    started_ns: int
+    command: StoredCall
+    then: StoredCall | None
+    then_key: bytes
+    total: int
+    waiting: list[bytes]
+    """The runs of keys that have yet to be visited."""
+    taken: int = 0
+    """How many keys of the first run have been visited."""
+    missed: list[bytes] = Factory(list[bytes])
+    """The runs of keys whose visit was rejected or has failed."""
+    misses: list[Miss] = Factory(list[Miss])
+    """The first few of those, with failures before rejections."""
+    done: int = 0
+    rejected: int = 0
+    failed: int = 0
+    deleted: int = 0
+    retries: int = 0
+    is_cancelled: bool = False
+    then_failure: str = ""
+    """Why the final method was rolled back, if it was."""
+    ended_ns: int = 0
+
+    @property
+    def left(self) -> int:
+        """The actors that have not been visited; after a cancellation, they never will be."""
+        return self.total - self.done - self.rejected - self.failed - self.deleted
+
+    @property
+    def steps_left(self) -> int:
+        """At most this many steps end it."""
+        return self.left + 1 if self.waiting else 1
+
+    @property
+    def has_failures(self) -> bool:
+        """Whether an operator should look at it."""
+        return bool(self.failed or self.then_failure)
+
+    def progress(self) -> Job:
+        """As an app sees it."""
+        counts = self.total, self.done, self.rejected, self.failed, self.deleted, self.left
+        return Job(self.id, *counts, self.is_cancelled, self.retries)
+
+
+@define
+class Jobs:
+    """All jobs of a machine, by id."""
+
+    running: dict[int, StoredJob] = Factory(dict[int, StoredJob])
+    """The one whose turn is next comes first."""
+    ended: dict[int, StoredJob] = Factory(dict[int, StoredJob])
+    """In the order in which they ended."""
+
+    def __iter__(self) -> Iterator[StoredJob]:
+        yield from self.running.values()
+        yield from self.ended.values()
+
+    def find(self, id: int) -> StoredJob | None:
+        """The job with this id, running or ended."""
+        return self.running.get(id) or self.ended.get(id)
+
+    def cancel(self, id: int) -> bool:
+        """Visit no further actors; the final method is still called. False if none were waiting."""
+        job = self.running.get(id)
+        if job is None or not job.waiting:
+            return False
+        job.waiting.clear()  # In place, since a visit may cancel its own job (visit_loop.c).
+        job.taken, job.is_cancelled = 0, True
+        return True
+
+    def retry(self, job: StoredJob) -> None:
+        """Visit the missed actors again, and then call the final method."""
+        job.waiting += job.missed
+        job.missed, job.misses, job.then_failure = [], [], ""
+        job.rejected = job.failed = job.ended_ns = 0
+        job.retries += 1
+        self.running[job.id] = self.ended.pop(job.id)
+
+    def end(self, job: StoredJob, time_ns: int) -> None:
+        """Keep it for operators, and forget older ones, those with failures last."""
+        job.ended_ns = time_ns
+        ended = self.ended
+        if len(ended) >= ENDED_MAX:
+            harmless = (id for id, other in ended.items() if not other.has_failures)
+            del ended[next(harmless, next(iter(ended)))]
+        if job.rejected:
+            kept = job.rejected
+            for other in [other for other in reversed(ended.values()) if other.rejected]:
+                kept += other.rejected
+                if kept > ENDED_KEYS_MAX and not other.has_failures:
+                    del ended[other.id]
+        ended[job.id] = self.running.pop(job.id)
+
+    def expire(self, time_ns: int) -> None:
+        """Forget those that had ended by this log time."""
+        self.ended = {id: job for id, job in self.ended.items() if job.ended_ns > time_ns}
