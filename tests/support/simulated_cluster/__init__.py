@@ -26,6 +26,11 @@ loop.py        the clock, and the queue of events, which is also an asyncio loop
 network.py     connections, partitions and slow links
 disk.py        lost and torn writes, and a full disk
 checks.py      the invariants
+interpreter.py what it takes to run many replicas in one interpreter
+campaign.py    one seed of a campaign, and the rare paths that campaigns must reach
+faults.py      the faults and operations that a campaign draws from
+workload.py    its app and clients, and the checks of what they saw
+planted.py     bugs that a campaign must find
 """
 
 from .builds import build_of

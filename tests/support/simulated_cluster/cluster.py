@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import errno
-import gc
 import json
 import os
 import random
@@ -11,11 +10,9 @@ import shutil
 import tempfile
 from collections import Counter
 from pathlib import Path
-from unittest import mock
 
 from attrs import evolve
 
-from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.reconnect import parse
@@ -24,10 +21,11 @@ from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.config import KIB, ReplicaConfig, TransportLimits
 from leftfold.runtime.replica.identity import member_identity
-from leftfold.shm import CALLS, Counters
+from leftfold.shm import CALLS
 from leftfold.shm._native import ffi
 from leftfold.shm.waiting import Reason
 
+from . import interpreter
 from .builds import Build, build_of
 from .checks import Checks, require
 from .loop import SECOND, Loop
@@ -79,7 +77,7 @@ class Cluster:
             memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
             self.directory = Path(tempfile.mkdtemp(prefix="simulated-cluster-", dir=memory))
             cleanup.callback(shutil.rmtree, self.directory)
-            cleanup.enter_context(_one_interpreter())
+            cleanup.enter_context(interpreter.shared())
             cleanup.callback(self._end)
             cleanup.push(self._explain)
             for id in self._founders:
@@ -104,6 +102,8 @@ class Cluster:
             replica.end("ends")
             replica.disk.close()
         self.loop.close()
+        self.network.forget()
+        self._client = None
 
     def __getitem__(self, id):
         return self.replicas[id]
@@ -376,17 +376,3 @@ class _FirstAnswer(asyncio.Protocol):
     def connection_lost(self, error):
         if not self.future.done():
             self.future.set_exception(ConnectionResetError())
-
-
-@contextlib.contextmanager
-def _one_interpreter():
-    """Logic assumes that it has the process to itself: it freezes and collects all objects, keeps
-    files mapped for good, and forks to try an import."""
-    attach = Counters.attach
-    with (
-        mock.patch.object(gc, "freeze", lambda: None),
-        mock.patch.object(Machine, "collect_garbage", lambda self, generation=2: None),
-        mock.patch.object(Counters, "attach", lambda path, role, **_: attach(path, role)),
-        mock.patch("leftfold.runtime.logic.process.in_child", lambda trial: trial()),
-    ):
-        yield

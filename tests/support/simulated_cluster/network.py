@@ -43,6 +43,9 @@ class Network:
     def hold(self, end):
         self._holding[end] = None
 
+    def forget(self):
+        self._holding.clear()
+
     def release(self):
         """Send on what waited for a direction that is now open."""
         holding, self._holding = self._holding, {}

@@ -28,6 +28,7 @@ from leftfold.shm import (
     ring_bytes,
 )
 
+from . import interpreter
 from .builds import Loader
 from .disk import Interrupted, SimulatedDisk
 from .gateway import Gateway
@@ -55,6 +56,8 @@ class Replica:
         self.child_step_ns = 10 * MS
         """The longest that a fork takes for one packet of a snapshot, or to exit."""
         self.state, self.failure = "down", ""
+        self.has_served = False
+        """Whether it has been ready since its directory was made."""
         self.reports = []
         """What its processes have told the supervisor, in all generations."""
         self.generation = None
@@ -160,6 +163,7 @@ class Replica:
         """Kill it, and delete its directory."""
         self.end("is killed")
         self.note("loses its disk")
+        self.has_served = False
         self.disk.close()
         shutil.rmtree(self.directory, ignore_errors=True)
         self.cluster.checks.emptied(self)
@@ -264,7 +268,7 @@ class Generation:
         replica.reports.append(fields)
         replica.cluster.reported(replica, fields)
         if "ready" in fields:
-            replica.state = "ready"
+            replica.state, replica.has_served = "ready", True
         elif "settled" in fields:
             self._is_settled = True
             self._soon(self._close_if_drained)
@@ -295,6 +299,7 @@ class Generation:
 
     def end(self, *, silently):
         self.has_ended = True
+        interpreter.keep_views()
         self.gateway.close(silently=silently)
         self.journal.end()
         for end in self._sockets:

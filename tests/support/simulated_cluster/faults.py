@@ -1,0 +1,291 @@
+"""What a campaign does to a cluster: faults, and the operator's everyday work.
+
+Each is a coroutine in FAULTS or OPERATIONS, which undoes its own harm after a while. They keep to what
+the manual promises to survive: for example, a disk is lost only while all others are intact.
+"""
+
+import asyncio
+import contextlib
+
+from .cluster import Refused
+from .loop import MS, SECOND
+from .network import CLIENTS
+from .workload import BUILDS, tallies
+
+FAULTS, OPERATIONS = [], []
+
+
+def fault(function):
+    FAULTS.append(function)
+    return function
+
+
+def operation(function):
+    OPERATIONS.append(function)
+    return function
+
+
+class Chaos:
+    """Starts the given actions at random, `pause_s` apart on average."""
+
+    def __init__(self, cluster, actions, pause_s):
+        self.cluster, self.rng = cluster, cluster.rng
+        self.voters = set(cluster.replicas)
+        """The members, as of the last change that is known to be complete."""
+        self.is_changing_members = False
+        self.build_number = 0
+        self._tasks = [cluster.spawn(self._run(actions, pause_s))]
+
+    async def _run(self, actions, pause_s):
+        while actions:
+            await asyncio.sleep(self.rng.expovariate(1 / pause_s))
+            self._tasks.append(self.cluster.spawn(self._try(self.rng.choice(actions))))
+
+    async def _try(self, action):
+        with contextlib.suppress(Refused, OSError):  # An operator's request has failed.
+            await action(self)
+
+    def stop(self):
+        """Leave everything as broken as it is."""
+        for task in self._tasks:
+            task.cancel()
+
+    def victim(self):
+        """A replica, and quite often the leader."""
+        leader = self.cluster.current_leader()
+        if leader is not None and self.rng.random() < 0.4:
+            return leader
+        return self.rng.choice([r for r in self.cluster if not self.is_removed(r)])
+
+    def is_removed(self, replica):
+        is_unknown = replica.id not in self.voters and not self.is_changing_members
+        return is_unknown or bool(replica.said("a member of") or replica.said("was removed"))
+
+    def intact(self):
+        """The voters that count toward a quorum: they have been ready since their disk was new."""
+        return [self.cluster[id] for id in sorted(self.voters) if self.cluster[id].has_served]
+
+    async def a_while(self):
+        await asyncio.sleep(self.rng.random() * self.rng.choice((0.1, 1, 1, 4)))
+
+    async def start_later(self, replica):
+        await self.a_while()
+        if not replica.is_up and not self.is_removed(replica):
+            replica.start(fast_path=self.rng.random() < 0.7)
+
+    async def until(self, condition, within_s=5):
+        for _ in range(within_s * 20):
+            if condition():
+                return
+            await asyncio.sleep(0.05)
+
+    def leader(self):
+        if (leader := self.cluster.current_leader()) is None:
+            raise Refused
+        return leader
+
+
+# Processes and machines
+
+
+@fault
+async def kill(chaos):
+    (replica := chaos.victim()).kill()
+    await chaos.start_later(replica)
+
+
+@fault
+async def power_cut(chaos):
+    (replica := chaos.victim()).cut_power()
+    await chaos.start_later(replica)
+
+
+@fault
+async def crash_while_writing(chaos):
+    (replica := chaos.victim()).crash_in_disk_call(
+        chaos.rng.randrange(12), power=chaos.rng.random() < 0.8
+    )
+    await chaos.until(lambda: not replica.is_up)
+    replica.disk.calls_left = None
+    await chaos.start_later(replica)
+
+
+@fault
+async def blackout(chaos):
+    replicas = chaos.cluster.running
+    for replica in replicas:
+        replica.cut_power()
+    await asyncio.gather(*map(chaos.start_later, replicas))
+
+
+@fault
+async def pause(chaos):
+    if (replica := chaos.victim()).is_up:
+        replica.pause(*chaos.rng.choice(([], ["gateway"], ["consensus"], ["journal"], ["logic"])))
+        await chaos.a_while()
+        await chaos.a_while()
+        replica.resume()
+
+
+@fault
+async def slow_logic(chaos):
+    (replica := chaos.victim()).logic_delay_ns = chaos.rng.randrange(300 * MS)
+    await chaos.a_while()
+    replica.logic_delay_ns = 0
+
+
+@fault
+async def kill_fork(chaos):
+    replica = chaos.victim()
+    await chaos.until(lambda: replica.is_up and replica.logic and replica.logic.child.pid)
+    if replica.is_up:
+        replica.kill_children()
+
+
+@fault
+async def clock_step(chaos):
+    replica, step_s = chaos.victim(), chaos.rng.choice((0.3, 5, 600)) * chaos.rng.uniform(-1, 1)
+    replica.note(f"sets its clock to {step_s:+.1f} s")
+    replica.wall_offset_ns = int(step_s * SECOND)
+
+
+# The network
+
+
+@fault
+async def partition(chaos):
+    cluster, rng = chaos.cluster, chaos.rng
+    cluster.partition(chaos.victim(), chaos.victim(), clients=rng.random() < 0.3)
+    await chaos.a_while()
+    cluster.heal()
+
+
+@fault
+async def one_way_partition(chaos):
+    cluster, rng, id = chaos.cluster, chaos.rng, chaos.victim().id
+    is_deaf = rng.random() < 0.5
+    for other in (CLIENTS, *cluster.replicas):
+        if other != id and rng.random() < 0.7:
+            cluster.cut(*((other, id) if is_deaf else (id, other)))
+    await chaos.a_while()
+    cluster.heal()
+
+
+@fault
+async def slow_link(chaos):
+    cluster, rng, id = chaos.cluster, chaos.rng, chaos.victim().id
+    cluster.note(f"the links to replica {id} are slow")
+    for other in cluster.replicas:
+        cluster.network.slow[other, id] = rng.randrange(rng.choice((20, 200)) * MS)
+        cluster.network.bytes_per_s[other, id] = rng.randrange(200_000, 2_000_000)
+    await asyncio.sleep(4 * rng.random())
+    cluster.heal()
+
+
+# Disks
+
+
+@fault
+async def slow_disk(chaos):
+    replica = chaos.victim()
+    replica.note("has a slow disk")
+    replica.disk.sync_ns = chaos.rng.randrange(5 * MS, 150 * MS)
+    await asyncio.sleep(5 * chaos.rng.random())
+    replica.disk.sync_ns = MS
+
+
+@fault
+async def full_disk(chaos):
+    replica = chaos.victim()
+    disk = replica.disk
+    disk.is_nearly_full, disk.is_full = True, chaos.rng.random() < 0.4
+    replica.note(f"has a {'full' if disk.is_full else 'nearly full'} disk")
+    await asyncio.sleep(4 * chaos.rng.random())
+    disk.is_nearly_full = disk.is_full = False
+    await chaos.start_later(replica)
+
+
+@fault
+async def lost_disk(chaos):
+    replica = chaos.victim()
+    is_safe = len(chaos.intact()) == len(chaos.voters) >= 3 and not chaos.is_changing_members
+    if is_safe and not replica.identity.joining:
+        replica.empty_disk()
+        await chaos.start_later(replica)
+
+
+# The operator
+
+
+@operation
+async def restart(chaos, replica=None):
+    replica = replica or chaos.victim()
+    replica.stop()
+    await chaos.until(lambda: not replica.is_up, 12)
+    await chaos.start_later(replica)
+
+
+@operation
+async def snapshot(chaos):
+    await chaos.cluster.request(chaos.victim(), "snapshot")
+
+
+@operation
+async def transfer(chaos):
+    await chaos.cluster.request(chaos.leader(), "transfer", to=chaos.victim().id)
+
+
+@operation
+async def upgrade(chaos):
+    cluster = chaos.cluster
+    if not chaos.leader().logic.offered.sources:
+        return
+    chaos.build_number = (chaos.build_number + 1) % BUILDS
+    cluster.build = tallies(chaos.build_number)
+    cluster.note(f"build {chaos.build_number} is installed")
+    for replica in cluster:
+        replica.build = cluster.build
+    for replica in cluster.running:
+        replica.stop()
+        await chaos.until(lambda r=replica: not r.is_up, 12)
+        if not replica.is_up and not chaos.is_removed(replica):
+            replica.start()
+        await chaos.until(lambda r=replica: r.is_ready, 2)
+    await chaos.a_while()
+    for step in ("back", "now")[: chaos.rng.randrange(3)]:
+        await cluster.request(chaos.leader(), "upgrade", operation=step)
+        cluster.reached["rollback"] += step == "back"
+        await chaos.a_while()
+
+
+@operation
+async def change_members(chaos):
+    cluster, leader = chaos.cluster, chaos.leader()
+    is_safe = len(chaos.intact()) == len(chaos.voters) and not chaos.is_changing_members
+    if not is_safe or not leader.config.peer_address:
+        return
+    chaos.is_changing_members = True
+    with contextlib.suppress(Refused, OSError):
+        if len(chaos.voters) > 2 and chaos.rng.random() < 0.5:
+            await cluster.request(leader, "members", operation="remove", id=chaos.victim().id)
+        else:
+            await chaos.start_later(await cluster.add_member(leader))
+    while chaos.is_changing_members:
+        await asyncio.sleep(0.3)
+        with contextlib.suppress(Refused, OSError):
+            await learn_members(chaos)
+
+
+async def learn_members(chaos):
+    """Ask the leader whether the change is complete, and start a member that it waits for."""
+    cluster = chaos.cluster
+    listed = await cluster.request(chaos.leader(), "members", operation="list")
+    members = {member["id"] for member in listed["members"]}
+    for id in sorted(members - chaos.voters):
+        if not cluster[id].is_up:
+            cluster[id].start()
+    is_current = listed["commit"] == listed["last"] >= cluster.checks.committed
+    if listed["settled"] and is_current and listed["leader"] == listed["id"]:
+        cluster.reached["member added"] += len(members - chaos.voters)
+        cluster.reached["member removed"] += len(chaos.voters - members)
+        chaos.voters, chaos.is_changing_members = members, False

@@ -1,0 +1,45 @@
+"""Lets many replicas come and go in one interpreter, though each process expects to own it and to
+end with it."""
+
+import contextlib
+import gc
+import sys
+from unittest import mock
+
+from leftfold.actors.machine.machine import Machine
+from leftfold.shm import Counters
+
+_views = {}
+
+
+@contextlib.contextmanager
+def shared():
+    """Keep logic from freezing and collecting all objects, from mapping files for good, and from
+    forking to try an import. The garbage collector sees only what is made meanwhile."""
+    attach = Counters.attach
+    gc.freeze()
+    try:
+        with (
+            mock.patch.object(gc, "freeze", lambda: None),
+            mock.patch.object(Machine, "collect_garbage", lambda self, generation=2: None),
+            mock.patch.object(Counters, "attach", lambda path, role, **_: attach(path, role)),
+            mock.patch("leftfold.runtime.logic.process.in_child", lambda trial: trial()),
+        ):
+            yield
+    finally:
+        gc.collect()
+        gc.unfreeze()
+        _drop_unused_views()
+
+
+def keep_views():
+    """Call this before processes become garbage. CPython crashes if it collects a memoryview as part
+    of a cycle while C holds its buffer, so each is kept until nothing else refers to it."""
+    _views.update((id(view), view) for view in gc.get_objects() if type(view) is memoryview)
+
+
+def _drop_unused_views():
+    _views[0] = memoryview(b"")
+    unused = sys.getrefcount(_views[0])
+    for key in [key for key in _views if sys.getrefcount(_views[key]) == unused]:
+        del _views[key]

@@ -1,0 +1,243 @@
+"""The app that a campaign runs, its clients, and the checks of what they saw.
+
+Each command adds 1 to a tally and carries a token of its own, so replies and events show whether it
+was applied exactly once (I9), and in which order.
+"""
+
+import asyncio
+import itertools
+from collections import Counter
+
+from linearizability import checker
+
+from leftfold import (
+    AnswerForgotten,
+    Disconnected,
+    DiskFull,
+    EventsLost,
+    NoSuchActor,
+    TimedOut,
+    Unknown,
+)
+
+from .builds import build_of
+from .checks import Violation, require
+from .loop import MS
+
+SOURCE = """
+from hashlib import shake_128
+
+from leftfold import Actor, App, command, event, query, timer
+
+@event
+class Added:
+    tally: int
+    token: int
+    total: int
+
+class Tally(Actor[int]):
+    total: int = 0
+    {field}
+
+    @command
+    def add(self, token: int, padding: bytes) -> int:
+        self.total += 1
+        self.context.emit(Added(self.key, token, self.total))
+        return self.total
+
+    @query
+    def read(self) -> int:
+        return self.total
+
+class Alarm(Actor[int]):
+    rung: list[int] = []
+
+    @command
+    def set(self, token: int, after_ns: int) -> None:
+        self.context.set_timer(Alarm.ring(token), after_ns=after_ns)
+
+    @timer
+    def ring(self, token: int) -> None:
+        self.rung.append(token)
+
+    @query
+    def tokens(self) -> list[int]:
+        return self.rung
+
+class Ballast(Actor[int]):
+    data: bytes = b""
+
+    @command
+    def fill(self, size: int) -> int:
+        self.data = shake_128(b"%d" % self.key).digest(size)
+        return {number}  # Replicas that changed the build at different entries would disagree.
+
+app = App(actors=[Tally, Alarm, Ballast], name="tallies")
+"""
+BUILDS = 3
+KEYS = 3
+PATIENT_S = 3600
+
+
+def tallies(number=0):
+    """The app's successive builds. Their clients can be used with each other."""
+    return build_of(SOURCE.format(number=number, field="note: str = ''" if number else ""))
+
+
+class Workload:
+    """`clients` sessions, each with two tasks that pause for up to `pause_s` between calls."""
+
+    def __init__(self, cluster, *, clients=2, pause_s=0.3, padding_bytes=0, ballast_bytes=0):
+        self.cluster, self.rng, self.app = cluster, cluster.rng, tallies()
+        self.pause_s, self.padding_bytes, self.ballast_bytes = pause_s, padding_bytes, ballast_bytes
+        self.may_forget = False
+        """Whether old replies and events may be gone."""
+        self.history = []
+        self.totals = {}
+        """The key and the reply of each token that was answered."""
+        self.alarms = set()
+        self.served_ns = [0] * clients
+        """For each client, when the last command was sent that has been answered."""
+        self.streams = [Stream(self) for _ in range(2)]
+        self._tokens = itertools.count(1)
+        self._is_over = False
+        self._clients = [cluster.spawn(self._client(number)) for number in range(clients)]
+
+    def connect(self, **options):
+        addresses = self.rng.sample(list(self.cluster), len(self.cluster.replicas))
+        return self.cluster.client(*addresses, connect_s=PATIENT_S, deadline_s=PATIENT_S, **options)
+
+    async def _client(self, number):
+        async with self.connect() as client:
+            await asyncio.gather(*(self._calls(client, number) for _ in range(2)))
+
+    async def _calls(self, client, number):
+        rng, app = self.rng, self.app
+        while not self._is_over:
+            key, draw = rng.randrange(KEYS), rng.random()
+            if draw < 0.5:
+                await self._add(client, number, key)
+            elif draw < 0.53:
+                burst = range(rng.randrange(2, 25))
+                await asyncio.gather(*(self._add(client, number, key) for _ in burst))
+            elif draw < 0.85:
+                await self._read(client, key)
+            elif draw < 0.92:
+                token = next(self._tokens)
+                await self._ask(client, 0, app.Alarm.set(token, rng.randrange(1500 * MS)))
+                self.alarms.add(token)
+            else:
+                await self._ask(client, rng.randrange(8), app.Ballast.fill(self.ballast_bytes))
+            await asyncio.sleep(rng.random() * self.pause_s)
+
+    async def _ask(self, client, key, command):
+        """Execute a command. Returns its reply, or None if that has been forgotten."""
+        while True:
+            try:
+                try:
+                    return await client.ask(key, command, deadline_s=self.rng.choice((0.3, None)))
+                except Unknown as unknown:
+                    self.cluster.reached["unknown outcome"] += 1
+                    return await client.resolve(unknown)
+            except (Disconnected, DiskFull):  # Both promise that it was not applied.
+                require(client.session.dead is None, f"a session has ended: {client.session.dead}")
+                await asyncio.sleep(0.3)
+            except AnswerForgotten:
+                require(self.may_forget, "a reply was forgotten")
+                self.cluster.reached["forgotten reply"] += 1
+                return None
+
+    async def _add(self, client, number, key):
+        token, called_ns = next(self._tokens), self.cluster.loop.now_ns
+        padding = bytes(self.rng.randrange(self.padding_bytes + 1))
+        total = await self._ask(client, key, self.app.Tally.add(token, padding))
+        self.totals[token] = key, total
+        self.served_ns[number] = max(self.served_ns[number], called_ns)
+        returned_ns = checker.NEVER if total is None else self.cluster.loop.now_ns
+        self.history.append(checker.Operation("add", 1, total, called_ns, returned_ns, key))
+
+    async def _read(self, client, key):
+        called_ns = self.cluster.loop.now_ns
+        try:
+            total = await client.query(key, self.app.Tally.read(), deadline_s=2)
+        except NoSuchActor:
+            total = 0
+        except (TimedOut, DiskFull):
+            return None
+        returned_ns = self.cluster.loop.now_ns
+        self.history.append(checker.Operation("read", None, total, called_ns, returned_ns, key))
+        return total
+
+    def wait_until_served(self, within_s):
+        """Run until every client has had a new command answered."""
+        since_ns = self.cluster.loop.now_ns
+        self.cluster.run_until(
+            lambda: min(self.served_ns) > since_ns, "every client is served again", within_s
+        )
+
+    def finish(self):
+        """Let the calls end in a cluster that works, and check all that the clients saw."""
+        self._is_over = True
+        cluster = self.cluster
+        cluster.run_until(lambda: all(task.done() for task in self._clients), "all calls end")
+        for task in self._clients:
+            task.result()
+        cluster.complete(self._check_state())
+        verdict = checker.check(self.history, checker.Counter())
+        require(verdict, str(verdict))
+        for stream in self.streams:
+            cluster.run_until(stream.is_complete, "a subscriber has every event")
+            stream.check()
+
+    async def _check_state(self):
+        async with self.connect() as client:
+            for key in range(KEYS):
+                added = sum(key == other for other, _ in self.totals.values())
+                while (total := await self._read(client, key)) is None:
+                    pass
+                require(total == added, f"I9: {added} commands added {total} to tally {key}")
+            rung = []
+            for _ in range(20 * bool(self.alarms)):
+                rung = await client.query(0, self.app.Alarm.tokens())
+                if len(rung) >= len(self.alarms):
+                    break
+                await asyncio.sleep(0.3)
+            require(sorted(rung) == sorted(self.alarms), f"timers {self.alarms} fired as {rung}")
+
+
+class Stream:
+    """A subscriber to all events, at whichever replica it finds."""
+
+    def __init__(self, workload):
+        self.workload = workload
+        self.events = []
+        self.is_lost = False
+        workload.cluster.spawn(self._read())
+
+    async def _read(self):
+        workload = self.workload
+        async with workload.connect() as client:
+            try:
+                async for event in client.subscribe(message=workload.app.Added, after=(0, 0, 0)):
+                    self.events.append(event)
+            except EventsLost:
+                if not workload.may_forget:
+                    raise Violation("a subscriber has lost events") from None
+                workload.cluster.reached["lost events"] += 1
+                self.is_lost = True
+
+    def is_complete(self):
+        return self.is_lost or len(self.events) >= len(self.workload.totals)
+
+    def check(self):
+        """I8: the events are those of the answered commands, each once and in order."""
+        positions, counts = [event.position for event in self.events], Counter()
+        require(positions == sorted(set(positions)), "events are out of order")
+        for event in self.events:
+            added = event.message
+            counts[added.tally] += 1
+            require(added.total == counts[added.tally], f"{added} follows a gap, or is repeated")
+            key, total = self.workload.totals.get(added.token, (None, None))
+            require(
+                key == added.tally and total in (added.total, None), f"{added} had reply {total}"
+            )
