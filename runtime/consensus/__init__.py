@@ -3,6 +3,7 @@
 process.py            the main loop: read the inputs, step Raft, execute its output
 startup.py            builds Raft and the other components from the recovered state
 readiness.py          decides when a replica that has started may serve
+leader_commit.py      tells it how far the cluster has committed
 drain.py              the end of a graceful stop
 ingress.py            when commands are taken from the gateway, and how many
 ingress_split.py      separates commands from queries and operators' requests

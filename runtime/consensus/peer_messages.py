@@ -29,6 +29,7 @@ from ..protocol import raft_messages, slots
 from ..protocol.build_offer import BuildOffer
 from ..protocol.condition import Condition
 from ..protocol.digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
+from ..protocol.read_index import ReadIndex
 from ..protocol.release import UNNUMBERED, Release
 from ..protocol.replay_verdict import AskSnapshot, SnapshotPart
 from ..protocol.transfer_slots import ReadChunk, pack_read_chunk, unpack_chunk
@@ -37,6 +38,7 @@ from .divergence.first_difference import FirstDifference
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
 from .journal_writes import JournalWrites, entry_in
+from .leader_commit import LeaderCommit
 from .member_clocks import MemberClocks
 
 if TYPE_CHECKING:
@@ -67,6 +69,7 @@ class PeerMessages:
     """Startup sets it: it sends its requests through this object."""
     repair: "StateRepair" = field(init=False)
     """Also set by Startup."""
+    leader_commit: LeaderCommit = field(init=False)
     divergence_notice: Diverged | None = field(default=None, init=False)
     """The leader's message that this replica differs from the others."""
     ordinals_wanted: int = field(default=0, init=False)
@@ -93,6 +96,9 @@ class PeerMessages:
     _fetched: list[Entry] = field(factory=list[Entry], init=False)
     _next_tag: int = field(default=slots.SINGLE_BATCH_TAG_MIN, init=False)
     _report_again_ns: int = field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.leader_commit = LeaderCommit(self.raft, self.offers, self.send_own)
 
     # Members
 
@@ -268,6 +274,8 @@ class PeerMessages:
                 self.clocks.received(message)
             case AskSnapshot() | SnapshotPart():
                 self.repair.received(message, now_ns)
+            case ReadIndex():
+                self.leader_commit.received(message)
             case Digests():
                 self.output_checks.received(message)
             case StateDigest():
@@ -317,6 +325,7 @@ class PeerMessages:
         ):
             # `bulk` tells Raft that the leader's log does not end here.
             message = evolve(message, entries=(), bulk=True)
+        self.leader_commit.heard(message, now_ns)
         try:
             self.raft.step(message)
         except ProtocolViolation as violation:

@@ -228,7 +228,7 @@ class Consensus:
             done += self.peers.flush()
         if self.admin_replies.waiting:
             done += self.admin_replies.flush()
-        if self.draining or not self.serving:
+        if self.draining or not self.readiness.is_ready:
             needs_python = True
             self._announce(now_ns)
         self.more = needs_python or bool(ready & ~FAST_INPUTS) or (pending and self.feed.pending)
@@ -734,16 +734,19 @@ class Consensus:
 
     def _announce(self, now_ns: int) -> None:
         self.drain.settle()
-        if self.serving or self.feed.restoring:
+        readiness, applied = self.readiness, self.applied_index
+        if readiness.is_ready or self.feed.restoring:
             return
         serve_from = self.serve_from if self.leader else None
-        if not self.readiness.is_up_to_date(now_ns, self.applied_index, serve_from):
-            self.readiness.report_progress(now_ns, self.applied_index)
-        elif self.repair.verdict.is_wrong:
-            self.queries.leads = False
-            self.repair.begin(now_ns)
-        else:
+        if not self.serving and readiness.may_serve(now_ns, applied, serve_from):
+            if self.repair.verdict.is_wrong:
+                self.queries.leads = False
+                self.repair.begin(now_ns)
+                return
             self.serving = self.repair.is_verified = True
             self.feed.is_catching_up = False
             self._update_link_policy()
-            self.readiness.report_ready(self.applied_index, self.digest)
+        if self.serving and readiness.has_caught_up(now_ns, applied, serve_from):
+            readiness.report_ready(applied, self.digest)
+        else:
+            readiness.report_progress(now_ns, applied)

@@ -61,7 +61,10 @@ class Queries:
 
     def confirmed(self, context: int, index: int) -> None:
         """Raft confirms a run: logic may be given it after the entry `index`."""
-        self.feed.readable.append((index, self.waiting.pop(context)))
+        if context < 0:
+            self.peers.leader_commit.confirmed(context, index)
+        else:
+            self.feed.readable.append((index, self.waiting.pop(context)))
 
     def _ask_raft(self, run: bytes) -> None:
         if not self.feed.has_subscribers:

@@ -1,7 +1,11 @@
 """Decides when a replica that has started may serve, and reports its progress until then.
 
-A leader serves once logic has applied the entries that start its term. A follower serves once logic
-has applied what the leader has committed.
+Ready means that logic has applied and checked everything that was committed when the replica
+started, so that an operator may stop the next one. On a leader, the entries that start its term
+cover that. A follower has to ask (leader_commit.py).
+
+A follower whose disk is full cannot catch up before snapshots have made room, and only a replica that
+serves takes them. So it serves what it has, but is not ready until it has caught up.
 """
 
 from collections.abc import Callable
@@ -21,7 +25,6 @@ REPORT_NS = 100_000_000
 CATCH_UP_SILENT_NS = 1_000_000_000
 """A follower reports its progress on the leader's newer entries only after it has lagged for this
 long, since nearly every start has a few to fetch."""
-QUIET_HEARTBEATS = 3
 BOOTSTRAP_NOTICE_NS = 3_000_000_000
 BOOTSTRAP_NOTICE = (
     "This cluster is new, as far as this replica knows: it starts once all of its initial "
@@ -42,46 +45,43 @@ class Readiness:
     feed: LogicFeed
     peers: PeerMessages
     report: Callable[[dict[str, Any]], None]
-    _log_seen: tuple[int, int] = field(default=(-1, 0), init=False)
-    """The last index of a follower that is not serving yet, and when it last changed."""
+    is_ready: bool = field(default=False, init=False)
     _next_report_ns: int = field(default=0, init=False)
     _next_notice_ns: int = field(default=0, init=False)
     _lagging_since_ns: int = field(default=NEVER_NS, init=False)
     """When logic fell behind the commit index."""
 
-    def is_up_to_date(self, now_ns: int, applied: int, serve_from: int | None) -> bool:
-        """Whether logic has applied all that it can of the log as it was at the start, and of what
-        the leader has committed since. `serve_from` is None unless this replica leads."""
+    def may_serve(self, now_ns: int, applied: int, serve_from: int | None) -> bool:
+        """Whether logic has applied all that it can. `serve_from` is None unless this replica leads."""
         raft, is_halted = self.raft, self.peers.repair.verdict.finding is Finding.HALTED
         reached = raft.commit if is_halted else applied
-        if serve_from is not None:
-            return reached >= serve_from
-        if not raft.leader_id or raft.role is not Role.FOLLOWER or raft.is_damaged:
-            return False
-        # A follower's commit index ends at its own log's end, so a new member with an empty log would
-        # seem up to date. It is once it has the entry that added it, and all that came before.
-        if self.identity.joining and raft.id not in raft.membership.members:
-            return False
-        knows_commit = self.peers.disk_low or self._knows_commit(now_ns)
-        return knows_commit and reached >= max(raft.commit, self.feed.replay_through)
+        if serve_from is None and self.peers.disk_low:
+            return self._follows() and reached >= max(raft.commit, self.feed.replay_through)
+        return self.has_caught_up(now_ns, reached, serve_from)
 
-    def _knows_commit(self, now_ns: int) -> bool:
-        """Whether this follower's commit index is close to the leader's. A heartbeat does not say
-        how many entries are missing, so without new ones it waits for a few."""
+    def has_caught_up(self, now_ns: int, applied: int, serve_from: int | None) -> bool:
+        """Whether logic has applied the log as it was at the start, and what has been committed."""
+        if serve_from is not None:
+            return applied >= serve_from
+        if not self._follows():
+            return False
+        committed = self.peers.leader_commit.index(now_ns, self.config.heartbeat_ms * NS_PER_MS)
+        if committed is None:
+            return False
+        return applied >= max(committed, self.raft.commit, self.feed.replay_through)
+
+    def _follows(self) -> bool:
         raft = self.raft
-        if self._log_seen[0] != raft.log.last:
-            self._log_seen = raft.log.last, now_ns
-        is_quiet = (
-            now_ns - self._log_seen[1] >= QUIET_HEARTBEATS * self.config.heartbeat_ms * NS_PER_MS
+        is_added = not self.identity.joining or raft.id in raft.membership.members
+        return (
+            raft.role is Role.FOLLOWER and raft.leader_id != 0 and is_added and not raft.is_damaged
         )
-        has_newest = raft.log.last != self.recovered_last and not raft.is_catching_up
-        return raft.log.term_at(raft.commit) == raft.term and (has_newest or is_quiet)
 
     # Reports to the supervisor
 
     def report_ready(self, applied: int, digest: int) -> None:
-        """Say that this replica serves."""
-        raft = self.raft
+        """Say that this replica has caught up."""
+        raft, self.is_ready = self.raft, True
         fields = {"index": applied, "term": raft.term, "digest": digest}
         if raft.membership.members != {raft.id}:
             fields |= {"replica": raft.id, "leader": raft.leader_id}

@@ -111,11 +111,9 @@ class Upgrades:
 
     def _common_version(self) -> int | None:
         """The newest cluster version that all voters support, if they offer the same build."""
-        offers = self.offers_of_voters()
-        own = offers[self.raft.id]
+        offers, own = self.offers_of_voters(), Build.read(self.offered.names)
         if any(
-            not offer.rules or not offer.build.strictly_matches(own.build)
-            for offer in offers.values()
+            not offer.rules or not offer.build.strictly_matches(own) for offer in offers.values()
         ):
             return None
         return min(offer.rules for offer in offers.values())

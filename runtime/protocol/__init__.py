@@ -8,6 +8,7 @@ answer_parts.py           the parts in which a large answer travels
 raft_messages.[ch], .py   the messages between replicas
 digests.py                the messages by which replicas compare their outputs and states
 condition.py              the message by which replicas compare their clocks and disks
+read_index.py             how far a replica that has started must catch up
 build_names.py            how the log and other replicas name a build of an app
 build_offer.py            the build and cluster version that a replica offers to the others
 build_slots.py            what logic tells consensus about builds

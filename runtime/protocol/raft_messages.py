@@ -1,5 +1,5 @@
-"""The encoding of the messages between replicas: Raft's, and those of digests.py, condition.py and
-replay_verdict.py.
+"""The encoding of the messages between replicas: Raft's, and those of digests.py, condition.py,
+read_index.py and replay_verdict.py.
 
 A message has the same bytes in the ring `send`, on the connection between two replicas, and in the
 ring `receive`. It is a RAFT_MESSAGE slot, little-endian, whose tag says which message it is:
@@ -43,6 +43,7 @@ from ..errors import LeftfoldError
 from . import slots
 from .condition import Condition
 from .digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
+from .read_index import ReadIndex
 from .replay_verdict import AskSnapshot, SnapshotPart
 
 if TYPE_CHECKING:
@@ -99,6 +100,7 @@ LAYOUTS = (
     _layout(15, Condition, "asked_ns wall_ns sync_ns", "full answers"),
     _layout(16, AskSnapshot, "through offset"),
     _layout(17, SnapshotPart, "index size offset", tail="chunk"),
+    _layout(18, ReadIndex, "token index"),
 )
 _BY_KIND = {layout.kind: layout for layout in LAYOUTS}
 _BY_TAG = {layout.tag: layout for layout in LAYOUTS}
@@ -114,6 +116,7 @@ PeerMessage = (
     | Condition
     | AskSnapshot
     | SnapshotPart
+    | ReadIndex
 )
 """All messages between replicas."""
 

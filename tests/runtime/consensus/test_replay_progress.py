@@ -16,6 +16,7 @@ LEADER, TERM = 2, 1
 @pytest.fixture
 def follower(tmp_path: Path) -> Iterator[ConsensusRings]:
     rings = ConsensusRings(tmp_path / "replica")
+    rings.link_older(LEADER)
     yield rings
     rings.end()
 

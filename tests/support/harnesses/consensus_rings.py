@@ -120,6 +120,11 @@ class ConsensusRings:
         """Write to one of its input rings."""
         return self.inputs[ring].write(run)
 
+    def link_older(self, peer: int) -> None:
+        """Report a link to a replica of the first release, which is sent nothing but Raft's
+        messages."""
+        assert self.put("receive", slots.pack_link(peer, "", up=True))
+
     def take(self, ring: str) -> list[tuple[int, int, bytes]]:
         """Read all the slots that it has written to a ring, as (type, tag, bytes)."""
         taken: list[tuple[int, int, bytes]] = []

@@ -397,6 +397,9 @@ def run(environment: Environment, steps: int, *, hostile: float, clogged: float)
 
 def start(environment: Environment) -> None:
     """Run until the follower enters the fast path."""
+    for follower in (environment.python, environment.c):
+        for peer in OTHERS:
+            follower.rings.link_older(peer)
     for _ in range(400):
         environment.resume_from_follower()
         environment.deliver(environment.append_message(environment.sent, len(environment.log)))

@@ -19,6 +19,7 @@ from leftfold.raft import (
     RequestVoteReply,
 )
 from leftfold.runtime.protocol import raft_messages, slots
+from leftfold.runtime.protocol.read_index import FIRST_VERSION
 
 KINDS = {layout.tag: layout.kind for layout in raft_messages.LAYOUTS}
 
@@ -65,7 +66,10 @@ class Checks:
         self._durable.pop(replica.id, None)
 
     def ready(self, replica, index):
-        committed = self._committed_at_start[replica.id]
+        committed, consensus = self._committed_at_start[replica.id], replica.generation.consensus
+        offer = consensus.consensus.peers.offers.get(consensus.consensus.raft.leader_id)
+        if offer is not None and offer.rules < FIRST_VERSION:
+            return  # Such a leader does not say what it has committed.
         require(
             index >= committed,
             f"replica {replica.id} is ready at entry {index}, but {committed} was committed before it started",
