@@ -76,6 +76,7 @@ class Mark:
     creates: bool = False
     allow: Allow | None = None
     frees: bool = False
+    leaves: bool = False
 
 
 @attrs.frozen
@@ -96,6 +97,8 @@ class Method:
     """Its own `allow=`."""
     frees: bool = attrs.field(default=False, repr=False)
     """Whether a leader takes it even while memory is full."""
+    leaves: bool = attrs.field(default=False, repr=False)
+    """Whether it is the command for leaving a presence."""
 
 
 @attrs.frozen
@@ -115,7 +118,7 @@ class Declaration:
 def handler(method: F, /) -> F: ...
 @overload
 def handler(
-    *, internal: bool = False, allow: Allow | None = None, frees: bool = False
+    *, internal: bool = False, allow: Allow | None = None, frees: bool = False, leaves: bool = False
 ) -> Callable[[F], F]: ...
 def handler(
     method: Any = None,
@@ -124,11 +127,12 @@ def handler(
     internal: bool = False,
     allow: Allow | None = None,
     frees: bool = False,
+    leaves: bool = False,
 ) -> Any:
     """Mark a method that handles a message class: `(self, command, context) -> reply`.
 
     With `internal=True`, only other actors may send it, and a client gets `UnknownMessage`.
-    `allow` and `frees` are those of `@command`.
+    `allow`, `frees` and `leaves` are those of `@command`.
 
         @message(id=1)
         class Reset(Command[None]):
@@ -144,7 +148,7 @@ def handler(
     """
 
     def decorate(function: Any) -> Any:
-        function.__leftfold__ = Mark("handler", internal, allow=allow, frees=frees)
+        function.__leftfold__ = Mark("handler", internal, allow=allow, frees=frees, leaves=leaves)
         return function
 
     return decorate if method is None else decorate(method)
@@ -450,6 +454,7 @@ def checked_method(
         where,
         guard=guard,
         frees=mark.frees,
+        leaves=mark.leaves,
     )
 
 

@@ -49,14 +49,23 @@ def audience(method: F, /) -> F:
     return method
 
 
-def default_audience(cls: type) -> DefaultAudience | None:
-    """The class's @audience method, or else its `allow=`; None if that lists no callers."""
-    names = {
+def _audience_methods(cls: type) -> set[str]:
+    return {
         name
         for base in cls.__mro__
         for name, value in vars(base).items()
         if inspect.isfunction(value) and hasattr(value, "__audience__")
     }
+
+
+def has_audience_method(cls: type) -> bool:
+    """Whether a method names the audience, rather than the class's `allow=`."""
+    return bool(_audience_methods(cls))
+
+
+def default_audience(cls: type) -> DefaultAudience | None:
+    """The class's @audience method, or else its `allow=`; None if that lists no callers."""
+    names = _audience_methods(cls)
     if not names:
         return _allowed_callers(class_guard(cls))
     if len(names) > 1:

@@ -11,6 +11,7 @@ from collections import Counter
 from typing import NamedTuple
 
 from attrs import Factory, define
+from msgspec import UNSET, UnsetType
 
 from ..errors import Rejected
 from ..limits import SECOND_NS
@@ -49,6 +50,12 @@ class WillOwner:
     caller: str
     deadline_ns: int
     commands: list[EncodedCommand]
+    admitted: list[EncodedCommand] | UnsetType = UNSET
+    """Those of the commands that have passed their guards. Unset, it is left out of snapshots."""
+
+    def has_admitted(self, command: EncodedCommand) -> bool:
+        """Whether the command runs without its guard."""
+        return command in (self.admitted or ())
 
 
 @define
@@ -57,18 +64,32 @@ class Wills:
 
     by_owner: dict[bytes, WillOwner] = Factory(dict[bytes, WillOwner])
     _by_deadline: dict[int, set[bytes]] = Factory(dict[int, set[bytes]])
-    _bequests: Counter[Bequest] = Factory(Counter[Bequest])
+    _bequests: Counter[tuple[Bequest, bool]] = Factory(Counter[tuple[Bequest, bool]])
+    """With whether each is admitted."""
 
     @property
     def next_deadline_ns(self) -> int | None:
         """On the session clock."""
         return min(self._by_deadline, default=None)
 
-    def holds(self, bequest: Bequest) -> bool:
-        """Whether any owner has this will."""
-        return bequest in self._bequests
+    def holds(self, bequest: Bequest, *, is_admitted: bool) -> bool:
+        """Whether any owner has this will. A guarded one cannot stand in for one that is admitted."""
+        held = self._bequests
+        return (bequest, True) in held or (not is_admitted and (bequest, False) in held)
 
-    def add(self, owner: bytes, caller: str, command: EncodedCommand, deadline_ns: int) -> None:
+    def has_admitted(self, owner: bytes, command: EncodedCommand) -> bool:
+        """Whether this owner has the will, and it has passed its guard."""
+        return owner in self.by_owner and self.by_owner[owner].has_admitted(command)
+
+    def add(
+        self,
+        owner: bytes,
+        caller: str,
+        command: EncodedCommand,
+        deadline_ns: int,
+        *,
+        is_admitted: bool = False,
+    ) -> None:
         """Add a will, replacing any with the same message and key. Raises Rejected."""
         if len(command.key) + len(command.body) > WILL_BYTES_MAX:
             raise Rejected(f"a command for leaving has at most {WILL_BYTES_MAX} bytes with its key")
@@ -79,7 +100,7 @@ class Wills:
             if len(self.by_owner) >= OWNERS_MAX:
                 raise Rejected("too many users have commands for leaving: try again later")
             self.restore(WillOwner(owner, caller, 0, []))
-        self._set_commands(self.by_owner[owner], [*others, command])
+        self._set_commands(self.by_owner[owner], others, command, is_admitted)
         self.postpone(owner, deadline_ns)
 
     def cancel(self, owner: bytes, command: EncodedCommand) -> None:
@@ -114,17 +135,25 @@ class Wills:
         self._schedule(will_owner)
         self._count(will_owner, 1)
 
-    def _set_commands(self, will_owner: WillOwner, commands: list[EncodedCommand]) -> None:
+    def _set_commands(
+        self,
+        will_owner: WillOwner,
+        kept: list[EncodedCommand],
+        new: EncodedCommand | None = None,
+        is_admitted: bool = False,
+    ) -> None:
         self._count(will_owner, -1)
-        will_owner.commands = commands
+        added = [] if new is None else [new]
+        admitted = [*filter(will_owner.has_admitted, kept), *(added if is_admitted else ())]
+        will_owner.commands, will_owner.admitted = kept + added, admitted or UNSET
         self._count(will_owner, 1)
 
     def _count(self, will_owner: WillOwner, change: int) -> None:
         for command in will_owner.commands:
-            bequest = bequest_of(will_owner.caller, command)
-            self._bequests[bequest] += change
-            if not self._bequests[bequest]:
-                del self._bequests[bequest]
+            held = bequest_of(will_owner.caller, command), will_owner.has_admitted(command)
+            self._bequests[held] += change
+            if not self._bequests[held]:
+                del self._bequests[held]
 
     def _schedule(self, will_owner: WillOwner) -> None:
         self._by_deadline.setdefault(will_owner.deadline_ns, set()).add(will_owner.owner)

@@ -102,6 +102,7 @@ def command(
     *,
     creates: bool = False,
     frees: bool = False,
+    leaves: bool = False,
     internal: bool = False,
     web: bool = False,
     allow: Allow | None = None,
@@ -114,6 +115,7 @@ def command(
     *,
     creates: bool = False,
     frees: bool = False,
+    leaves: bool = False,
     internal: bool = False,
     web: bool = False,
     allow: Allow | None = None,
@@ -137,9 +139,13 @@ def command(
     `creates`: it creates its actor, and is rejected if that exists; the class's other commands are
     then rejected if it does not.
     `frees`: it deletes state, so it is accepted even while others fail with `MemoryFull`.
+    `leaves`: it ends a page's presence, so it runs even if the user has lost access since entering.
+    From a client, it never creates its actor.
     `was`: its former name, after a rename. `id`: that of the message class which it replaces.
     A function has no key, and gets the context if its first parameter is a `Context`.
     """
+    if creates and leaves:
+        raise DefinitionError("a command for leaving never creates its actor: remove `creates`")
     mark = Mark(
         "handler",
         internal,
@@ -150,6 +156,7 @@ def command(
         creates=creates,
         allow=allow,
         frees=frees,
+        leaves=leaves,
     )
     return _decorator(function, mark)
 
@@ -308,6 +315,7 @@ def make_method(
         mark.creates,
         guard,
         mark.frees,
+        mark.leaves,
     )
     return method
 

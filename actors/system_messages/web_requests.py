@@ -80,6 +80,9 @@ class SetWill(Command[Done]):
     cancel: bool = False
     former_owner: bytes = added(since=7, default=b"")
     """This owner loses its will of the same message and key."""
+    is_presence: bool = added(since=8, default=False)
+    """Whether the will is for leaving a presence. If its command is marked `leaves=True`, and the
+    guard admits the caller now, it will not be asked again."""
 
 
 @system_message(34, since=6, role="gateway")
@@ -113,7 +116,11 @@ class Tracked:
 
 @system_message(35, since=6, role="gateway")
 class TrackQuery(Command[Tracked]):
-    """A query: run one of the application's, and report what its answer depends on."""
+    """A query: run one of the application's, and report what its answer depends on.
+
+    With the id SYSTEM, the body is a `FindActor`, and the outcome says only whether the caller may
+    send its message, or with message 0 receive the actor's events.
+    """
 
     message_id: Uint16
     version: Uint16

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 from hashlib import blake2b
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from aiohttp import WSCloseCode, WSMsgType
 
@@ -20,8 +20,7 @@ from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType, Status
 from ...actors.schema.routes import encode_body
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
-from ...actors.system_messages.web_requests import SetWill
-from .._native import lib
+from ...actors.system_messages.web_requests import FindActor, Outcome, SetWill
 from ..client import tracing
 from ..client.session import ANSWERS_UNREAD, MEMORY_FULL
 from ..protocol import client_frames as frames
@@ -32,11 +31,14 @@ from .browser_protocol import (
     EVENTS,
     EVENTS_HEAD,
     LIVE,
+    PATCHED,
     PRESENT,
     TOO_MANY_REQUESTS,
     WILL,
+    Access,
     Behind,
     Failed,
+    Frame,
     Hello,
     Page,
     Refused,
@@ -49,12 +51,16 @@ from .browser_protocol import (
     Token,
     Violation,
     decoded,
+    frames_of,
     hello_of,
+    key_of,
+    reply_frame,
     text_of,
 )
 from .cluster_calls import NO_ROOM
 from .event_stream import Cursor
 from .exposure import LOGIN_NEEDED
+from .live_answers import LiveAnswers
 from .live_queries import WRAPPER_BYTES, Request
 from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
 from .page_spans import PageSpans
@@ -72,23 +78,8 @@ FRAMES_PER_STEP = 256
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
 FAILURES_MAX = 4_096
-CHECKED_AS = {LIVE: SlotType.QUERY} | dict.fromkeys(
-    (WILL, CANCEL_WILL, PRESENT, ABSENT), SlotType.COMMAND
-)
 TOO_MANY_PAGES = "This user has opened too many pages within an hour."
 TOO_LARGE = "the request is too large"
-
-
-class Frame(NamedTuple):
-    """A valid request of the page."""
-
-    kind: int
-    message_id: int
-    number: int
-    unanswered: int
-    version: int
-    key: bytes
-    body: bytes
 
 
 class BrowserConnection:
@@ -112,8 +103,7 @@ class BrowserConnection:
         """See `page_owners`."""
         self._login: LoginWatch | None = None
         self._out: list[bytes] = []
-        self._answers: dict[int, bytes] = {}
-        """The newest answers of live queries."""
+        self._answers = LiveAnswers(server.patches)
         self._failures: dict[int, tuple[int, str]] = {}
         """Status and reason of the commands that were not passed on, by number."""
         self._sync: tuple[int, int] | None = None
@@ -192,6 +182,8 @@ class BrowserConnection:
         self._login.start()
         cleanup.callback(self._login.stop)
         cleanup.callback(self._leave)
+        self.socket.watch_silence()
+        cleanup.callback(self.socket.stop_watching)
         server.greeted(self)
         return True
 
@@ -221,7 +213,9 @@ class BrowserConnection:
             if isinstance(message, str):
                 await self._spend(self._take_text(message))
                 continue
-            requests = self._frames_of(message)
+            calls = self.server.calls
+            bytes_max = calls.frame_bytes_max - len(self.caller)
+            requests = frames_of(message, self.session, bytes_max, calls.key_bytes_max)
             for at in range(0, len(requests), FRAMES_PER_STEP):
                 await self._take_frames(requests[at : at + FRAMES_PER_STEP])
             if not requests:
@@ -240,6 +234,8 @@ class BrowserConnection:
         match message := decoded(text):
             case Subscribe():
                 return 1 + self._subscribe(message) // SCANNED_PER_REQUEST
+            case Access():
+                self._watch_access(message)
             case Stop(number):
                 self._stop(number)
             case Token(token):
@@ -266,43 +262,11 @@ class BrowserConnection:
         if not self._quota.take_session(self._page[0], asyncio.get_running_loop().time()):
             self.refuse(TOO_MANY_PAGES, again=True)
 
-    def _frames_of(self, message: bytes) -> list[Frame]:
-        """The requests in a message. Raises Violation."""
-        calls, requests, at = self.server.calls, list[Frame](), 0
-        bytes_max = calls.frame_bytes_max - len(self.caller)
-        while at < len(message):
-            length, kind, tag = HEADER.unpack_from(
-                message[at : at + HEADER.size].ljust(HEADER.size)
-            )
-            frame = message[at : at + length]
-            checked = frame
-            if kind in CHECKED_AS:
-                checked = HEADER.pack(length, CHECKED_AS[kind], tag) + frame[HEADER.size :]
-            is_whole = HEADER.size <= length == len(frame)
-            if not is_whole or lib.wire_check(checked, length, bytes_max, calls.key_bytes_max):
-                raise Violation(
-                    f"This is not a leftfold frame, or it has more than {bytes_max} bytes."
-                )
-            at += length
-            if kind == SlotType.PING:
-                requests.append(Frame(kind, tag, 0, 0, 0, b"", frame[HEADER.size :]))
-                continue
-            if kind not in CHECKED_AS and not SlotType.OPEN <= kind <= SlotType.QUERY:
-                raise Violation("Browsers do not send such frames.")
-            _, _, _, session, number, unanswered, key_bytes, version = COMMAND.unpack_from(frame)
-            if session != self.session:
-                raise Violation("A page may use only its own session.")
-            body_at = COMMAND.size + key_bytes
-            key, body = frame[COMMAND.size : body_at], frame[body_at:]
-            requests.append(Frame(kind, tag, number, unanswered, version, key, body))
-        return requests
-
     async def _take_frames(self, requests: list[Frame]) -> None:
         server = self.server
         denied: set[Sent] = set()
-        if wait_s := self.charge_answer(
-            0
-        ):  # Large answers may have arrived since the last request.
+        # Large answers may have arrived since the last request.
+        if wait_s := self.charge_answer(0):
             await asyncio.sleep(wait_s)
         if self._spans is not None:
             for frame in requests:
@@ -330,15 +294,17 @@ class BrowserConnection:
             return frames.open_session(self.address, self.caller)
         elif kind == SlotType.CLOSE:
             return frames.close_session(self.address)
-        elif kind not in (SlotType.QUERY, LIVE):
+        elif kind not in (SlotType.QUERY, LIVE, PATCHED):
             return self._command(frame, denied)
         elif id not in self.server.exposure.queries:
             self._fail_query(frame, Status.UNKNOWN_MESSAGE, self._unlisted("query", id))
+        elif not self.caller and self.server.exposure.needs_login(self.server.exposure.queries[id]):
+            self._fail_query(frame, Status.FORBIDDEN, self.server.exposure.login_reason(id))
         elif reason := self.server.exposure.refusal(
             self.server.exposure.queries[id], version, body
         ):
             self._fail_query(frame, Status.BAD_REQUEST, reason)
-        elif kind == LIVE:
+        elif kind != SlotType.QUERY:
             self._watch(frame)
         else:
             return frames.query(id, self.address, number, key, body, version, self.caller)
@@ -351,6 +317,10 @@ class BrowserConnection:
             return self._fail_command(frame, Status.UNKNOWN_MESSAGE, self._unlisted("command", id))
         if not self._may_write:
             return self._fail_command(frame, Status.FORBIDDEN, READ_ONLY)
+        if not self.caller and self.server.exposure.needs_login(route):
+            return self._fail_command(
+                frame, Status.FORBIDDEN, self.server.exposure.login_reason(id)
+            )
         if reason := self.server.exposure.refusal(route, version, body):
             return self._fail_command(frame, Status.BAD_REQUEST, reason)
         is_overdrawn = kind != CANCEL_WILL and self.server.actor_quota.is_overdrawn(
@@ -377,8 +347,8 @@ class BrowserConnection:
             raise Violation("A page must identify itself first: use /leftfold.js.")
         present, absent = self._page
         if kind == PRESENT:
-            return SetWill(present, grace_ns, command, former_owner=absent)
-        return SetWill(absent, 0, command, former_owner=present)
+            return SetWill(present, grace_ns, command, former_owner=absent, is_presence=True)
+        return SetWill(absent, 0, command, former_owner=present, is_presence=True)
 
     def _fail_command(self, frame: Frame, status: int, reason: str) -> bytes:
         """A session's numbers have no gaps, so an empty command takes this one's place. If another
@@ -401,7 +371,7 @@ class BrowserConnection:
         self.server.link.send(self._fail_command(frame, HTTPStatus.INSUFFICIENT_STORAGE, NO_ROOM))
 
     def _fail_query(self, frame: Frame, status: int, reason: str) -> None:
-        kind = LIVE if frame.kind == LIVE else SlotType.ANSWER
+        kind = SlotType.ANSWER if frame.kind == SlotType.QUERY else LIVE
         self.send_frame(reply_frame(kind, frame.number, (0, 0), status, 0, 0, reason.encode()))
 
     def _unlisted(self, what: str, id: int) -> str:
@@ -437,17 +407,31 @@ class BrowserConnection:
         elif not server.live.watch((self, number), request):
             self._fail_query(frame, TOO_MANY_REQUESTS, "The web server has too many live queries.")
         else:
+            if frame.kind == PATCHED:
+                self._answers.use_patches(number, frame.unanswered)
             self.live.add(number)
             self._quota.live_queries += 1
             server.poll_soon()
 
+    def _watch_access(self, message: Access) -> None:
+        """A verdict that depends on the state is a live query; any other is sent once."""
+        exposure, key = self.server.exposure, key_of(message.key)
+        if len(key) > frames.KEY_BYTES_MAX:
+            raise Violation("The key is too long.")
+        verdict = exposure.access(message.actor, message.message, self.caller.decode())
+        if message.message and not self._may_write:
+            verdict = False
+        find = FindActor(message.actor, key, message.message)
+        if verdict is None:
+            self._watch(Frame(LIVE, SYSTEM, message.number, 0, 0, NO_KEY, encode_body(find)))
+        else:
+            status = Status.OK if verdict else Status.FORBIDDEN
+            self.send_frame(reply_frame(LIVE, message.number, (0, 0), status, 0, 0, b""))
+
     def _subscribe(self, message: Subscribe) -> int:
         """Returns how many retained events the subscription has to scan."""
         stream = self.server.feed.streams.get(message.actor)
-        try:
-            key = None if message.key is None else bytes.fromhex(message.key)
-        except ValueError:
-            raise Violation("The key of a subscription must be hexadecimal.") from None
+        key = None if message.key is None else key_of(message.key)
         if stream is None or message.message not in stream.listed:
             reason = self._unlisted("event", message.message)
             self.send_text(Failed(message.number, "UnknownMessage", reason))
@@ -482,7 +466,7 @@ class BrowserConnection:
         elif number in self.live:
             self.live.remove(number)
             self._quota.live_queries -= 1
-            self._answers.pop(number, None)
+            self._answers.forget(number)
             self.server.live.unwatch((self, number))
 
     # To the browser
@@ -517,9 +501,9 @@ class BrowserConnection:
         """Count a large answer against the caller's rate. Returns the seconds until it is paid for."""
         return self._quota.charge_answer(size, asyncio.get_running_loop().time())
 
-    def send_answer(self, number: int, frame: bytes) -> None:
+    def send_answer(self, number: int, answer: tuple[int, Outcome] | bytes) -> None:
         """Send the answer of a live query with the next flush, unless a newer one comes first."""
-        self._answers[number] = frame
+        self._answers.add(number, answer)
         self._flush_soon()
 
     def send_text(self, message: Any) -> None:
@@ -543,8 +527,7 @@ class BrowserConnection:
                 self.send_text(Behind(True))
             return
         if self._answers:
-            self._send(WSMsgType.BINARY, b"".join(self._answers.values()))
-            self._answers.clear()
+            self._send(WSMsgType.BINARY, self._answers.take())
         if self._sync is not None:
             self._send_synced(*self._sync)
         for number, cursor in [*self.subscriptions.items()]:
@@ -595,17 +578,3 @@ class BrowserConnection:
 
     def _flush_soon(self) -> None:
         self.server.flush_soon(self)
-
-
-def reply_frame(
-    kind: int,
-    number: int,
-    position: tuple[int, int],
-    status: int,
-    id: int,
-    version: int,
-    body: bytes,
-) -> bytes:
-    """A REPLY, ANSWER or LIVE for a page, which ignores the session."""
-    length = REPLY.size + len(body)
-    return REPLY.pack(length, kind, id, bytes(16), number, *position, status, version) + body

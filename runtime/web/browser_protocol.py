@@ -9,11 +9,15 @@ Binary messages hold frames, as clients and replicas exchange them (actors/proto
 
     from the browser  OPEN, CLOSE, COMMAND, QUERY, of its own session; PING
                       LIVE: as QUERY, answered again whenever the answer has changed, until Stop
+                      PATCHED: as LIVE, and the page takes patches; `unanswered` is the number
+                      of a live query that probably has a similar answer, or 0
                       WILL, CANCEL_WILL: as COMMAND, to be run when the user has left
                       PRESENT: as WILL, to be run when this page is gone, and no other page of
                       the user has it; ABSENT: as if this page were gone, for that command
     to the browser    REPLY, ANSWER, REFUSED, PONG
                       LIVE: as ANSWER, for a live query
+                      PATCHED: as LIVE, with a patch (patches.py) as its body; the ordinal is the
+                      number of the live query whose last answer it changes
                       EVENTS: the EVENT frames for one subscription
                       REJECTION: after a reply, the name and the fields of its error, as two values
 
@@ -23,13 +27,16 @@ messages and frames that it does not know.
 
 import contextlib
 from struct import Struct
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
+from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType
+from .._native import lib
 from ..protocol.client_frames import Position
 
 Number = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
+Id = Annotated[int, msgspec.Meta(ge=0, lt=1 << 16)]
 
 VERSION = 1
 PATH = "/leftfold"
@@ -42,6 +49,10 @@ CANCEL_WILL = 67
 REJECTION = 68
 PRESENT = 69
 ABSENT = 70
+PATCHED = 71
+CHECKED_AS = dict.fromkeys((LIVE, PATCHED), SlotType.QUERY) | dict.fromkeys(
+    (WILL, CANCEL_WILL, PRESENT, ABSENT), SlotType.COMMAND
+)
 TOO_MANY_REQUESTS = 429
 """The status of a request that exceeds a limit of the web server."""
 EVENTS_HEAD = Struct("<IHHII")
@@ -72,6 +83,16 @@ class Subscribe(msgspec.Struct, tag="subscribe", forbid_unknown_fields=True):
     last: int = 0
 
 
+class Access(msgspec.Struct, tag="access", forbid_unknown_fields=True):
+    """Say whether the caller may send a command to this actor, or with message 0 receive its events.
+    The verdicts are the statuses of LIVE frames, until Stop."""
+
+    number: Number
+    actor: Id
+    key: str
+    message: Id
+
+
 class Stop(msgspec.Struct, tag="stop", forbid_unknown_fields=True):
     """End a subscription or a live query."""
 
@@ -96,7 +117,7 @@ class Page(msgspec.Struct, tag="page", forbid_unknown_fields=True):
     id: Annotated[str, msgspec.Meta(max_length=32)]
 
 
-FromBrowser = Hello | Subscribe | Stop | Token | Sync | Page
+FromBrowser = Hello | Subscribe | Access | Stop | Token | Sync | Page
 decode_text = msgspec.json.Decoder(FromBrowser).decode
 encode_text = msgspec.json.Encoder().encode
 
@@ -113,6 +134,8 @@ class Welcome(msgspec.Struct, tag="welcome"):
     caller: str = ""
     presence: bool = True
     """Older web servers take neither Page, PRESENT nor ABSENT."""
+    features: tuple[str, ...] = ("access", "patches")
+    """Older ones take neither Access nor PATCHED."""
 
 
 class Renew(msgspec.Struct, tag="renew"):
@@ -137,6 +160,8 @@ class Lost(msgspec.Struct, tag="lost"):
     """There is no connection to the cluster."""
 
     why: str
+    caller: str
+    """So that the page knows whose commands it keeps meanwhile."""
 
 
 class Subscribed(msgspec.Struct, tag="subscribed"):
@@ -195,3 +220,66 @@ def hello_of(message: str | bytes) -> tuple[Hello, bytes]:
         if len(session) == 16 and any(session):
             return hello, session
     raise Violation("A session id must be 32 hexadecimal digits, not all 0.")
+
+
+class Frame(NamedTuple):
+    """A valid request of the page."""
+
+    kind: int
+    message_id: int
+    number: int
+    unanswered: int
+    version: int
+    key: bytes
+    body: bytes
+
+
+def frames_of(
+    message: bytes, own_session: bytes, bytes_max: int, key_bytes_max: int
+) -> list[Frame]:
+    """The requests in a binary message. Raises Violation."""
+    requests, at = list[Frame](), 0
+    while at < len(message):
+        length, kind, tag = HEADER.unpack_from(message[at : at + HEADER.size].ljust(HEADER.size))
+        frame = message[at : at + length]
+        checked = frame
+        if kind in CHECKED_AS:
+            checked = HEADER.pack(length, CHECKED_AS[kind], tag) + frame[HEADER.size :]
+        is_whole = HEADER.size <= length == len(frame)
+        if not is_whole or lib.wire_check(checked, length, bytes_max, key_bytes_max):
+            raise Violation(f"This is not a leftfold frame, or it has more than {bytes_max} bytes.")
+        at += length
+        if kind == SlotType.PING:
+            requests.append(Frame(kind, tag, 0, 0, 0, b"", frame[HEADER.size :]))
+            continue
+        if kind not in CHECKED_AS and not SlotType.OPEN <= kind <= SlotType.QUERY:
+            raise Violation("Browsers do not send such frames.")
+        _, _, _, session, number, unanswered, key_bytes, version = COMMAND.unpack_from(frame)
+        if session != own_session:
+            raise Violation("A page may use only its own session.")
+        body_at = COMMAND.size + key_bytes
+        key, body = frame[COMMAND.size : body_at], frame[body_at:]
+        requests.append(Frame(kind, tag, number, unanswered, version, key, body))
+    return requests
+
+
+def key_of(digits: str) -> bytes:
+    """The key in a text message. Raises Violation."""
+    try:
+        return bytes.fromhex(digits)
+    except ValueError:
+        raise Violation("The key of a subscription must be hexadecimal.") from None
+
+
+def reply_frame(
+    kind: int,
+    number: int,
+    position: tuple[int, int],
+    status: int,
+    id: int,
+    version: int,
+    body: bytes,
+) -> bytes:
+    """A REPLY, ANSWER or LIVE for a page, which ignores the session."""
+    length = REPLY.size + len(body)
+    return REPLY.pack(length, kind, id, bytes(16), number, *position, status, version) + body

@@ -81,6 +81,8 @@ class WebConfig:
     """Those of `tokens` that may send no commands."""
     caller_of: Callable[..., Any] | None = None
     """The application's function that says who is calling (logins.py)."""
+    default_allow: str = "anyone"
+    """Who may use the methods and events that have no `allow=`: "anyone" or "users"."""
     private_openapi: bool = False
     """Whether /openapi.json needs a login."""
     recheck_s: float = 30.0

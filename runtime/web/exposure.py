@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
-from ...actors.access import OWNER, USERS, class_guard
+from ...actors.access import ANYONE, OWNER, USERS, class_guard
 from ...actors.access.private_events import encode_audience
 from ...actors.app import App
 from ...actors.message import is_boxed
@@ -40,6 +40,8 @@ class Exposure:
     """Raises OperatorError if the app exposes nothing."""
 
     app: App
+    default_allow: str = ANYONE
+    """Who may use what has no `allow=`."""
     schema: bytes = field(init=False)
     commands: dict[int, Route] = field(factory=dict[int, Route], init=False)
     queries: dict[int, Route] = field(factory=dict[int, Route], init=False)
@@ -78,13 +80,41 @@ class Exposure:
 
     def guarded(self) -> list[str]:
         """The commands and queries that need a caller."""
-        return [".".join(names) for names, route in self.routes.items() if route.guard is not None]
+        return [
+            ".".join(names)
+            for names, route in self.routes.items()
+            if route.guard is not None or self.needs_login(route)
+        ]
+
+    def needs_login(self, route: Route) -> bool:
+        """Whether the web server has to refuse guests, since the replicas would not."""
+        return route.allow is None and self.default_allow == USERS
+
+    def login_reason(self, id: int) -> str:
+        """Why a guest may not send this message."""
+        return f'{self.name_of(id)} needs a caller who is logged in, unless it has allow="anyone"'
 
     def events_need_login(self, actor_type: int) -> bool:
         """Whether its events are for all users. No audience can say that, so the replicas do not."""
         actor = self.app.actor_types[actor_type]
         guard = class_guard(actor.cls)
-        return actor.audience is None and guard is not None and guard.allow == USERS
+        return actor.audience is None and (guard.allow if guard else self.default_allow) == USERS
+
+    def access(self, actor_type: int, command: int, caller: str) -> bool | None:
+        """Whether the caller may send the command, or with 0 receive the actor's events; None if that
+        depends on the state or on the key."""
+        if command:
+            route = self.commands.get(command)
+            if route is None or (route.guard is None and not self.needs_login(route)):
+                return route is not None
+            is_for_users = route.guard is None or route.guard.allow == USERS
+        elif all(actor_type != listed for listed, _ in self.events.values()):
+            return False
+        elif self.app.actor_types[actor_type].audience is None:
+            return bool(caller) or not self.events_need_login(actor_type)
+        else:
+            is_for_users = False
+        return bool(caller) if is_for_users or not caller else None
 
     def audience_of(self, event: EventFrame) -> bytes | None:
         """Who may receive it; None if nobody can tell. The cluster retains the public events that

@@ -140,6 +140,9 @@ class HttpApi:
         if len(server.calls) >= WAITING_MAX or not server.writable.is_set():
             raise _busy("Too many requests are waiting.")
         route = self._route(verb, names)
+        if not client.login.caller and server.exposure.needs_login(route):
+            reason = server.exposure.login_reason(route.message_id)
+            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", reason)
         key = b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
         try:
             async with asyncio.timeout(ANSWER_S_MAX):
@@ -306,7 +309,9 @@ class HttpApi:
                 server.streams.add(end)
                 cleanup.callback(server.streams.remove, end)
                 await response.prepare(request)
-                await self._stream(response, cursor, after)
+                last_id = request.headers.get("Last-Event-ID", "")
+                has_gap = bool(last_id) and _position(last_id, server.cluster) is None
+                await self._stream(response, cursor, after, has_gap)
         if request.transport is not None and request.transport.get_write_buffer_size():
             request.transport.abort()  # The client does not read.
         return response
@@ -330,12 +335,14 @@ class HttpApi:
         )
         return Cursor.after(stream, (id, key), after, caller), after
 
-    async def _stream(self, response: web.StreamResponse, cursor: Cursor, after: Position) -> None:
+    async def _stream(
+        self, response: web.StreamResponse, cursor: Cursor, after: Position, has_gap: bool
+    ) -> None:
         arrived = asyncio.Event()
         cursor.watch(arrived.set)
         try:
             # The browser remembers an id without data, so it resumes here even before any event.
-            text = b": connected\n" + self._id(after) + b"\n"
+            text = b": connected\n" + self._id(after) + (GAP if has_gap else b"\n")
             while True:
                 arrived.clear()
                 if cursor.skip_gap():

@@ -30,19 +30,19 @@ from ..serving.certificate import Certificate
 from ..serving.token_bucket import Bucket
 from .active_build import ActiveBuild
 from .actor_quota import ActorQuota
-from .browser_connection import SESSION, BrowserConnection, reply_frame
-from .browser_protocol import LIVE, REJECTION, Lost, Welcome
+from .browser_connection import SESSION, BrowserConnection
+from .browser_protocol import LIVE, REJECTION, Lost, Welcome, reply_frame
 from .cluster_calls import ClusterCalls
 from .cluster_link import ClusterLink
 from .config import WebConfig
 from .event_feed import EventFeed
 from .exposure import INTERNAL_ERROR, Exposure, Unreadable, is_internal
+from .live_answers import RecentPatches
 from .live_queries import INTERVAL_S, LiveQueries, Watcher
 from .logins import Logins
 from .presence import Presence
 from .quotas import Quotas
 from .routes import Routes
-from .websocket import SILENCE_CHECKS
 
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 """The poll interval: its minimum, and its maximum with a stale live query and with no live query."""
@@ -60,7 +60,7 @@ class WebServer:
     def __init__(self, config: WebConfig, app: App) -> None:
         """Raises OperatorError."""
         self.config, self.limits = config, config.limits
-        self.exposure = Exposure(app)
+        self.exposure = Exposure(app, config.default_allow)
         self.link = ClusterLink(Addresses([*parse(config.connect)]), config.credentials, self)
         self.calls = ClusterCalls(self.link.send)
         self.feed = EventFeed(self.exposure, config, self.link.send, self.may_skip, self._caught_up)
@@ -71,6 +71,7 @@ class WebServer:
             self.limits.live_queries_max,
             charge=lambda watcher, size: watcher[0].charge_answer(size),
         )
+        self.patches = RecentPatches()
         self.logins = Logins(config, self.warn)
         self.quotas = Quotas(self.limits)
         self.actor_quota = ActorQuota(self.calls, self.quotas)
@@ -128,7 +129,7 @@ class WebServer:
         self.browsers[connection.address] = connection
         self.presence.connect(connection.owner)
         if not self._has_leader:
-            connection.send_text(Lost(self.link.disconnect_reason))
+            connection.send_text(Lost(self.link.disconnect_reason, connection.caller.decode()))
         elif self.caught_up.is_set():
             self._send_welcome(connection)
 
@@ -213,7 +214,9 @@ class WebServer:
 
     def _send_live(self, watcher: Watcher, outcome: Outcome, index: int) -> None:
         connection, number = watcher
-        if frame := self._visible(LIVE, number, (index, 0), outcome):
+        if not outcome.status and self.exposure.is_current(outcome.message_id, outcome.version):
+            connection.send_answer(number, (index, outcome))
+        elif frame := self._visible(LIVE, number, (index, 0), outcome):
             connection.send_answer(number, frame)
 
     # From the cluster
@@ -253,7 +256,7 @@ class WebServer:
         if self._has_leader:
             self._has_leader = False
             for connection in [*self.browsers.values()]:
-                connection.send_text(Lost(reason))
+                connection.send_text(Lost(reason, connection.caller.decode()))
 
     def cluster_writable(self, writable: bool) -> None:
         """Read browsers only while the cluster accepts more requests."""
@@ -359,7 +362,11 @@ class WebServer:
     async def _load_build(self) -> None:
         try:
             app = await self._builds.load()
-            exposure = self.exposure if app is self.exposure.app else Exposure(app)
+            exposure = (
+                self.exposure
+                if app is self.exposure.app
+                else Exposure(app, self.config.default_allow)
+            )
         except OperatorError as error:
             self.warn(f"The web server cannot follow the app's upgrade, so restart it. {error}")
             return
@@ -383,17 +390,11 @@ class WebServer:
 
     # Running
 
-    async def _drop_silent(self) -> None:
-        while True:
-            await asyncio.sleep(self.limits.silence_s_max / SILENCE_CHECKS)
-            for connection in [*self.browsers.values()]:
-                connection.socket.check_silence()
-
     async def run(self, ready: Callable[[str, int, int], None]) -> None:
         """Serve until cancelled; `ready` is called with the host, the port and the second port, or 0.
         Raises OperatorError."""
         config = self.config
-        work = [self.link.run, self._follow_changes, self._drop_silent]
+        work = [self.link.run, self._follow_changes]
         work += [self.presence.report_connected, self.presence.report_new]
         tls = None
         if config.tls_certificate:

@@ -13,6 +13,7 @@ A field is its name, its type, and whether it has a default. A type is a word ("
 word and what it is made of: ["dict", "int", ["list", "str"]]. Replies are exposed with their commands. A
 method is named without its actor, a reply that is `boxed` stands for its one field, and the actor that
 is `keyless` for the functions of the app. Ids are those of one cluster, so pages use names alone.
+A command that `leaves` is marked as the one for leaving.
 """
 
 from collections.abc import Iterator
@@ -37,7 +38,6 @@ def web_schema(app: App) -> dict[str, Any]:
         )
     boxes = {name: boxes_of(cls) for name, cls in app.rejections.items()}
     all_boxes = (box for fields in boxes.values() for box in fields.values())
-    all_boxes = (box for fields in boxes.values() for box in fields.values())
     ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
     schema = app.schema({id: box for box, id in ids.items()})
     rejections = {
@@ -57,6 +57,8 @@ def web_schema(app: App) -> dict[str, Any]:
             name = _actor(schema, taken["actor"], actors)
             replies = schema["messages"][id]["replies"]
             message |= {"actor": name, "kind": KINDS[taken["kind"]], "replies": replies}
+            if int(id) in app.commands and app.commands[int(id)].method.leaves:
+                message["leaves"] = True
         emitted = [
             _actor(schema, actor, actors)
             for actor, entry in schema["actors"].items()

@@ -10,6 +10,7 @@ transport: a server's frames are unmasked, and compression is off.
 
 import asyncio
 import contextlib
+import random
 import socket
 from collections.abc import Callable
 from struct import Struct
@@ -47,6 +48,7 @@ class WebSocket:
     _corked: bytearray | None = field(default=None, init=False)
     _silent_checks: int | None = field(default=None, init=False)
     """None unless the web server is waiting for a message."""
+    _silence_timer: asyncio.TimerHandle | None = field(default=None, init=False)
 
     @classmethod
     async def accept(cls, request: web.Request, limits: WebLimits) -> "WebSocket":
@@ -75,6 +77,23 @@ class WebSocket:
                     await asyncio.shield(self.draining)
             elif message.type is not WSMsgType.PONG:
                 return message.data if message.type in (WSMsgType.TEXT, WSMsgType.BINARY) else None
+
+    def watch_silence(self) -> None:
+        """Check at intervals, until `stop_watching`. The first is of random length, so that browsers
+        that have connected together are not all pinged at once."""
+        interval_s = self.limits.silence_s_max / SILENCE_CHECKS
+        later = asyncio.get_running_loop().call_later
+
+        def check() -> None:
+            self._silence_timer = later(interval_s, check)
+            self.check_silence()
+
+        self._silence_timer = later(interval_s * random.random(), check)
+
+    def stop_watching(self) -> None:
+        """The connection has ended."""
+        if self._silence_timer is not None:
+            self._silence_timer.cancel()
 
     def check_silence(self) -> None:
         """Call this SILENCE_CHECKS times in `silence_s_max`. A backlog has a limit of its own."""

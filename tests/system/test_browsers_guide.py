@@ -28,6 +28,16 @@ def test_the_page_bids_on_a_lamp(chromium: Browser, tmp_path: Path) -> None:
             page.run("bid.click()")
         page.wait("price.value === '200' && news.textContent === 'a guest bid 200'")
 
+        optimistic, paginated, *_ = examples("js")
+        page.run(
+            f"""(async () => {{
+              const lamp = (await import("/leftfold.js")).connect().Lot("lamp");
+              window.list = document.createElement("p");
+              {optimistic} {paginated}
+            }})()"""
+        )
+        page.wait("price.value === '900' && list.textContent === 'Highest: 900'")
+
         assert page.errors == []
         chromium.close(page)
 
@@ -36,7 +46,7 @@ def test_the_page_bids_on_a_lamp(chromium: Browser, tmp_path: Path) -> None:
 def test_a_user_logs_in_with_a_token_and_withdraws_by_leaving(
     chromium: Browser, tmp_path: Path
 ) -> None:
-    presence, login = examples("js")
+    *_, presence, login = examples("js")
     save_files(tmp_path)
     secret = runpy.run_path(str(tmp_path / "login.py"))["SECRET"]
     (tmp_path / "pages/blank.html").write_text("<!doctype html>")

@@ -31,7 +31,7 @@ SIGNATURE = "by `leftfold types`."
 BIGINT_LINE = "type Bigint = {};\n"
 _OWN_NAMES = """
 Leftfold LeftfoldError State LiveOptions EventOptions ConnectOptions Connection Bigint Rejection
-Presence PresenceOptions
+Presence PresenceOptions AskOptions OptimisticUpdate PaginateOptions Pagination Omit
 Array Date Error Map Promise Record Set Uint8Array
 """
 _KEYWORDS = """
@@ -175,13 +175,16 @@ class Declarations:
             name, fields_type = json.dumps(message["name"]), self._names["message", id]
             optional_mark = "" if any(not optional for _, _, optional in message["fields"]) else "?"
             if message["kind"] == "command":
-                yield f"ask(command: {name}, fields{optional_mark}: {fields_type}): Promise<{reply}>;"
+                yield f"ask(command: {name}, fields{optional_mark}: {fields_type}, options?: AskOptions): Promise<{reply}>;"
                 yield f"onLeave(command: {name}, fields{optional_mark}: {fields_type}): Promise<() => Promise<void>>;"
                 commands.append(f"{name}: {fields_type}")
             else:
                 yield f"query(query: {name}, fields{optional_mark}: {fields_type}): Promise<{reply}>;"
                 draw = f"(answer: {reply} | null, at: string) => void"
                 yield f"live(query: {name}, fields: {fields_type}, draw: {draw}, options?: LiveOptions): () => void;"
+                if reply.startswith("Array<") and any(f[0] == "limit" for f in message["fields"]):
+                    draw = f"(items: {reply} | null, page: Pagination) => void"
+                    yield f'paginate(query: {name}, fields: Omit<{fields_type}, "limit">, draw: {draw}, options?: PaginateOptions): () => void;'
                 queries.append(f"{name}: {{ fields: {fields_type}; answer: {reply} }}")
         fields = f"{{ {'; '.join(commands)} }}"
         yield f"presence: Presence<{fields}>;"

@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
@@ -19,6 +19,7 @@ from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
+from ...runtime.start_time import end_start
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
 from ...runtime.web.exposure import Exposure
 from ...shm import die_with_parent
@@ -48,6 +49,7 @@ def web(
     token: tuple[str, ...] = (),
     token_file: Path | None = None,
     caller: str = "",
+    default_allow: Literal["anyone", "users"] = "anyone",
     private_openapi: bool = False,
     recheck_s: Annotated[float, between(0.1, DAY_S)] = 30.0,
     grace_s: Annotated[float, between(0.1, 3_600)] = 10.0,
@@ -104,6 +106,8 @@ def web(
         The function, as module:function, that maps a browser's token to the name in
         `context.caller`, to Guest(), or to None to refuse the browser. It may be async, take the
         request as a second argument, and return (name, expiry).
+    default_allow
+        Who may use the methods and events that have no `allow=`. With "users", guests may not.
     private_openapi
         Serve /openapi.json only to clients that are logged in.
     recheck_s
@@ -166,6 +170,7 @@ def web(
         origins=origin,
         tokens=(*plain, *(each.secret for each in named)),
         read_tokens=tuple(each.secret for each in named if each.role == "read"),
+        default_allow=default_allow,
         private_openapi=private_openapi,
         caller_of=load_function(caller, "--caller") if caller else None,
         tls_certificate=tls_certificate,
@@ -195,9 +200,11 @@ def web(
         url = f"{'https' if tls_certificate else 'http'}://{address_text((host, port))}"
         plain = f", with plain HTTP on port {http_port}" if http_port else ""
         message = f"Ready on {url}, for {connect}{plain}."
+        end_start()
         for notice, fields in _notices(server.exposure, options):
             report("notice", notice, sentence=notice, **fields)
-        report("ready", message, url=url, address=[host, port], http_port=http_port or None)
+        where = {"url": url, "address": [host, port], "http_port": http_port or None}
+        report("ready", message, **where, has_pages=options.static is not None)
 
     try:
         run_until_sigterm(with_heartbeat(server.run(ready)), fastest_loop())
@@ -234,15 +241,18 @@ def _notices(exposure: Exposure, config: WebConfig) -> Iterator[tuple[str, dict[
             "users have tokens of their own, remove --token and --token-file."
         )
         yield notice, {}
+    # Whether the function admits guests shows only once one comes.
+    guests = " So may visitors without a login, if the caller function returns Guest()."
+    guests *= config.default_allow == "anyone"
     if unguarded := exposure.unguarded():
         notice = (
-            f"Every user may call {', '.join(unguarded)}, for every key. Say who may with allow= on "
-            'the class or the method: "owner", "users", "anyone" or a function.'
+            f"Every user may call {', '.join(unguarded)}, for every key.{guests} Say who may with "
+            'allow= on the class or the method: "owner", "users", "anyone" or a function.'
         )
         yield notice, {"unguarded": unguarded}
     if public := exposure.public_events():
         notice = (
-            f"Every user may subscribe to {', '.join(public)}, unless emitted with to=[...]. "
+            f"Every user may subscribe to {', '.join(public)}, unless emitted with to=[...].{guests} "
             "allow= on the actor's class covers its events too."
         )
         yield notice, {"public_events": public}

@@ -14,6 +14,9 @@ from ...runtime.replica.settings_file import SettingsFile
 from .sidecar import OnEvent, Sidecar
 
 RESTART_S = 0.5
+NO_PAGES = (
+    " It has the API but no pages: serve them with `npm run dev`, or set `static` under [web]."
+)
 PORT_SETTINGS = {"--port": "--web, or with `port` under [web]", "--http": "`http` under [web]"}
 
 
@@ -52,7 +55,8 @@ def web_sidecar(
             return
         if event == "ready":
             url = fields["url"]
-            report("notice", {"sentence": f"For browsers on {url}.", "web": url})
+            sentence = f"For browsers on {url}." + ("" if fields["has_pages"] else NO_PAGES)
+            report("notice", {"sentence": sentence, "web": url})
         elif event == "notice":
             report("notice", {"sentence": fields["sentence"]})
         elif event == "output":

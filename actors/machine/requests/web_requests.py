@@ -16,12 +16,13 @@ from ...post import EncodedCommand
 from ...protocol.rejection import without_details
 from ...protocol.slot_layout import REPLY, Status
 from ...system_messages import web_requests as requests
-from ...system_messages.system_requests import Done
+from ...system_messages.system_requests import SYSTEM, Done
 from ...system_messages.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome, actor_hash
 from ..execution import Answer, Executor
 from ..recording.change_log import OBSERVED_MAX
 from ..recording.creation_log import CreationLog
 from ..transaction_context import TransactionContext
+from .access_verdicts import verdict
 
 OWNERS_PER_ENTRY_MAX = 128
 """One TIME entry runs the wills of at most this many owners."""
@@ -82,10 +83,25 @@ class WebRequests:
             state.wills.cancel(request.owner, request.command)
         else:
             caller, deadline_ns = self.executor.context.caller, state.clock_ns + request.grace_ns
-            state.wills.add(request.owner, caller or "", request.command, deadline_ns)
+            will = request.owner, caller or "", request.command, deadline_ns
+            state.wills.add(*will, is_admitted=self._is_admitted(request, caller))
             if request.former_owner:
                 state.wills.cancel(request.former_owner, request.command)
         return Done(True)
+
+    def _is_admitted(self, request: requests.SetWill, caller: str | None) -> bool:
+        """Whether the will may pass its guard: its user has access now, or had it on this page."""
+        command, id = request.command, request.command.message_id
+        if not (request.is_presence and id in self.executor.guarded and self._leaves(command)):
+            return False
+        owners = request.owner, request.former_owner
+        if any(self.state.wills.has_admitted(owner, command) for owner in owners):
+            return True
+        return self.executor.check_access(id, command.key, caller) is None
+
+    def _leaves(self, command: EncodedCommand) -> bool:
+        route = self.app.commands.get(command.message_id)
+        return route is not None and route.method.leaves
 
     def keep_present(self, request: requests.KeepPresent) -> Done:
         """Postpone the wills of connected callers."""
@@ -99,24 +115,35 @@ class WebRequests:
         dropped."""
         wills, rules = self.state.wills, self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         due = wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX)
-        done = set[Bequest]()
+        done: dict[Bequest, bool] = {}
         for testator in due:
             for number, command in enumerate(testator.commands):
+                # A later build may have removed the mark.
+                is_admitted = testator.has_admitted(command) and self._leaves(command)
                 if rules.wills_wait_for_last_page and testator.caller:
                     bequest = bequest_of(testator.caller, command)
-                    if bequest in done or wills.holds(bequest):
+                    if bequest in done and (done[bequest] or not is_admitted):
                         continue
-                    done.add(bequest)
+                    if wills.holds(bequest, is_admitted=is_admitted):
+                        continue
+                    done[bequest] = is_admitted
                 self.executor.begin(ordinal, command.message_id)
                 cause = OnBehalf(testator.caller, testator.owner, testator.deadline_ns, number)
-                self._run(command, cause)
+                self._run(command, cause, is_admitted=is_admitted)
                 ordinal += 1
 
-    def _run(self, command: EncodedCommand, cause: object) -> Answer:
+    def _run(self, command: EncodedCommand, cause: object, *, is_admitted: bool = False) -> Answer:
         route = self.app.commands.get(command.message_id)
         if route is not None and route.method.internal:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes this message from a client"
-        return self.executor.run_imported(command, cause, is_trusted=False)
+        if route is not None and route.method.leaves and not route.actor.is_keyless:  # noqa: SIM102
+            if command.key not in self.state.actors[route.actor.id]:
+                return (
+                    Status.REJECTED,
+                    0,
+                    b"there is no such %s to leave" % route.actor.name.encode(),
+                )
+        return self.executor.run_imported(command, cause, is_trusted=is_admitted)
 
     def _outcome(self, answer: Answer) -> Outcome:
         status, id, body = answer
@@ -134,7 +161,10 @@ class WebRequests:
         watched.has_read_time = False
         executor.observe(reads, executor.change_log.changed)
         try:
-            answer = executor.run_query(id, request.version, key, request.body, request.caller)
+            if id == SYSTEM:
+                answer = verdict(self.app, executor, request.body, request.caller, reads)
+            else:
+                answer = executor.run_query(id, request.version, key, request.body, request.caller)
         finally:
             executor.observe(None, executor.change_log.changed)
             context.__class__ = cls

@@ -3,7 +3,26 @@
  * A value arrives exactly, or not at all: an integer beyond 2^53 is an error, unless BigInt is asked for. A dict is
  * a Map, whose keys may be numbers, and a set is a Set. Dates, times, durations, UUIDs and decimals are strings, which
  * are exact. In a union of classes, `$type` is the name of the class.
+ *
+ * It also copies values that cannot be encoded yet, applies patches, and has what all parts of the script use.
  */
+
+/** A call that ended without a reply. `name` says why: Rejected (the handler refused), Unknown (it may or may
+ *  not have run), ActorFailed, BadRequest and the other errors of leftfold's clients. */
+export class LeftfoldError extends Error {
+  /** If the handler raised a subclass of Rejected: its `name` and its `fields`. */
+  rejection = null;
+
+  constructor(name, message) {
+    super(message || name);
+    this.name = name;
+  }
+}
+
+/** An exception in the page's own callback is reported as uncaught, and affects no other. */
+export function guarded(action) {
+  try { action(); } catch (error) { (globalThis.reportError ?? console.error)(error); }
+}
 
 // Creating one of these costs more than using it. A decoder would drop a leading U+FEFF by default.
 const encoder = new TextEncoder(), decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -105,8 +124,18 @@ const isRecord = value => typeof value === "object" && value !== null &&
 const fieldOf = (value, name) => (name in Object.prototype && !Object.hasOwn(value, name) ? undefined : value[name]);
 /** A constant of a Literal or an Enum. JSON would round a large integer, so the schema has it as text. */
 const constantOf = value => (value?.bigint ? BigInt(value.bigint) : value);
-/** The encoder would replace half of a surrogate pair with U+FFFD. */
-const isText = value => typeof value === "string" && !/\p{Surrogate}/u.test(value);
+
+class BrokenText extends TypeError {}
+
+/** Throws for half of a surrogate pair, which the encoder would replace with U+FFFD. */
+function isText(value, where) {
+  if (typeof value !== "string") return false;
+  const at = value.search(/\p{Surrogate}/u);
+  if (at < 0) return true;
+  throw new BrokenText(`${where} has half of a character, such as an emoji, at index ${at}: ` +
+    'shorten text with [...text].slice(0, count).join(""), or repair it with text.toWellFormed()');
+}
+
 const TAG = "$type";
 /** The names of a union's classes in the schema, by tag. */
 const classesOf = type => new Map(parts(type)[0] !== "union" ? [] :
@@ -144,7 +173,7 @@ function write(out, type, value, where, schema) {
     out.u8(0xcb);
     out.f64(value);
   } else if (TEXTS.has(kind)) {
-    if (!isText(value)) throw mismatch();
+    if (!isText(value, where)) throw mismatch();
     out.string(value);
   } else if (kind === "bytes") {
     if (!(value instanceof Uint8Array)) throw mismatch();
@@ -180,7 +209,7 @@ function write(out, type, value, where, schema) {
       try {
         return write(out, member, value, where, schema);
       } catch (error) {
-        if (!(error instanceof TypeError)) throw error;
+        if (!(error instanceof TypeError) || error instanceof BrokenText) throw error;
         out.length = before;
       }
     }
@@ -342,7 +371,7 @@ export class Reader {
 }
 
 export function encodeKey(kind, key, actor) {
-  if (kind === "str" && isText(key)) {
+  if (kind === "str" && isText(key, `the key of ${actor}`)) {
     return isShortAscii(key) ? copyAscii(key, new Uint8Array(key.length), 0) : encoder.encode(key);
   }
   if (kind === "UUID" && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(key)) return unhex(key.replaceAll("-", ""));
@@ -362,6 +391,79 @@ export function decodeKey(kind, bytes, bigint) {
   const big = new DataView(bytes.buffer, bytes.byteOffset).getBigInt64(0, true);
   if (!bigint && !Number.isSafeInteger(Number(big))) throw tooLarge(big);
   return bigint ? big : Number(big);
+}
+
+/** A value of any type as JSON, for `unpack`. Unlike structuredClone, it reads proxies and inherited getters, which is
+ *  how frameworks keep a form's state. What no field can hold becomes a symbol, which `write` refuses. */
+export function pack(value, parents = []) {
+  if (value === null || typeof value === "string" || typeof value === "boolean") return value;
+  if (value === undefined) return ["undefined"];
+  if (typeof value === "number") return ["number", Object.is(value, -0) ? "-0" : String(value)];
+  if (typeof value === "bigint") return ["bigint", String(value)];
+  if (typeof value !== "object" || parents.includes(value)) return ["other", typeof value];
+  if (value instanceof Uint8Array) return ["bytes", hex(value)];
+  if (value instanceof Date) return ["date", String(+value)];
+  const inner = [...parents, value], packAll = items => Array.from(items, item => pack(item, inner));
+  if (Array.isArray(value)) return ["array", packAll(value)];
+  if (value instanceof Set) return ["set", packAll(value)];
+  if (value instanceof Map) return ["map", packAll(value)];
+  return ["object", packAll(Object.entries(value)), packAll(inheritedEntries(value))];
+}
+
+/** Those of the browser's own objects are left out, since an element leads to the whole document. */
+function inheritedEntries(object) {
+  const entries = new Map();
+  if (Object.prototype.toString.call(object) !== "[object Object]") return entries;
+  for (let base = object; (base = Object.getPrototypeOf(base)) && base !== Object.prototype;) {
+    for (const name of Object.getOwnPropertyNames(base)) {
+      try {
+        const value = Object.hasOwn(object, name) ? undefined : object[name];
+        if (value !== undefined && typeof value !== "function") entries.set(name, value);
+      } catch { /* The message may not have this field at all. */ }
+    }
+  }
+  return entries;
+}
+
+export function unpack(packed) {
+  if (!Array.isArray(packed)) return packed;
+  const [kind, content, inherited] = packed;
+  switch (kind) {
+    case "undefined": return undefined;
+    case "number": return Number(content);
+    case "bigint": return BigInt(content);
+    case "bytes": return unhex(content);
+    case "date": return new Date(Number(content));
+    case "array": return content.map(unpack);
+    case "set": return new Set(content.map(unpack));
+    case "map": return new Map(content.map(unpack));
+    case "object": {
+      const object = Object.fromEntries(content.map(unpack));
+      return inherited.length ? Object.setPrototypeOf(object, Object.fromEntries(inherited.map(unpack))) : object;
+    }
+    default: return Symbol(content);
+  }
+}
+
+export const copyOf = value => unpack(pack(value));
+
+/** The bytes that a patch makes of `base`; patches.py has the format. */
+export function patched(base, patch) {
+  const STEP_SIZE = 12;
+  const view = new DataView(patch.buffer, patch.byteOffset, patch.byteLength), parts = [];
+  for (let at = 0; at < patch.length;) {
+    const [added, start, copied] = [0, 4, 8].map(offset => view.getUint32(at + offset, true));
+    at += STEP_SIZE + added;
+    parts.push(patch.subarray(at - added, at), base.subarray(start, start + copied));
+  }
+  return joined(parts);
+}
+
+export function joined(parts) {
+  if (parts.length === 1) return parts[0];
+  const all = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
+  parts.reduce((at, part) => (all.set(part, at), at + part.length), 0);
+  return all;
 }
 
 export const hex = bytes => Array.from(bytes, byte => byte.toString(16).padStart(2, "0")).join("");

@@ -14,6 +14,36 @@ export interface LiveOptions {
   /** Called when what was received must no longer be shown, because the login has ended. Without it, a live query
    *  draws null. With it, events start over for the next user. */
   reset?: () => void;
+  /** Called at first, and whenever the user gains or loses access. It replaces the error `Forbidden`. */
+  access?: (isAllowed: boolean) => void;
+}
+
+export interface PaginateOptions extends LiveOptions {
+  /** Default: 50. */
+  pageSize?: number;
+}
+
+export interface Pagination {
+  hasMore: boolean;
+  /** Whether `loadMore` is waiting for its items. */
+  isLoading: boolean;
+  /** Adds a page, or this many items. It can serve as an event handler. */
+  loadMore: (count?: number | object) => void;
+}
+
+/** Changes what the live queries of this name show, until their answers reflect the command. `change` returns the new
+ *  answer, or modifies the one that it gets. It is called again for each answer that arrives meanwhile. */
+export type OptimisticUpdate = <
+  Queries extends Record<string, { fields: unknown; answer: unknown }>,
+  Name extends keyof Queries & string,
+>(
+  actor: { readonly "~queries"?: Queries },
+  query: Name,
+  change: (answer: Queries[Name]["answer"] | null, fields: Queries[Name]["fields"]) => Queries[Name]["answer"] | null | void,
+) => void;
+
+export interface AskOptions {
+  optimistic?: (update: OptimisticUpdate) => void;
 }
 
 export interface PresenceOptions<Enter, Leave> {
@@ -47,7 +77,7 @@ export interface ConnectOptions {
   url?: string | string[];
   /** Integers are BigInt. */
   bigint?: Bigint;
-  /** Receives the outcome of a command that was sent before the page was reloaded. */
+  /** Receives the outcome of a command that was called before the page was reloaded. */
   resumed?: (name: string, reply: unknown, error: Error | null) => void;
 }
 
@@ -82,10 +112,11 @@ export interface AnyActor extends AnyActors {
   readonly "~queries"?: Record<string, { fields: object; answer: any }>;
   readonly "~commands"?: Record<string, object>;
   presence: Presence<Record<string, object>>;
-  ask(command: string, fields?: object): Promise<any>;
+  ask(command: string, fields?: object, options?: AskOptions): Promise<any>;
   onLeave(command: string, fields?: object): Promise<() => Promise<void>>;
   query(query: string, fields?: object): Promise<any>;
   live(query: string, fields: object, draw: (answer: any, at: string) => void, options?: LiveOptions): () => void;
+  paginate(query: string, fields: object, draw: (items: any[] | null, page: Pagination) => void, options?: PaginateOptions): () => void;
 }
 
 export type Leftfold = Connection & AnyActor & {

@@ -10,22 +10,25 @@
  *
  * Each command runs exactly once, whatever happens to the network, the web server or the leader: it
  * has a number in the page's session, and is sent again with that number until it is answered. The
- * session, and its unanswered commands, survive a reload of the page (on https and on localhost).
- * A session belongs to one caller, and its commands are never sent under another one's login.
+ * outbox (leftfold-session.js) keeps it from its call on, across a reload, and for its own user alone.
  * When a login ends, live queries drop their answers, and all subscriptions wait for the next one.
  *
  * The web server describes the messages and their types. Values are never rounded: an
  * integer that a number cannot hold is an error, unless connect({ bigint: true }) asks for BigInt.
  */
 
-import { Leaving, SessionStore } from "./leftfold-session.js";
-import { Reader, Writer, decodeKey, encodeKey, hex, unhex, writeFields } from "./leftfold-values.js";
+import { Leaving, Outbox, nameOf } from "./leftfold-session.js";
+import {
+  LeftfoldError, Reader, Writer, copyOf, decodeKey, encodeKey, guarded, hex, joined, patched, unhex, writeFields,
+} from "./leftfold-values.js";
+
+export { LeftfoldError };
 
 const PATH = "/leftfold";
 const VERSION = 1;
 
 const TYPE = { OPEN: 2, COMMAND: 3, CLOSE: 4, QUERY: 5, PING: 8, REPLY: 17, ANSWER: 18, EVENT: 19, REFUSED: 22,
-  LIVE: 64, EVENTS: 65, WILL: 66, CANCEL_WILL: 67, REJECTION: 68, PRESENT: 69, ABSENT: 70 };
+  LIVE: 64, EVENTS: 65, WILL: 66, CANCEL_WILL: 67, REJECTION: 68, PRESENT: 69, ABSENT: 70, PATCHED: 71 };
 
 // The offsets of the fields in frames, as in actors/protocol/slot_layout.py.
 const COMMAND = { session: 8, request: 24, unanswered: 32, key_length: 36, version: 38, size: 40 };
@@ -53,38 +56,24 @@ const RETRY_MS = 250;                   // before a temporarily refused request 
 const KEY_BYTES_MAX = 1024;
 const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name to a request
 const JOINED_BYTES = 256 * 1024;        // a WebSocket message ends with the command that exceeds this
+const PAGE_SIZE = 50;
 const END = 0xffffffff;
 const ADDRESS = Symbol.for("leftfold.address"); // by which react.js compares actors
 const KEYLESS = "App";                  // the actor of commands and queries without a key
 const ALL_KEYS = Symbol("all keys");
-
-/** A call that ended without a reply. `name` says why: Rejected (the handler refused), Unknown (it may or may
- *  not have run), ActorFailed, BadRequest and the other errors of leftfold's clients. */
-export class LeftfoldError extends Error {
-  /** If the handler raised a subclass of Rejected: its `name` and its `fields`. */
-  rejection = null;
-
-  constructor(name, message) {
-    super(message || name);
-    this.name = name;
-  }
-}
 
 // The connection
 
 class Client {
   schema = null;
   routes = null;                // the commands and queries of the schema, by kind, actor and name
-  cluster = "";
+  features = [];                // of the web server
   state = "reconnecting";
   reason = "";
   watchers = new Set();
-  early = [];                   // requests made before the schema was known
-  session = null;               // { id, caller, opened, last, at }: `at` is the log position of the last reply
   decoded = null;               // { id, bytes }: the session's id as frames have it
-  commands = new Map();         // unanswered, by number, in order
-  next = 1;                     // the next command to send on this connection
   queries = new Map();
+  changes = [];                 // optimistic, in order: { command, subject, change }
   subscriptions = new Map();    // to events, and live queries
   numbers = 0;                  // the last number given to a query or a subscription
   socket = null;
@@ -92,6 +81,7 @@ class Client {
   tries = 0;
   behind = false;
   heard_ms = 0;
+  idle_ms = SILENCE_MS.idle * (1 - Math.random() / 3); // so that pages which heard the same event do not ping together
   slowness = 1;                 // multiplies the timeout; doubles after each connection that falls silent
   caller = undefined;           // as the web server names it; undefined until it has, and with an older one
   identified = false;           // whether the caller of a new request is known
@@ -105,26 +95,22 @@ class Client {
   constructor(options) {
     this.options = options;
     this.urls = [options.url ?? defaultUrls()].flat();
-    this.store = new SessionStore(this.urls[0]);
+    this.outbox = new Outbox(this, this.urls[0], TYPE);
     this.leaving = new Leaving(this, TYPE);
+    if (typeof options.token !== "function") this.outbox.useToken(options.token ?? "");
     this.begin();
   }
 
+  get session() { return this.outbox.session; }
+  get cluster() { return this.session.cluster ?? ""; }
+
   async begin() {
-    const saved = await this.store.resume();
-    if (this.closed) return;
-    if (saved) {
-      this.session = saved;
-      this.cluster = saved.cluster;
-      for (const command of saved.waiting) {
-        const bytes = { key: unhex(command.key), body: unhex(command.body) };
-        this.commands.set(command.number, { ...command, ...bytes, sent: 1, resumed: true });
-      }
-    } else {
-      this.session = { id: await this.store.begin(), opened: false, last: 0, at: [0, 0] };
-    }
-    if (this.closed) return;
     const { signal } = this.listening;
+    globalThis.addEventListener?.("pagehide", () => this.outbox.setLeaving(true), { signal });
+    globalThis.addEventListener?.("pageshow", () => this.outbox.setLeaving(false), { signal });
+    await this.outbox.resume();
+    if (this.closed) return;
+    this.hasBegun = true;
     this.connect();
     this.watchdog = setInterval(() => this.checkLiveness(), SILENCE_MS.asking / 2);
     globalThis.addEventListener?.("online", () => {
@@ -161,18 +147,17 @@ class Client {
     if (this.hasEnded) return;
     clearTimeout(this.retryTimer);
     const attempt = this.attempt = {};
+    // Only the token that commands were issued under can show whose they are.
+    this.isTokenKept = this.token !== undefined && this.outbox.needsToken;
     let token;
     try {
-      token = this.keepsToken ? this.token : await this.currentToken();
-      this.keepsToken = false;
+      token = this.isTokenKept ? this.token : await this.currentToken();
     } catch (error) {
       if (this.attempt === attempt) this.retry(`there is no token: ${error?.message ?? error}`);
       return;
     }
     if (this.attempt !== attempt || this.hasEnded) return;
-    // Requests were made under a token that no web server has seen, so the new one may be another user's.
-    if (!this.identified && this.token !== undefined && token !== this.token) this.dropEarlyCommands();
-    this.token = token;
+    this.outbox.useToken(this.token = token);
     const socket = this.socket = new WebSocket(this.urls[this.tries % this.urls.length]);
     socket.binaryType = "arraybuffer";
     this.heard_ms = this.began_ms = Date.now();
@@ -216,25 +201,30 @@ class Client {
   /** The page says that its login has changed. New requests wait until the web server has named the caller. */
   renew() {
     if (this.closed) return;
-    if (!this.identified) this.dropEarlyCommands();
+    this.outbox.endLogin();
     this.disconnect();
     this.token = undefined;
-    this.keepsToken = false;
     this.tries = this.refusals = 0;
     this.forgetCaller();
     this.setState("reconnecting", "the login has changed");
-    if (this.session) this.retry("the login has changed");
+    if (this.hasBegun) this.retry("the login has changed");
   }
 
   /** The login has ended, or may have: nothing that was received under it may stay on the screen. */
   forgetCaller() {
     this.identified = false;
     this.leaving.forgetCaller();
+    this.changes = this.changes.filter(({ command }) => command.login === this.outbox.login);
     for (const subscription of [...this.subscriptions.values()]) subscription.reset();
   }
 
   /** A token function is asked again later, since its service may have answered with an error page. */
   logOut(reason) {
+    if (this.isTokenKept && typeof this.options.token === "function") {
+      this.token = undefined;   // It may just have expired.
+      this.reconnect(reason);
+      return;
+    }
     const told = this.refusals ? [] : [...this.subscriptions.values()];
     this.refusals ||= 1;
     this.end(reason);
@@ -247,12 +237,6 @@ class Client {
     if (this.refusals && error && !reset) guarded(() => error(new LeftfoldError("Disconnected", this.reason)));
   }
 
-  dropEarlyCommands() {
-    const error = new LeftfoldError("CallerChanged", "the login changed before this command was sent");
-    for (const { isCommand, reject } of this.early) if (isCommand) reject(error);
-    this.early = this.early.filter(({ isCommand }) => !isCommand);
-  }
-
   /** The token expires soon. If there is no new one, the web server closes the connection then. */
   async sendNewToken() {
     const { socket } = this;
@@ -263,13 +247,13 @@ class Client {
   /** A browser is slow to notice that the network is gone, so ping the web server. */
   checkLiveness() {
     const now = Date.now();
-    const asking = this.commands.size > 0 || this.queries.size > 0;
-    const silence_ms = asking ? SILENCE_MS.asking : SILENCE_MS.idle;
+    const { numbered } = this.outbox, asking = numbered.size > 0 || this.queries.size > 0;
+    const silence_ms = asking ? SILENCE_MS.asking : this.idle_ms;
     if (!this.socket) return;
     if (this.socket.readyState === WebSocket.CONNECTING) {
       if (now - this.began_ms > ATTEMPT_MS) this.reconnect("no answer in time");
     } else if (this.pinged_ms) {
-      const bytes = [...this.commands.values(), ...this.queries.values()].reduce((sum, { body }) => sum + body.length, 0);
+      const bytes = [...numbered.values(), ...this.queries.values()].reduce((sum, { body }) => sum + (body?.length ?? 0), 0);
       if (now - this.pinged_ms > SILENCE_MS.asking * this.slowness + bytes / SLOW_BYTES_PER_MS) {
         this.slowness = Math.min(2 * this.slowness, SLOWNESS_MAX);
         this.reconnect("the web server is silent");
@@ -292,6 +276,7 @@ class Client {
       case "lost":
         this.ready = false;
         this.refusals = 0;
+        if (!this.identified && message.caller !== undefined) this.outbox.useCaller(message.caller);
         this.setState("reconnecting", `the web server has no connection to the cluster: ${message.why}`);
         break;
       case "behind":
@@ -323,35 +308,13 @@ class Client {
       this.refusals = 0;
       this.state = "reconnecting"; // Watchers hear of the state that follows.
     }
-    if (this.cluster && this.cluster !== message.cluster) {
-      // Another cluster, restored from a backup perhaps: it knows nothing of this session.
-      for (const subscription of this.subscriptions.values()) subscription.after = null;
-      this.cluster = message.cluster;
-      this.written = 0;
-      for (const sync of this.syncs) sync.index = 0;
-      this.expire("the cluster was replaced", true);
-      return;
-    }
-    if (this.isOfAnotherCaller(message.caller)) {
-      for (const command of this.commands.values()) {
-        command.reject?.(command.sent
-          ? new LeftfoldError("Unknown", "another user has logged in: this command may or may not have run")
-          : new LeftfoldError("CallerChanged", "another user logged in before this command was sent"));
-      }
-      this.commands.clear();
-      for (const { reject } of this.queries.values()) reject(new LeftfoldError("CallerChanged", "another user has logged in"));
-      this.queries.clear();
-      this.session.caller = message.caller;
-      this.keepsToken = true;   // Requests made meanwhile were made under this token.
-      this.leaving.forgetRegistrations();
-      this.expire("another user has logged in");
-      this.forgetCaller();
-      this.setState("reconnecting", "another user has logged in");
-      return;
-    }
+    const { outbox } = this;
+    if (this.cluster && this.cluster !== message.cluster) return this.changeCluster(message.cluster);
+    outbox.useCaller(message.caller);
+    if (outbox.isOfAnother(message.caller)) return this.changeCaller(message.caller);
     this.caller = this.session.caller = message.caller;
     this.identified = true;
-    this.cluster = message.cluster;
+    this.session.cluster = message.cluster;
     this.window = message.window;
     this.bytes_max = message.frame_bytes_max - COMMAND.size - CALLER_BYTES_MAX;
     this.schema = message.schema;
@@ -359,47 +322,55 @@ class Client {
       .map(([id, description]) => [`${description.kind} ${description.actor} ${description.name}`, [id, description]]));
     this.ready = true;
     this.tries = 0;
-    this.hasPresence = message.presence;
+    this.features = [...message.features ?? [], ...message.presence ? ["presence"] : [], ...message.caller === undefined ? [] : ["onLeave", "synced"]];
     const starting = this.fresh ? [...this.subscriptions.values()] : [];
     if (this.fresh) this.isPageNamed = false;
     this.fresh = false;
-    const early = this.early.splice(0); // A callback below may change the login, and make requests under the new one.
-    this.leaving.enterAgain();
+    const queries = [...this.queries.values()];
+    this.leaving.enterAgain();  // A waiting command may depend on it. From here on, a callback may change the login.
+    if (this.identified) outbox.encodeWaiting();
     for (const subscription of starting) this.start(subscription);
-    for (const query of this.queries.values()) this.send(query.frame());
-    for (const { index } of this.syncs) this.text({ type: "sync", index });
+    if (!this.ready) return;
     this.resend();
-    for (const { run } of early) run();
-    if (this.ready) this.setState(this.behind ? "behind" : "live");
+    for (const query of queries) this.sendQuery(query);
+    for (const sync of [...this.syncs]) this.sendSync(sync);
+    if (this.isTokenKept) this.sendNewToken();
+    this.isTokenKept = false;
+    this.setState(this.behind ? "behind" : "live");
   }
 
-  isOfAnotherCaller(caller) {
-    const { session } = this;
-    if (caller === undefined) return false;
-    // An older script has stored no caller. If it has opened the session, the cluster knows its owner.
-    if (session.caller === undefined) return caller !== "" && !session.opened && this.commands.size > 0;
-    return session.caller !== caller;
+  /** It was restored from a backup, perhaps: it knows nothing of this session, and its events are others. */
+  changeCluster(cluster) {
+    this.session.cluster = cluster;
+    this.written = 0;
+    this.changes = this.changes.filter(({ command }) => !command.number);
+    for (const sync of this.syncs) sync.index = 0;
+    this.expire("the cluster was replaced", true);
+    for (const subscription of [...this.subscriptions.values()]) subscription.startOver?.();
   }
 
-  /** Unsent commands are dropped, and the outcome of the others is unknown. */
+  changeCaller(caller) {
+    this.outbox.changeCaller(caller);
+    for (const query of this.queries.values()) {
+      if (query.body) this.failQuery(query, new LeftfoldError("CallerChanged", "another user has logged in"));
+    }
+    this.disconnect();
+    this.forgetCaller();
+    this.retry("another user has logged in");
+  }
+
+  /** All calls fail. */
   end(reason) {
     this.disconnect();
     clearTimeout(this.retryTimer);
     const error = new LeftfoldError("Disconnected", reason);
-    for (const { reject } of [...this.early, ...this.queries.values(), ...this.syncs.splice(0)]) reject(error);
-    for (const { number, sent, reject } of [...this.commands.values()].reverse()) {
-      // The session may continue later, so its numbers must have no gap.
-      const isDropped = !sent && number === this.session.last;
-      reject?.(isDropped ? error : new LeftfoldError("Unknown", `${reason}: this command may or may not have run`));
-      if (isDropped) {
-        this.commands.delete(number);
-        this.session.last--;
-      }
-    }
-    if (this.session) this.save();
-    this.early = [];
+    for (const { reject } of [...this.queries.values(), ...this.syncs.splice(0)]) reject(error);
     this.queries.clear();
-    if (this.refusals) this.forgetCaller();
+    this.outbox.disconnect(reason);
+    if (this.refusals) {
+      this.outbox.endLogin();
+      this.forgetCaller();
+    }
     this.setState("lost", reason);
   }
 
@@ -411,15 +382,14 @@ class Client {
     for (const { isStarted, fail } of [...this.subscriptions.values()]) if (!isStarted) fail(error);
   }
 
-  /** A session with unanswered commands stays stored, for the page's next connection. */
   close() {
     if (this.closed) return;
-    if (this.session?.opened && this.commands.size === 0) this.send(this.request(TYPE.CLOSE, 0, 0));
+    if (this.session.opened && this.outbox.numbered.size === 0) this.send(this.request(TYPE.CLOSE, 0, 0));
     this.closed = true;
     clearInterval(this.watchdog);
     this.listening.abort();
     this.giveUp("the page has closed the connection");
-    this.store.close(!this.session || this.commands.size > 0);
+    this.outbox.close();
   }
 
   text(message) { this.send(JSON.stringify(message)); }
@@ -445,12 +415,12 @@ class Client {
 
   // Requests
 
-  /** Run this as soon as the schema and the caller are known: at once, or after the next connection. */
-  whenIdentified(action, reject, isCommand = false) {
-    const run = () => { try { action(); } catch (error) { reject(error); } };
-    if (this.state === "lost") reject(new LeftfoldError("Disconnected", this.reason));
-    else if (this.identified) run();
-    else this.early.push({ run, reject, isCommand });
+  requireConnection() {
+    if (this.state === "lost") throw new LeftfoldError("Disconnected", this.reason);
+  }
+
+  require(feature) {
+    if (!this.features.includes(feature)) throw new LeftfoldError("Unsupported", `${feature} needs a newer web server`);
   }
 
   encode(kind, actor, key, name, fields) {
@@ -477,83 +447,94 @@ class Client {
     return call;
   }
 
-  ask(actor, key, name, fields = {}, type = TYPE.COMMAND) {
-    return new Promise((resolve, reject) => this.whenIdentified(() => {
-      if (type >= TYPE.PRESENT) this.require("presence", this.hasPresence === true);
-      else if (type !== TYPE.COMMAND) this.require("onLeave");
-      this.enqueue(Object.assign(this.encode("command", actor, key, name, fields), { type, sent: 0, resolve, reject }));
-    }, reject, true));
+  encodeCommand({ type, actor, key, name, fields = {} }) {
+    if (type !== TYPE.COMMAND) this.require(type >= TYPE.PRESENT ? "presence" : "onLeave");
+    return this.encode("command", actor, key, name, fields);
   }
 
-  synced() {
-    return new Promise((resolve, reject) => this.whenIdentified(() => {
-      this.require("synced");
-      this.syncs.push({ index: this.written, resolve, reject });
-      if (this.ready) this.text({ type: "sync", index: this.written });
-    }, reject));
-  }
-
-  require(feature, isOffered = this.caller !== undefined) {
-    if (!isOffered) throw new LeftfoldError("Unsupported", `${feature} needs a newer web server`);
-  }
-
-  enqueue(command) {
-    command.number = ++this.session.last;
-    this.commands.set(command.number, command);
-    this.flushSoon();
+  /** `command`: { type, actor, key, name, fields }, and the `login` that it belongs to if that is not the current one. */
+  ask(command, optimistic) {
+    return new Promise((resolve, reject) => {
+      this.requireConnection();
+      Object.assign(command, { resolve, reject });
+      const changes = optimistic ? this.changesOf(command, optimistic) : [];
+      this.outbox.add(command);
+      this.flushSoon();
+      if (changes.length) this.showChanges(command, changes);
+    });
   }
 
   query(actor, key, name, fields = {}) {
-    return new Promise((resolve, reject) => this.whenIdentified(() => {
-      const call = this.encode("query", actor, key, name, fields);
-      const number = ++this.numbers;
-      const frame = () => this.request(TYPE.QUERY, call.id, number, call);
-      this.queries.set(number, { frame, body: call.body, resolve, reject });
-      if (this.ready) this.send(frame());
-    }, reject));
+    return new Promise((resolve, reject) => {
+      this.requireConnection();
+      const call = this.identified ? this.encode("query", actor, key, name, fields) : { given: copyOf([actor, key, name, fields]) };
+      const query = { ...call, number: ++this.numbers, resolve, reject };
+      this.queries.set(query.number, query);
+      this.sendQuery(query);
+    });
   }
 
-  /** All commands up to this one are answered. */
-  get answered() {
-    return (this.commands.keys().next().value ?? this.session.last + 1) - 1;
+  sendQuery(query) {
+    if (!this.ready || !this.queries.has(query.number)) return;
+    try {
+      if (!query.body) Object.assign(query, this.encode("query", ...query.given));
+      this.send(this.request(TYPE.QUERY, query.id, query.number, query));
+    } catch (error) {
+      this.failQuery(query, error);
+    }
   }
 
+  failQuery(query, error) {
+    this.queries.delete(query.number);
+    query.reject(error);
+  }
+
+  /** Resolves once the live queries reflect the log up to this index. */
+  synced(index = this.written) {
+    return new Promise((resolve, reject) => {
+      this.requireConnection();
+      this.syncs.push({ index, resolve, reject });
+      if (this.ready) this.sendSync(this.syncs.at(-1));
+    });
+  }
+
+  sendSync(sync) {
+    try {
+      this.require("synced");
+      this.text({ type: "sync", index: sync.index });
+    } catch (error) {
+      this.syncs = this.syncs.filter(other => other !== sync);
+      sync.reject(error);
+    }
+  }
+
+  /** A microtask runs before the page can unload. */
   flushSoon() {
     if (this.flushing) return;
     this.flushing = true;
     Promise.resolve().then(() => { this.flushing = false; this.flush(); });
   }
 
-  save() {
-    if (!this.store.isActive) return;
-    const waiting = [...this.commands.values()].map(({ number, type, id, version, key, body }) =>
-      ({ number, type, id, version, key: hex(key), body: hex(body) }));
-    this.store.save({ ...this.session, cluster: this.cluster, waiting });
-  }
-
   /** Send the commands that have not been sent on this connection. They are stored first, so that a page that is
    *  reloaded meanwhile knows their numbers. */
   flush() {
-    this.save();
-    if (!this.ready || this.commands.size === 0) return;
+    const { outbox } = this;
+    outbox.save();
+    if (!this.ready || outbox.numbered.size === 0) return;
     if (!this.session.opened) {
       if (!this.opening) this.send(this.request(TYPE.OPEN, 0, 0));
       this.opening = true;
       return;
     }
-    const { answered } = this;
+    const { answered } = outbox;
     const frames = [];
     let bytes = 0;
-    for (const command of this.commands.values()) {
-      if (command.number < this.next || command.number > answered + this.window) continue;
+    for (const command of outbox.takeSendable(this.window)) {
       if (command.type >= TYPE.PRESENT && !this.isPageNamed) {
         this.text({ type: "page", id: this.leaving.page });
         this.isPageNamed = true;
       }
-      const unanswered = command.number - Math.min(answered, command.number - 1);
-      frames.push(this.request(command.type ?? TYPE.COMMAND, command.id, command.number, command, unanswered));
-      command.sent++;
-      this.next = command.number + 1;
+      frames.push(this.request(command.type, command.id, command.number, command, command.number - answered));
       bytes += frames.at(-1).length;
       if (bytes > JOINED_BYTES) {
         this.send(joined(frames.splice(0)));
@@ -565,7 +546,8 @@ class Client {
 
   /** Resend all unanswered commands, in order. */
   resend() {
-    this.next = 1;
+    for (const command of this.outbox.numbered.values()) command.isInDoubt = command.sent > 0;
+    this.outbox.next = 1;
     this.opening = false;
     this.flush();
   }
@@ -584,7 +566,7 @@ class Client {
       const type = view.getUint16(at + 4, true);
       if (type === TYPE.EVENTS) this.events(frame);
       else if (type === TYPE.REFUSED) this.refused(frame);
-      else if (type === TYPE.REPLY || type === TYPE.ANSWER || type === TYPE.LIVE) {
+      else if ([TYPE.REPLY, TYPE.ANSWER, TYPE.LIVE, TYPE.PATCHED].includes(type)) {
         this.replied(type, frame, bytes.subarray(at + frame.length));
       }
     }
@@ -610,60 +592,53 @@ class Client {
     const at = [getUint64(view, REPLY.index), view.getUint32(REPLY.ordinal, true)];
     const code = view.getUint16(REPLY.status, true);
     const status = OWN_STATUS[code] ?? STATUS[code] ?? "RequestRefused";
-    const body = frame.subarray(REPLY.size);
+    let body = frame.subarray(REPLY.size);
     const error = status && new LeftfoldError(status, new TextDecoder().decode(body));
     if (status === "Rejected") error.rejection = this.rejection(following);
-    const read = () => new Reader(body, this.schema, this.options.bigint).message(id);
-    if (type === TYPE.LIVE) {
-      this.subscriptions.get(number)?.render(error, read, this.position([at[0], END, END]));
+    const { schema, outbox } = this, read = () => new Reader(body, schema, this.options.bigint).message(id);
+    if (type === TYPE.LIVE || type === TYPE.PATCHED) {
+      const subscription = this.subscriptions.get(number);
+      if (!subscription) return;
+      // In place of an ordinal, a patch has the number of the live query whose last answer it changes.
+      if (type === TYPE.PATCHED) body = patched(this.subscriptions.get(at[1]).received, body);
+      subscription.received = body;
+      subscription.take({ error, read, index: at[0], at: this.position([at[0], END, END]) });
     } else if (type === TYPE.ANSWER) {
       const query = this.queries.get(number);
       this.queries.delete(number);
       if (query) settle(query, error, read);
     } else if (number === 0) {
       this.opened(error);
-    } else if (this.commands.has(number)) {
-      this.answer(this.commands.get(number), at, status, error, read);
+    } else if (outbox.numbered.has(number)) {
+      this.answer(outbox.numbered.get(number), at, status, error, read);
     }
   }
 
   opened(error) {
     this.opening = false;
-    if (error) {
-      for (const command of this.commands.values()) command.reject?.(error);
-      this.commands.clear();
-      this.session.last = 0;
-      this.next = 1;
-    } else {
-      this.session.opened = true;
-    }
+    if (error) this.outbox.refuse(error);
+    else this.session.opened = true;
     this.flush();
   }
 
   answer(command, at, status, error, read) {
-    const { number } = command;
-    if (this.reason === COMMANDS_WAIT) this.setState(this.behind ? "behind" : "live");
-    const isNewer = at[0] > this.session.at[0] || (at[0] === this.session.at[0] && at[1] > this.session.at[1]);
+    const { outbox, session } = this;
+    const isNewer = at[0] > session.at[0] || (at[0] === session.at[0] && at[1] > session.at[1]);
     if (status === "SessionExpired") {
       this.expire("the cluster has forgotten this session");
-    } else if (status === "OutOfOrder" && number === this.answered + 1 && isNewer) {
+    } else if (status === "OutOfOrder" && command.number === outbox.answered + 1 && isNewer) {
       this.expire("the cluster has lost earlier commands of this session", true);
     } else if (status === "OutOfOrder" || status === "WindowExceeded") {
       this.resendLater();       // An earlier command has to come first.
     } else {
-      if (isNewer) this.session.at = at;
+      if (isNewer) session.at = at;
       this.written = Math.max(this.written, at[0]);
-      this.commands.delete(number);
-      if (!command.resumed) settle(command, error, read);
-      else if (status !== "AnswerForgotten" && (command.type ?? TYPE.COMMAND) === TYPE.COMMAND) {
-        const { name } = this.schema.messages[command.id] ?? {};
-        if (this.options.resumed) settle({
-          resolve: reply => guarded(() => this.options.resumed(name, reply, null)),
-          reject: failure => guarded(() => this.options.resumed(name, null, failure)),
-        }, error, read);
-      }
+      outbox.numbered.delete(command.number);
+      Object.assign(command, { index: at[0], isInDoubt: false });
+      settle(command, error, read);
       this.flushSoon();
     }
+    if (this.reason === COMMANDS_WAIT) this.setState(this.behind ? "behind" : "live");
   }
 
   refused(frame) {
@@ -672,100 +647,181 @@ class Client {
     const refused = view.getUint16(6, true) >> 8;
     if (refused === TYPE.QUERY) {
       const query = this.queries.get(number);
-      if (query) setTimeout(() => { if (this.ready && this.queries.has(number)) this.send(query.frame()); }, RETRY_MS);
+      if (query) setTimeout(() => this.sendQuery(query), RETRY_MS);
       return;
     }
     if (view.getUint8(6) === DISK_FULL && this.ready) this.setState("behind", COMMANDS_WAIT);
-    const command = this.commands.get(number);
-    if (command?.sent === 1 && !command.resumed) command.sent = 0; // It is in no log.
+    const command = this.outbox.numbered.get(number);
+    if (command?.sent === 1 && !command.isResumed) command.sent = 0; // It is in no log.
     this.resendLater();
   }
 
-  /** The session is gone. A command that was sent once, just now, has not run and moves to a new session;
-   *  the outcome of one that was sent earlier is unknown. */
-  async expire(reason, all = false) {
-    const waiting = [...this.commands.values()];
-    this.commands.clear();
-    this.ready = false;
-    for (const command of waiting) {
-      const error = new LeftfoldError("Unknown", `${reason}: this command may or may not have run`);
-      if (command.resumed) guarded(() => this.options.resumed?.(this.schema?.messages[command.id]?.name, null, error));
-      else if (all || command.sent > 1) command.reject(error);
-    }
-    const moving = all ? [] : waiting.filter(({ resumed, sent }) => !resumed && sent <= 1);
-    const id = await this.store.begin();
-    if (this.closed) {
-      for (const { reject } of moving) reject(new LeftfoldError("Disconnected", this.reason));
-      return;
-    }
-    const since = [...this.commands.values()];
-    this.commands.clear();
-    this.session = { id, caller: this.session.caller, opened: false, last: 0, at: [0, 0] };
-    for (const command of [...moving, ...since]) this.enqueue({ ...command, sent: 0 });
+  /** A connection belongs to one session. */
+  expire(reason, all = false) {
+    this.outbox.expire(reason, all);
     this.reconnect(reason);
+  }
+
+  // Optimistic updates
+
+  changesOf(command, optimistic) {
+    const changes = [];
+    optimistic((actor, query, change) => {
+      const [client, name, key] = actor?.[ADDRESS] ?? [];
+      if (client !== this || key === undefined || typeof change !== "function") {
+        throw new TypeError('an optimistic update names an actor and a query, as in update(app.Lot("lamp"), "price", price => price + 1)');
+      }
+      if (this.routes && !this.routes.has(`query ${name} ${query}`)) throw new TypeError(`${name} has no query ${query} for browsers`);
+      changes.push({ command, subject: nameOf(name, key, query), change });
+    });
+    return changes;
+  }
+
+  /** They last until the command fails, or until the live queries reflect it, which may not change their answers. */
+  showChanges(command, changes) {
+    const { resolve, reject } = command;
+    const remove = () => {
+      this.changes = this.changes.filter(change => change.command !== command);
+      this.drawSoon();
+    };
+    command.resolve = reply => {
+      this.synced(command.index).then(remove, remove);
+      this.drawSoon();
+      resolve(reply);
+    };
+    command.reject = error => {
+      remove();
+      reject(error);
+    };
+    this.changes.push(...changes);
+    this.drawSoon();
+  }
+
+  /** Before the next frame, and once for many commands. */
+  drawSoon() {
+    if (this.drawing) return;
+    this.drawing = true;
+    queueMicrotask(() => {
+      this.drawing = false;
+      for (const subscription of this.subscriptions.values()) subscription.draw?.();
+    });
   }
 
   // Subscriptions
 
-  live(actor, key, name, fields, render, { error, reset } = {}) {
-    const number = ++this.numbers;
-    const fail = reporter(error);
-    let shownAt = null;
-    return this.subscribe(number, {
-      fail,
-      options: { error, reset },
-      reset: () => {
-        const at = shownAt;
-        shownAt = null;
-        if (at) guarded(reset ?? (() => render(null, at)));
-      },
-      begin: () => {
-        const call = this.encode("query", actor, key, name, fields ?? {});
-        this.send(this.request(TYPE.LIVE, call.id, number, call));
-      },
-      render: (failure, read, at) => {
-        // A user whose access has ended must not keep the last answer either.
-        if (failure?.name === "Forbidden") this.subscriptions.get(number).reset();
-        shownAt = at;
-        if (failure?.name === "NoSuchActor") guarded(() => render(null, at));
-        else settle({ resolve: answer => guarded(() => render(answer, at)), reject: fail }, failure, read);
-      },
-    });
+  /** The first items of a query that takes a `limit`. They are one answer, so they have no gap and no duplicate; to
+   *  load more, a live query with a higher limit takes over. */
+  paginate(actor, key, name, fields, render, { pageSize = PAGE_SIZE, ...options } = {}) {
+    const given = copyOf(fields ?? {}), access = options.access && deduplicated(options.access);
+    let shown = null, loading = null, isStopped = false;
+    const load = count => {
+      if (!Number.isSafeInteger(count) || count <= (shown?.count ?? 0)) throw new RangeError("a page has a positive whole number of items");
+      // One item more says whether there are more.
+      const fields = Object.assign(copyOf(given), { limit: count + 1 });
+      const live = loading = new LiveQuery(this, actor, key, name, fields, items => {
+        if (items !== null && !Array.isArray(items)) return live.fail(new TypeError(`${name} must return a list to be paginated`));
+        const hasMore = items?.length > count, isLoading = loading !== null;
+        const loadMore = (more = pageSize) => {
+          if (!hasMore || loading || isStopped || shown !== live) return;
+          // As an event handler, it gets the event.
+          load(count + (typeof more === "number" ? more : pageSize));
+          live.redrawSoon();
+        };
+        render(items && items.slice(0, count), { hasMore, isLoading, loadMore });
+      }, { ...options, access });
+      live.count = count;
+      live.former = shown;
+      live.onAnswer = error => {
+        if (loading !== live) return;
+        loading = null;
+        if (shown && error && !["NoSuchActor", "Forbidden"].includes(error.name)) {
+          live.stop();          // The items so far stay, as when the longer list is too large.
+          shown.redrawSoon();
+          live.fail(error);
+          return;
+        }
+        shown?.stop();
+        [shown, live.former] = [live, null];
+      };
+      live.stop = this.subscribe(live);
+    };
+    load(pageSize);
+    return () => {
+      isStopped = true;
+      loading?.stop();
+      shown?.stop();
+    };
   }
 
-  on(actor, key, name, listener, { after = null, last = 0, gap, error, reset } = {}) {
-    const number = ++this.numbers;
+  /** Calls `tell(isAllowed)` with each verdict of the guard of a command, or without one of the actor's events. */
+  watchAccess(actor, key, command, tell, fail = () => {}) {
+    const subscription = {
+      fail,
+      options: {},
+      reset() {},
+      begin: () => {
+        if (!this.features.includes("access")) return;
+        const { id, key: kind } = this.schema.actors[actor];
+        const message = command ? Number(this.routes.get(`command ${actor} ${command}`)[0]) : 0;
+        this.text({ type: "access", number: subscription.number, actor: id, key: hex(encodeKey(kind, key, actor)), message });
+      },
+      take: ({ error }) => {
+        if (!error || error.name === "Forbidden") tell(!error);
+        else if (error.name !== "UnknownMessage") fail(error); // That is an older cluster's answer.
+      },
+    };
+    return this.subscribe(subscription);
+  }
+
+  on(actor, key, name, listener, { after = null, last = 0, gap, error, reset, access } = {}) {
+    const report = reporter(error), tell = access && deduplicated(access);
+    if (key !== ALL_KEYS) key = copyOf(key);
     const subscription = {
       after: null, last, listener, gap, name,
-      fail: reporter(error),
+      fail: failure => (tell && failure.name === "Forbidden" ? tell(false) : report(failure)),
+      onSubscribed: () => key === ALL_KEYS && tell?.(true),
       options: { error, reset },
       reset: () => {
         if (!reset || !subscription.after) return;
         subscription.after = null;
         guarded(reset);
       },
+      startOver: () => {
+        if (!subscription.after) return;
+        subscription.reset();
+        subscription.after = null;
+        if (gap) guarded(gap);
+      },
       begin: () => {
         const from = after && /^([0-9a-f]+):(\d+)\.(\d+)\.(\d+)$/.exec(after);
         if (after && !from) throw new TypeError(`${after} is not a valid position: pass one that a callback has received`);
         after = null;
         if (from && this.cluster.startsWith(from[1])) subscription.after = from.slice(2).map(Number);
-        else if (from) guarded(() => gap?.());
+        else if (from) this.tellGap(subscription, "its position is from another cluster");
         const entry = Object.entries(this.schema.messages)
           .find(([, message]) => message.name === name && message.emitted?.includes(actor));
         if (!entry) throw new TypeError(`${actor} has no event ${name} for browsers: give it web=True, or list it in App(web=[...])`);
         const { id, key: kind } = this.schema.actors[actor];
         subscription.kind = kind;
-        this.text({ type: "subscribe", number, actor: id, message: Number(entry[0]),
+        this.text({ type: "subscribe", number: subscription.number, actor: id, message: Number(entry[0]),
           key: key === ALL_KEYS ? null : hex(encodeKey(kind, key, actor)),
           after: subscription.after, last: subscription.last });
       },
     };
-    return this.subscribe(number, subscription);
+    const stop = this.subscribe(subscription);
+    // Whatever else is wrong, the subscription itself reports.
+    const failWatch = failure => failure.name === "TooManyRequests" && report(failure);
+    const stopWatching = tell && key !== ALL_KEYS ? this.watchAccess(actor, key, null, tell, failWatch) : null;
+    return () => {
+      stop();
+      stopWatching?.();
+    };
   }
 
   /** Names are looked up on each connection, since the app may have been upgraded. */
   start(subscription) {
-    if (!this.subscriptions.has(subscription.number)) return; // A callback has just stopped it.
+    // A callback may just have stopped it, or changed the login.
+    if (!this.subscriptions.has(subscription.number) || !this.subscribing) return;
     subscription.isStarted = true;
     try { subscription.begin(); } catch (error) { subscription.fail(error); }
   }
@@ -774,7 +830,8 @@ class Client {
   get subscribing() { return this.socket !== null && !this.fresh; }
 
   /** Returns the function that stops it. */
-  subscribe(number, subscription) {
+  subscribe(subscription) {
+    const number = ++this.numbers;
     this.subscriptions.set(number, Object.assign(subscription, { number }));
     if (this.hasEnded) subscription.fail(new LeftfoldError("Disconnected", this.reason));
     else if (this.subscribing) this.start(subscription);
@@ -786,8 +843,13 @@ class Client {
 
   subscribed(subscription, { after, gap }) {
     subscription.after = after;
-    if (gap && subscription.gap) guarded(subscription.gap);
-    else if (gap) subscription.fail(new LeftfoldError("EventsLost", `${subscription.name}: some events are no longer retained`));
+    subscription.onSubscribed();
+    if (gap) this.tellGap(subscription, "some events are no longer retained");
+  }
+
+  tellGap({ gap, fail, name }, reason) {
+    if (gap) guarded(gap);
+    else fail(new LeftfoldError("EventsLost", `${name}: ${reason}`));
   }
 
   position(numbers) { return `${this.cluster.slice(0, 8)}:${numbers.join(".")}`; }
@@ -815,24 +877,88 @@ class Client {
   }
 }
 
+/** A subscription to a query, which draws its newest answer with the optimistic changes that this does not reflect. */
+class LiveQuery {
+  received = null;              // the body of the newest answer, which a patch refers to
+  answer = null;                // the newest: { error, read, index, at }
+  shown = null;                 // { answer, changes }
+  former = null;                // a live query whose answer the first one probably resembles
+
+  constructor(client, actor, key, name, fields, render, { error, reset, access } = {}) {
+    Object.assign(this, { client, actor, name, render, key: copyOf(key), fields: copyOf(fields ?? {}) });
+    this.subject = nameOf(actor, key, name);
+    this.options = { error, reset };
+    this.fail = reporter(error);
+    this.tell = access && deduplicated(access);
+  }
+
+  begin() {
+    const { client } = this, call = client.encode("query", this.actor, this.key, this.name, this.fields);
+    if (client.features.includes("patches")) client.send(client.request(TYPE.PATCHED, call.id, this.number, call, this.former?.number));
+    else client.send(client.request(TYPE.LIVE, call.id, this.number, call));
+  }
+
+  reset() {
+    const at = this.answer?.at;
+    this.answer = this.shown = null;
+    if (at) guarded(this.options.reset ?? (() => this.render(null, at)));
+  }
+
+  take(answer) {
+    const { client } = this, { socket } = client, isForbidden = answer.error?.name === "Forbidden";
+    // A user whose access has ended must not keep the last answer either.
+    if (isForbidden) (this.former ?? this).reset();
+    this.onAnswer?.(answer.error);
+    this.tell?.(!isForbidden);
+    if ((isForbidden && this.tell) || client.socket !== socket || !client.subscriptions.has(this.number)) return;
+    this.answer = answer;
+    this.draw();
+  }
+
+  redrawSoon() {
+    this.shown = null;
+    this.client.drawSoon();
+  }
+
+  draw() {
+    const { shown } = this;
+    if (!this.answer) return;
+    const pending = this.client.changes.filter(({ subject }) => subject === this.subject);
+    // After a reconnect, only the reply to a command can say whether the newest answer reflects it.
+    const isUnclear = shown && !this.answer.error && pending.some(({ command }) => command.isInDoubt);
+    const answer = isUnclear ? shown.answer : this.answer, { error, read, index, at } = answer;
+    const failure = error?.name === "NoSuchActor" ? null : error;
+    const changes = failure ? [] : pending.filter(({ command }) => (command.index ?? Infinity) > index);
+    const isShown = shown?.answer === answer && shown.changes.length === changes.length;
+    if (isShown && changes.every((change, at) => change === shown.changes[at])) return;
+    this.shown = { answer, changes };
+    settle({ resolve: value => guarded(() => this.render(value, at)), reject: this.fail }, failure, () => {
+      let value = error ? null : read(); // Decoded anew, so that a change may modify it.
+      for (const { change } of changes) {
+        guarded(() => {
+          const changed = change(value, this.fields);
+          if (changed !== undefined) value = changed;
+        });
+      }
+      return value;
+    });
+  }
+}
+
 /** Avoids BigInt. Request numbers and log indexes stay below 2^53. */
 function getUint64(view, at) { return view.getUint32(at, true) + view.getUint32(at + 4, true) * 2 ** 32; }
-
-function joined(frames) {
-  if (frames.length === 1) return frames[0];
-  const all = new Uint8Array(frames.reduce((size, frame) => size + frame.length, 0));
-  frames.reduce((at, frame) => (all.set(frame, at), at + frame.length), 0);
-  return all;
-}
 
 function settle({ resolve, reject }, error, read) {
   if (error) return reject(error);
   try { resolve(read()); } catch (failure) { reject(failure); }
 }
 
-/** An exception in the page's own callback is reported as uncaught, and affects no other. */
-function guarded(action) {
-  try { action(); } catch (error) { (globalThis.reportError ?? console.error)(error); }
+/** Calls the page's callback with the first value, and with each that differs from the one before. */
+function deduplicated(callback) {
+  let last;
+  return value => {
+    if (value !== last) guarded(() => callback(last = value));
+  };
 }
 
 /** Passes an error to the page's callback, or reports it as uncaught if there is none. */
@@ -856,12 +982,13 @@ function defaultUrls() {
 function actorOf(client, name) {
   const actor = key => ({
     [ADDRESS]: [client, name, key],
-    ask: (command, fields) => {
+    ask: (command, fields, options) => {
       client.leaving.reconcile(); // The command may depend on a presence that has just begun.
-      return client.ask(name, key, command, fields);
+      return client.ask({ type: TYPE.COMMAND, actor: name, key, name: command, fields }, options?.optimistic);
     },
     query: (query, fields) => client.query(name, key, query, fields),
-    live: (query, fields, render, options) => client.live(name, key, query, fields, render, options),
+    live: (query, fields, render, options) => client.subscribe(new LiveQuery(client, name, key, query, fields, render, options)),
+    paginate: (query, fields, render, options) => client.paginate(name, key, query, fields, render, options),
     onLeave: (command, fields) => client.leaving.onLeave(name, key, command, fields),
     presence: (enter, leave, { error, ...fields } = {}) => client.leaving.presence(name, key, { enter, leave, ...fields, fail: reporter(error) }),
     on: (event, listener, options) => client.on(name, key, event, listener, options),

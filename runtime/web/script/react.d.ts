@@ -1,16 +1,19 @@
 /** React hooks for leftfold. With the types that `leftfold types` writes, names, fields and results are checked. */
 
-import type { EventOptions, LeftfoldError, PresenceOptions, State } from "./leftfold.js";
+import type { EventOptions, LeftfoldError, Pagination, PresenceOptions, State } from "./leftfold.js";
 
 interface WithCommands { readonly "~commands"?: Record<string, unknown> }
-interface WithQueries { readonly "~queries"?: Record<string, { fields: unknown; answer: unknown }> }
+interface WithQueries { readonly "~queries"?: Record<string, { fields: object; answer: unknown }> }
 interface WithEvents { readonly "~events"?: Record<string, { event: unknown; key: unknown }> }
 type Commands<Actor extends WithCommands> = NonNullable<Actor["~commands"]>;
 type Queries<Actor extends WithQueries> = NonNullable<Actor["~queries"]>;
+type Pages<Actor extends WithQueries> = {
+  [Name in keyof Queries<Actor> as string extends Name ? Name : "limit" extends keyof Queries<Actor>[Name]["fields"] ? Name : never]: true;
+};
 type Events<Actor extends WithEvents> = NonNullable<Actor["~events"]>;
 
-/** The current answer to a query. `data` is undefined until it has arrived for the user who is logged in, and null
- *  while there is no such actor. */
+/** The current answer to a query, with optimistic updates. `data` is undefined until it has arrived for the user who
+ *  is logged in, and null while there is no such actor. */
 export function useLive<Actor extends WithQueries, Name extends keyof Queries<Actor> & string>(
   actor: Actor | null | undefined,
   query: Name,
@@ -18,6 +21,14 @@ export function useLive<Actor extends WithQueries, Name extends keyof Queries<Ac
     ? [fields?: Queries<Actor>[Name]["fields"]]
     : [fields: Queries<Actor>[Name]["fields"]]
 ): { data: Queries<Actor>[Name]["answer"] | null | undefined; error: LeftfoldError | null };
+
+/** The first items of a query that takes a `limit` and returns a list. `loadMore` adds a page. */
+export function usePaginated<Actor extends WithQueries, Name extends keyof Pages<Actor> & string>(
+  actor: Actor | null | undefined,
+  query: Name,
+  fields: Omit<Queries<Actor>[Name]["fields"], "limit">,
+  options?: { pageSize?: number },
+): { data: Queries<Actor>[Name]["answer"] | null | undefined; error: LeftfoldError | null } & Pagination;
 
 /** Call `listener` once for each event, in order, while the component is mounted. */
 export function useEvents<Actor extends WithEvents, Name extends keyof Events<Actor> & string>(

@@ -1,6 +1,7 @@
 /** React hooks for leftfold.js; react.d.ts has their types.
  *
  *     const { data: price } = useLive(app.Lot(id), "PriceOf");
+ *     const { data: bids, hasMore, loadMore } = usePaginated(app.Lot(id), "Bids", {}, { pageSize: 20 });
  *     useEvents(app.Lot(id), "Sold", sold => notify(sold));
  *     usePresence(app.Lot(id), "Watch", "Unwatch");
  *     const { state, caller } = useStatus(app);
@@ -12,6 +13,7 @@ import { useEffect, useRef, useState } from "react";
 
 const ADDRESS = Symbol.for("leftfold.address");
 const LOADING = { data: undefined, error: null };
+const NO_PAGE = { ...LOADING, hasMore: false, isLoading: false, loadMore() {} };
 
 /** A string that is the same for equal values. */
 function fingerprint(value) {
@@ -22,23 +24,31 @@ function fingerprint(value) {
   });
 }
 
-export function useLive(actor, query, fields = {}) {
+/** The newest result of a subscription. `subscribe(show, options)` starts it, and returns the function that stops it. */
+function useSubscription(actor, request, loading, subscribe) {
   const [client, ...address] = actor?.[ADDRESS] ?? [];
-  const subject = fingerprint([address, query, fields]);
+  const subject = fingerprint([address, request]);
   const [latest, setLatest] = useState(null);
   useEffect(() => {
-    const show = result => setLatest({ client, subject, result });
-    const stop = actor?.live(query, fields, data => show({ data, error: null }), {
-      error: error => show({ data: undefined, error }),
-      reset: () => setLatest(null),
-    });
+    const show = result => setLatest({ client, subject, result: { ...loading, ...result } });
+    const stop = actor && subscribe(show, { error: error => show({ error }), reset: () => setLatest(null) });
     return () => {
-      stop?.();
+      if (stop) stop();
       setLatest(null); // Another user may be logged in when this query is next asked for.
     };
   }, [client, subject]);
   // The answer to an earlier query must not be shown for this one.
-  return latest?.subject === subject && latest.client === client ? latest.result : LOADING;
+  return latest?.subject === subject && latest.client === client ? latest.result : loading;
+}
+
+export function useLive(actor, query, fields = {}) {
+  return useSubscription(actor, [query, fields], LOADING,
+    (show, options) => actor.live(query, fields, data => show({ data }), options));
+}
+
+export function usePaginated(actor, query, fields = {}, { pageSize } = {}) {
+  return useSubscription(actor, [query, fields, pageSize], NO_PAGE,
+    (show, options) => actor.paginate(query, fields, (data, page) => show({ data, ...page }), { ...options, pageSize }));
 }
 
 export function useEvents(actor, event, listener, options = {}) {
@@ -58,6 +68,7 @@ export function useEvents(actor, event, listener, options = {}) {
       after: resume.after,
       last: options.last,
       gap: options.gap && (() => callbacks.current.gap?.()),
+      access: options.access && (isAllowed => callbacks.current.access?.(isAllowed)),
       error: options.error && (error => callbacks.current.error?.(error)),
       reset: options.reset && (() => {
         resume.after = undefined;

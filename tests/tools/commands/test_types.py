@@ -20,7 +20,7 @@ def test_calls_replies_and_events_have_the_types_that_the_page_sees(
     text = capsys.readouterr().out
 
     for line in (
-        'ask(command: "Count", fields: Count): Promise<null>;',
+        'ask(command: "Count", fields: Count, options?: AskOptions): Promise<null>;',
         'query(query: "ClicksOf", fields?: ClicksOf): Promise<Clicks>;',
         "by_number: Map<number, Array<PointToSend>>;",
         "by_number: Map<number, Array<Point>>;",
@@ -58,5 +58,5 @@ def test_methods_have_plain_replies_and_functions_belong_to_the_app(
     assert call(["types", "tips:app"]) == 0
     actors, _, app = capsys.readouterr().out.partition("export interface Leftfold extends")
 
-    assert 'ask(command: "tip", fields?: JarTip): Promise<number>;' in actors
+    assert 'ask(command: "tip", fields?: JarTip, options?: AskOptions): Promise<number>;' in actors
     assert 'query(query: "fullest", fields?: AppFullest): Promise<Array<[string, number]>>;' in app

@@ -46,7 +46,7 @@ createRoot(document.querySelector("main")!).render(<StrictMode><Chat /></StrictM
 """
 MISTAKES = """
 import { connect } from "leftfold";
-import { useEvents, useLive, usePresence } from "leftfold/react";
+import { useEvents, useLive, usePaginated, usePresence } from "leftfold/react";
 
 const room = connect().Room("hall");
 // @ts-expect-error
@@ -62,6 +62,13 @@ usePresence(room, "Say", "Leave", { enterFields: { text: "hi" } });
 usePresence(room, "Say", "Leave", { enterFields: { words: "hi" } });
 // @ts-expect-error
 room.presence("Say", "CountOf");
+room.ask("Say", { text: "hi" }, { optimistic: update => update(room, "CountOf", count => count && { ...count, said: count.said + 1 }) });
+// @ts-expect-error
+room.ask("Say", { text: "hi" }, { optimistic: update => update(room, "CountOf", count => count?.said) });
+// @ts-expect-error
+room.ask("Say", { text: "hi" }, { optimistic: update => update(room, "CountOff", count => count) });
+// @ts-expect-error
+usePaginated(room, "CountOf", {});
 """
 GUIDE_MAIN = """
 import { createRoot } from "react-dom/client";

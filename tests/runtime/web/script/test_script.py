@@ -53,7 +53,16 @@ def test_frame_types_and_statuses_match_python() -> None:
     types = {kind.name: kind.value for kind in slot_layout.SlotType}
     types |= {
         name: getattr(browser_protocol, name)
-        for name in ("LIVE", "EVENTS", "WILL", "CANCEL_WILL", "REJECTION", "PRESENT", "ABSENT")
+        for name in [
+            "LIVE",
+            "EVENTS",
+            "WILL",
+            "CANCEL_WILL",
+            "REJECTION",
+            "PRESENT",
+            "ABSENT",
+            "PATCHED",
+        ]
     }
     in_script = constants("TYPE")
     (names,) = re.findall(r"^const STATUS = \[(.*?)\];", SCRIPT, re.MULTILINE | re.DOTALL)

@@ -1,0 +1,123 @@
+"""The command for leaving passes its guard only for a user who had access, and pages learn of access."""
+
+import pytest
+from kanban import Board, Inbox, app
+
+from leftfold import Folded, Forbidden, command
+from leftfold.actors.errors import DefinitionError
+from leftfold.actors.limits import SECOND_NS
+from leftfold.actors.machine_state.wills import WillOwner
+from leftfold.actors.message import message_version
+from leftfold.actors.post import EncodedCommand
+from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages import web_requests as requests
+from leftfold.actors.testing import _session
+from leftfold.runtime.protocol import client_frames as frames
+
+PAGE, OTHER_PAGE = b"page 1..", b"page 2.."
+
+
+def set_will(fold, message, owner=PAGE, grace_s=5, is_presence=True, **more):
+    """As Bob."""
+    id, body = fold.machine.app.encode(message)
+    command = EncodedCommand("str", b"b", id, 0, body)
+    will = requests.SetWill(owner, grace_s * SECOND_NS, command, is_presence=is_presence, **more)
+    fold._ensure_session("bob")
+    number = fold._requests["bob"] = fold._requests["bob"] + 1
+    body, version = encode_body(will), message_version(type(will))
+    sent = frames.command(0, _session("bob"), number, 1, b"", body, version)
+    fold.apply(EntryKind.COMMANDS, padded(sent))
+
+
+def board_with_bob(**options):
+    fold = Folded(app, **options)
+    fold.at(Board, "b", caller="bob").enter()
+    return fold, fold.at(Board, "b", caller="ann")
+
+
+@pytest.mark.parametrize(
+    ("message", "options", "rules", "left"),
+    [
+        (Board.leave(), {}, 8, []),
+        (Board.leave(), {"is_presence": False}, 8, ["bob"]),
+        (Board.clear(), {}, 8, ["bob"]),
+        (Board.leave(), {}, 7, ["bob"]),
+    ],
+    ids=["marked", "onLeave", "unmarked", "older cluster version"],
+)
+def test_only_a_marked_command_of_a_presence_passes_the_guard(message, options, rules, left):
+    fold, board = board_with_bob(rules=rules)
+    set_will(fold, message, **options)
+    board.admit(["ann"])
+    fold.check_replay()
+    with pytest.raises(Forbidden):
+        fold.at(Board, "b", caller="bob").leave()
+    fold.advance(seconds=6)
+
+    assert board.people() == left
+    fold.check_replay()
+
+
+def test_a_user_without_access_gains_nothing_from_the_mark():
+    fold, board = board_with_bob()
+    board.admit(["ann"])
+    set_will(fold, Board.leave())
+    fold.advance(seconds=6)
+
+    assert board.people() == ["bob"]
+
+
+@pytest.mark.parametrize(
+    "later",
+    [{}, {"owner": OTHER_PAGE, "former_owner": PAGE}, {"owner": OTHER_PAGE, "grace_s": 60}],
+    ids=["reconnects", "stops", "opens another page"],
+)
+def test_a_removed_user_still_leaves_whatever_the_page_does(later):
+    fold, board = board_with_bob()
+    set_will(fold, Board.leave())
+    board.admit(["ann"])
+    set_will(fold, Board.leave(), **later)
+    fold.advance(seconds=6)
+
+    assert board.people() == []
+
+
+def test_a_command_for_leaving_creates_no_actor():
+    fold = Folded(app)
+    set_will(fold, Board.leave())
+    fold.advance(seconds=6)
+
+    assert fold.machine.state.actors_count == 0
+    with pytest.raises(DefinitionError, match="never creates"):
+        command(creates=True, leaves=True)
+
+
+def test_a_will_that_is_not_admitted_is_stored_as_in_older_versions():
+    assert b"admitted" not in encode_body(WillOwner(PAGE, "bob", 1, []))
+
+
+def test_a_verdict_is_the_same_for_a_missing_actor_and_follows_the_state():
+    fold = Folded(app)
+
+    def verdict(cls, key, caller, message=None):
+        bound = fold.machine.app
+        (actor,) = (actor for actor in bound.actor_types.values() if actor.cls is cls)
+        find = requests.FindActor(actor.id, key, bound.encode(message)[0] if message else 0)
+        tracked = fold.ask_system(requests.TrackQuery(0, 0, b"", encode_body(find), caller))
+        assert (tracked.outcome.body, tracked.actors) == (b"", [requests.actor_hash(actor.id, key)])
+        return {Status.OK: True, Status.FORBIDDEN: False}[tracked.outcome.status]
+
+    def verdicts(key, caller):
+        asked = (Board, None), (Board, Board.enter()), (Inbox, None)
+        return [verdict(cls, key, caller, message) for cls, message in asked]
+
+    fold.at(Board, "old", caller="ann").enter()
+    fold.at(Inbox, "old").share("ann")
+    assert verdicts(b"old", "cy") == verdicts(b"new", "cy") == [False] * 3
+    assert verdicts(b"cy", "cy") == [False, False, True]
+    fold.at(Board, "old", caller="ann").admit(["cy"])
+    fold.at(Inbox, "old").share("cy")
+
+    assert verdicts(b"old", "cy") == [True] * 3
+    assert fold.machine.state.actors_count == 2

@@ -1,0 +1,317 @@
+/** Runs the real script through random calls, reloads, outages, logins and tabs, in virtual time.
+ *
+ *     node outbox_model.mjs FOLDER FIRST_SEED COUNT
+ *
+ * The browser and the web server are models. It prints how often each outcome occurred, or exits with the history of the
+ * first seed in which a command ran twice, ran as another user or with other values, or vanished without a word.
+ */
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+
+const [folder, firstSeed, count] = process.argv.slice(2);
+const CALLS_MAX = 40, STEPS = 60;
+const GLOBALS = ["globalThis", "document", "navigator", "sessionStorage", "WebSocket", "AbortSignal", "Date", "Math",
+  "setTimeout", "clearTimeout", "setInterval", "clearInterval"];
+const source = ["leftfold-values.js", "leftfold-session.js", "leftfold.js"].map(name => readFileSync(`${folder}/${name}`, "utf8"))
+  .join("\n").replace(/^import \{[^}]*\} from .*$|^export \{.*$|^export /gm, "").replace("import.meta.url", "''");
+/** Each page gets its own copy of the modules, with its own globals. */
+const load = new Function(...GLOBALS, `${source}; return connect;`);
+
+// Each call has a command of its own, since `resumed` is told only its name.
+const schema = { actors: { Room: { id: 1, key: "str" } }, messages: Object.fromEntries(Array.from({ length: CALLS_MAX }, (_, at) =>
+  [at + 1, { name: `call${at}`, kind: "command", actor: "Room", version: 0, fields: [["text", "str", false]] }])) };
+const OUT_OF_ORDER = 4, SESSION_EXPIRED = 5;
+
+class World {
+  now_ms = 0;
+  timers = new Set();
+  history = [];
+  calls = [];
+  locks = new Map();            // by name: the requests, of which the first holds it
+  sessions = new Map();
+  sockets = new Set();
+  index = 0;
+  isServerUp = true;
+  isClusterUp = true;
+  areTokensUp = true;
+
+  constructor(seed) {
+    this.seed = seed * 7919 + 1;
+    this.admitsGuests = this.random() < 0.5;
+    this.hasOneUser = this.random() < 0.3;
+    this.rotatesTokens = !this.hasOneUser && this.random() < 0.5;
+    this.isServerUp = this.random() < 0.6;
+    this.isClusterUp = this.random() < 0.6;
+    this.tabs = [new Tab(this, {}, this.hasOneUser ? "ann" : this.pick(["ann", "ann", ""]), "")];
+  }
+
+  random() { return (this.seed = this.seed * 48271 % 2147483647) / 2147483647; }
+  pick(items) { return items[Math.floor(this.random() * items.length)]; }
+  note(text) { this.history.push(`${Math.round(this.now_ms)} ms: ${text}`); }
+
+  after(delay_ms, action) {
+    const timer = { at_ms: this.now_ms + delay_ms, action };
+    this.timers.add(timer);
+    return timer;
+  }
+
+  async run(duration_ms) {
+    const end_ms = this.now_ms + duration_ms;
+    for (;;) {
+      await new Promise(setImmediate);
+      const next = [...this.timers].reduce((first, timer) => (first?.at_ms <= timer.at_ms ? first : timer), null);
+      if (!(next?.at_ms <= end_ms)) break;
+      this.timers.delete(next);
+      this.now_ms = next.at_ms;
+      next.action();
+    }
+    this.now_ms = end_ms;
+  }
+
+  // The web server and the cluster
+
+  receive(socket, message) {
+    if (typeof message === "string") return this.greet(socket, JSON.parse(message));
+    const view = new DataView(message.buffer, message.byteOffset);
+    for (let at = 0; at < message.length; at += view.getUint32(at, true)) {
+      const frame = message.subarray(at, at + view.getUint32(at, true));
+      const [type, id] = [view.getUint16(at + 4, true), view.getUint16(at + 6, true)];
+      if (type === 8) socket.deliver(new Uint8Array([8, 0, 0, 0, 23, 0, 0, 0]).buffer);
+      else if (this.isClusterUp) this.execute(socket, type, id, view.getUint32(at + 24, true), frame);
+    }
+  }
+
+  greet(socket, hello) {
+    if (hello.type !== "hello") return;
+    if (!hello.token && !this.admitsGuests) return socket.tell({ type: "refused", why: "A token is needed.", login: true });
+    socket.caller = hello.token.split(".")[0];
+    socket.address = `${hello.session} ${socket.caller}`;
+    this.tellState(socket);
+  }
+
+  tellState(socket) {
+    const { caller } = socket;
+    if (caller === undefined) return;
+    socket.tell(this.isClusterUp ? { type: "welcome", cluster: "c1", window: 4, frame_bytes_max: 9999, schema, caller } : { type: "lost", why: "", caller });
+  }
+
+  execute(socket, type, id, number, frame) {
+    const replies = this.sessions.get(socket.address);
+    const reply = status => {
+      const view = new DataView(new ArrayBuffer(48));
+      view.setUint32(0, 48, true);
+      view.setUint16(4, 17, true);
+      view.setUint32(24, number, true);
+      view.setUint32(32, ++this.index, true);
+      view.setUint16(44, status, true);
+      return view.buffer;
+    };
+    if (type === 2) {
+      this.sessions.set(socket.address, replies ?? []);
+      return socket.deliver(reply(0));
+    }
+    if (!replies) return socket.deliver(reply(SESSION_EXPIRED));
+    if (number > replies.length + 1) return socket.deliver(reply(OUT_OF_ORDER));
+    if (number > replies.length) {
+      this.note(`call${id - 1} runs as "${socket.caller}"`);
+      this.calls[id - 1].runs.push({ caller: socket.caller, isIntact: Buffer.from(frame).toString().endsWith(`text ${id - 1}`) });
+      replies.push(reply(0));
+    }
+    socket.deliver(replies[number - 1]);
+  }
+
+  setServer(isUp) {
+    this.isServerUp = isUp;
+    if (!isUp) for (const socket of this.sockets) socket.drop();
+  }
+
+  setCluster(isUp) {
+    if (isUp === this.isClusterUp) return;
+    this.isClusterUp = isUp;
+    for (const socket of this.sockets) this.tellState(socket);
+  }
+
+  step() {
+    const at = Math.floor(this.random() * this.tabs.length), tab = this.tabs[at], user = this.pick(["ann", "bob", ""]);
+    const isUp = this.random() < 0.65;
+    const steps = [
+      ...Array(8).fill([`tab ${at} calls call${this.calls.length}`, () => this.calls.length < CALLS_MAX && tab.call()]),
+      ...Array(3).fill([`tab ${at} reloads`, () => tab.reload()]),
+      // A discarded tab and its duplicate look the same, so only a single tab is discarded.
+      [`tab ${at} is discarded`, () => this.tabs.length === 1 && tab.reload(tab.user, true)],
+      ...this.hasOneUser ? [] : [
+        [`tab ${at} renews as "${user}"`, () => tab.renew(user)],
+        [`tab ${at} reloads as "${user}"`, () => tab.reload(user)],
+      ],
+      [`tab ${at} is duplicated`, () => this.tabs.length < 3 && this.tabs.push(tab.duplicate())],
+      [`web server up: ${isUp}`, () => this.setServer(isUp)],
+      [`cluster up: ${isUp}`, () => this.setCluster(isUp)],
+      [`token service up: ${isUp}`, () => { this.areTokensUp = isUp; }],
+      ["connections drop", () => this.sockets.forEach(socket => socket.drop())],
+      ["idle sessions expire", () => this.expireSessions()],
+    ];
+    const [text, action] = this.pick(steps);
+    this.note(text);
+    action();
+  }
+
+  /** It takes an hour without commands, so none that has been opened but not yet used is affected. */
+  expireSessions() {
+    for (const [address, replies] of this.sessions) if (replies.length) this.sessions.delete(address);
+  }
+
+  async play() {
+    for (let step = 0; step < STEPS; step++) {
+      this.step();
+      await this.run(this.pick([0, 0, 3, 10, 40, 300, 1500]));
+    }
+    this.note("everything heals");
+    this.areTokensUp = true;
+    this.setServer(true);
+    this.setCluster(true);
+    for (const tab of this.tabs) if (!tab.user) tab.renew("ann");
+    await this.run(35_000);
+  }
+
+  check(totals) {
+    for (const [at, { runs, told, owners }] of this.calls.entries()) {
+      const outcome = told.at(-1) ?? "untold";
+      assert(runs.length <= 1, `call${at} ran twice`);
+      assert(told.length > 0, `nobody was told about call${at}`);
+      assert(runs.every(({ isIntact }) => isIntact), `call${at} has other values`);
+      assert(runs.every(({ caller }) => !owners || owners.includes(caller)), `call${at} ran as another user`);
+      if (told.some(name => name.endsWith("ran"))) assert(runs.length, `call${at} has not run`);
+      if (told.some(name => /CallerChanged|Disconnected/.test(name))) assert(!runs.length, `call${at} was dropped, and ran`);
+      if (this.hasOneUser) assert(runs.length || outcome.endsWith("Unknown"), `call${at} was dropped without a reason`);
+      totals[outcome] = (totals[outcome] ?? 0) + 1;
+    }
+  }
+}
+
+class Tab {
+  /** `named`: the last caller whom a web server has named to it; null once the page has changed its user. */
+  constructor(world, items, user, named) {
+    Object.assign(this, { world, items, user, named });
+    this.open();
+  }
+
+  open() {
+    const tab = this, { world } = this, page = this.page = { isAlive: true, token: "", listeners: {} };
+    const after = (action, delay_ms, ...values) => world.after(delay_ms, () => page.isAlive && action(...values));
+    const every = (action, interval_ms) => after(() => { action(); every(action, interval_ms); }, interval_ms);
+    const storage = new Proxy({
+      getItem: name => tab.items[name] ?? null,
+      setItem: (name, item) => { if (page.isAlive) tab.items[name] = item; },
+      removeItem: name => { if (page.isAlive) delete tab.items[name]; },
+    }, { ownKeys: () => Object.keys(tab.items), getOwnPropertyDescriptor: () => ({ enumerable: true, configurable: true }) });
+    const grant = requests => requests[0] && world.after(1, requests[0].grant);
+    const release = (requests, request) => {
+      const at = requests.indexOf(request);
+      if (at >= 0) requests.splice(at, 1);
+      if (at === 0) grant(requests);
+    };
+    page.unlock = () => world.locks.forEach(requests => requests.filter(each => each.page === page).forEach(each => release(requests, each)));
+    const request = (name, { signal }, hold) => new Promise((_, reject) => {
+      const requests = world.locks.get(name) ?? [], own = { page, grant: () => page.isAlive && hold().then(() => release(requests, own)) };
+      world.locks.set(name, requests);
+      if (requests.push(own) === 1) grant(requests);
+      after(() => requests.indexOf(own) > 0 && (release(requests, own), reject(new Error("timeout"))), signal);
+    });
+
+    class Socket {
+      static CONNECTING = 0;
+      static OPEN = 1;
+      readyState = 0;
+      sent_ms = [0, 0];
+
+      constructor() {
+        this.travel(0, () => {
+          if (!world.isServerUp) return this.drop();
+          world.sockets.add(this);
+          this.readyState = 1;
+          if (page.isAlive) this.onopen();
+        });
+      }
+
+      /** Each direction keeps its order. */
+      travel(direction, action) {
+        this.sent_ms[direction] = Math.max(this.sent_ms[direction], world.now_ms + 20 * world.random());
+        world.after(this.sent_ms[direction] - world.now_ms, () => this.isDropped || action());
+      }
+
+      send(message) { if (page.isAlive) this.travel(0, () => world.receive(this, message)); }
+      deliver(data) { this.travel(1, () => page.isAlive && this.readyState === 1 && this.onmessage({ data })); }
+      close() { this.readyState = 3; world.sockets.delete(this); }
+
+      tell(message) {
+        this.deliver(JSON.stringify(message));
+        this.travel(1, () => { if (page.isAlive && this.readyState === 1 && "caller" in message) tab.named = message.caller; });
+      }
+
+      drop() {
+        this.isDropped = true;
+        this.close();
+        after(() => this.onclose(), 5);
+      }
+    }
+
+    const document = { addEventListener() {} }, reportError = error => { throw error; };
+    const addEventListener = (name, listener) => { page.listeners[name] = listener; };
+    const query = async () => ({ held: [...world.locks].filter(([, requests]) => requests.length).map(([name]) => ({ name })) });
+    const math = Object.create(Math, { random: { value: () => world.random() } });
+    const connect = load({ document, reportError, addEventListener }, document, { locks: { request, query } }, storage, Socket, { timeout: ms => ms },
+      { now: () => world.now_ms, [Symbol.hasInstance]: () => false }, math, after, timer => world.timers.delete(timer), every, () => {});
+    this.app = connect({
+      url: "ws://model",
+      token: () => {
+        if (!world.areTokensUp) throw new Error("the token service is down");
+        return page.token = this.user && `${this.user}.${world.rotatesTokens ? world.random() : 0}`;
+      },
+      resumed: (name, _, error) => page.isAlive && this.tell(Number(name.slice("call".length)), `resumed ${error?.name ?? "ran"}`),
+    });
+  }
+
+  tell(at, outcome) {
+    this.world.note(`call${at}: ${outcome}`);
+    this.world.calls[at].told.push(outcome);
+  }
+
+  /** Until the page has a token, a command is the last user's, or the first login's if there was none. */
+  call() {
+    const { world, page } = this, at = world.calls.length, form = { text: `text ${at}` };
+    const owners = page.token ? [this.user] : this.named === "" ? null : [this.user, this.named];
+    world.calls.push({ runs: [], told: [], owners });
+    this.app.Room("hall").ask(`call${at}`, form).then(() => "ran", error => error.name).then(outcome => page.isAlive && this.tell(at, outcome));
+    form.text = "";
+  }
+
+  renew(user) {
+    Object.assign(this, { user, named: null });
+    this.page.token = "";
+    this.app.renew();
+  }
+
+  reload(user = this.user, isDiscarded = false) {
+    if (!isDiscarded) this.page.listeners.pagehide();
+    this.page.isAlive = false;
+    this.page.unlock();
+    this.user = user;
+    this.open();
+  }
+
+  duplicate() { return new Tab(this.world, { ...this.items }, this.user, this.named); }
+}
+
+const totals = {};
+for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); seed++) {
+  const world = new World(seed);
+  try {
+    await world.play();
+    world.check(totals);
+  } catch (error) {
+    console.error(`${world.history.join("\n")}\nseed ${seed}: ${error.stack}`);
+    process.exit(1);
+  }
+}
+console.log(JSON.stringify(totals));
