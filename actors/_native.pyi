@@ -241,6 +241,7 @@ class Index:
 
 INDEX_FIELDS_MAX: int
 ARGUMENTS_MAX: int
+POP_ORDERS: dict[int, tuple[list[Any], Any]]
 
 def unpacking(*arguments: object) -> Callable[[Any, Any, Any], Any]: ...
 def clear_locals(error: BaseException, chooses: Callable[[object], bool] | None, /) -> None: ...

@@ -24,6 +24,7 @@ import dataclasses
 import inspect
 import sys
 from collections.abc import Callable
+from functools import cached_property
 from types import FunctionType
 from typing import Any, Literal, TypeVar, dataclass_transform, overload
 from uuid import UUID
@@ -99,6 +100,12 @@ class Method:
     """Whether a leader takes it even while memory is full."""
     leaves: bool = attrs.field(default=False, repr=False)
     """Whether it is the command for leaving a presence."""
+
+    @cached_property
+    def handler(self) -> Callable[[Any, Any, Any], Any]:
+        """The result of `as_handler`, which analyses the method's types, and which all machines share."""
+        assert self.as_handler is not None
+        return self.as_handler(self)
 
 
 @attrs.frozen

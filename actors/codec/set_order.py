@@ -50,11 +50,11 @@ def in_order(members: list[Any]) -> list[Any]:
     kinds = set(map(type, members))
     with suppress(TypeError):
         is_plain = len(kinds) <= 1 and kinds <= SELF_ORDERED
-        return sorted(members, key=None if is_plain else _sort_key)
+        return sorted(members, key=None if is_plain else sort_key)
     return members
 
 
-def _sort_key(value: Any) -> tuple[Any, ...]:
+def sort_key(value: Any) -> tuple[Any, ...]:
     """Values of different types are ordered by the names of the types, and None comes first."""
     cls = cast(type[Any], type(value))
     if value is None:
@@ -62,11 +62,11 @@ def _sort_key(value: Any) -> tuple[Any, ...]:
     if isinstance(value, int):
         return "int", value
     if isinstance(value, Enum):
-        return cls.__name__, _sort_key(value.value)
+        return cls.__name__, sort_key(value.value)
     if isinstance(value, tuple):
-        return "tuple", *map(_sort_key, cast(tuple[Any, ...], value))
+        return "tuple", *map(sort_key, cast(tuple[Any, ...], value))
     if is_record(cls):
-        return cls.__name__, *(_sort_key(getattr(value, name)) for name in field_names(cls))
+        return cls.__name__, *(sort_key(getattr(value, name)) for name in field_names(cls))
     return "datetime" if isinstance(value, datetime) else cls.__name__, value
 
 
@@ -105,11 +105,18 @@ def iterate(self: set[Any]) -> Iterator[Any]:
     return iter(in_order(list(set[Any].__iter__(self))))
 
 
+def least(members: set[Any]) -> Any:
+    """The first in sorted order of a set that is not empty."""
+    listed = [*set[Any].__iter__(members)]
+    kinds = set(map(type, listed))
+    return min(listed) if len(kinds) == 1 and kinds <= SELF_ORDERED else in_order(listed)[0]
+
+
 def _pop(original: Any) -> Any:
-    for first in iterate(original.__self__):
-        original.__self__.discard(first)
-        return first
-    return original()
+    if not original.__self__:
+        return original()
+    original.__self__.discard(first := least(original.__self__))
+    return first
 
 
 def _extend(original: Any, members: set[Any]) -> None:

@@ -187,7 +187,7 @@ class Route:
         """
         function = self.method.function
         if self.method.as_handler is not None:
-            return self.method.as_handler(self.method)
+            return self.method.handler
         if self.method.kind in RESULT_KINDS and not self.method.takes_context:
             return lambda instance, pair, _: function(instance, *pair)
         if self.method.kind in RESULT_KINDS:

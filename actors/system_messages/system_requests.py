@@ -179,6 +179,8 @@ class ListEffects(Command[EffectRows]):
     """A query: a page of the effects, oldest first."""
 
     skip: Count = 0
+    count: Count = added(since=8, default=0)
+    """How many are wanted, by a client that reads large answers."""
 
 
 # Parked timers, results and returned posts
@@ -207,6 +209,8 @@ class ListParked(Command[ParkedRows]):
     """A query: a page of them, oldest first."""
 
     skip: Count = 0
+    count: Count = added(since=8, default=0)
+    """How many are wanted, by a client that reads large answers."""
 
 
 @system_message()

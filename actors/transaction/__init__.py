@@ -5,6 +5,7 @@ tracked_fields.c   fields of actors and of nested state objects
 tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in the state
 tracked_deque.c, tracked_collections.py   a deque, a defaultdict and a Counter
 tracked.py         their less common methods, heapq, and `decimal`
+set_pop.py         `pop` of a large set
 instance_dicts.c   the __dict__ of such an object, and attributes that are not fields
 finalizers.py, finalizers.c   run the finalizers of a failed handler before its rollback
 savepoint.c        covers containers that are new in this transaction

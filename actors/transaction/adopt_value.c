@@ -134,7 +134,7 @@ static int adopt_keys(const struct shape *shape, PyObject *container, size_t dep
     }
     for (Py_ssize_t at = 0; done && differs && at < Py_SIZE(new_keys); at++) {
         PyObject *key = PyList_GetItem(new_keys, at), *adopted = PyList_GetItem(new_adopted, at);
-        done = shape->kind == SET ? PySet_Discard(container, key) >= 0 && PySet_Add(container, adopted) == 0
+        done = shape->kind == SET ? PySet_Discard(container, key) >= 0 && add_member(container, adopted)
                                   : move_key_to_end(container, key, adopted);
     }
     Py_XDECREF(new_keys);

@@ -53,6 +53,8 @@ void set_class(PyObject *container, PyTypeObject *type)
         Py_INCREF((PyObject *)type);
     if (PyDict_Check(container) && is_tracked(container))
         forget_key_order(container);
+    else if (PySet_Check(container) && is_tracked(container))
+        forget_pop_order(container);
     Py_SET_TYPE(container, type);
     if (PyType_GetFlags(before) & Py_TPFLAGS_HEAPTYPE)
         Py_DECREF((PyObject *)before);

@@ -41,6 +41,11 @@ int resume_dict_iterators(PyObject *dicts);
 /* tracked_set.c */
 
 PyObject *new_set_class(struct shape *shape);
+/* As PySet_Add, which must not be used for a tracked set, but 0 is a failure. */
+int add_member(PyObject *set, PyObject *member);
+/* The set is no longer tracked. */
+void forget_pop_order(PyObject *set);
+int add_pop_orders(PyObject *module);
 
 /* tracked_deque.c */
 

@@ -11,6 +11,7 @@ from typing import Any, Self, cast
 
 from .. import _native
 from ..codec import set_order
+from . import set_pop
 from .tracked_collections import Counts, DefaultDict, Deque, reduced
 
 HEAP_FUNCTIONS = ("heappush", "heappop", "heapreplace", "heappushpop", "heapify")
@@ -62,10 +63,10 @@ class _Set(set[Any]):
         self.discard(member)
 
     def pop(self) -> Any:
-        for member in self:
-            self.discard(member)
-            return member
-        raise KeyError("pop from an empty set")
+        if not self:
+            raise KeyError("pop from an empty set")
+        self.discard(member := set_pop.least(self))
+        return member
 
     def clear(self) -> None:
         self.difference_update(self)

@@ -1,8 +1,38 @@
 /* A set in the state. `add` and `discard` are logged here, and tracked.py builds the other methods from them. */
 #include "tracked.h"
 
+/* By the address of a set: (the members that have entered it since its last `pop`, its order in set_pop.py). */
+static PyObject *pop_orders;
+
+/* A failure only costs the order. `member` is NULL if the order is no longer valid. */
+static void update_pop_order(PyObject *set, PyObject *member)
+{
+    if (!pop_orders || !PyDict_Size(pop_orders))
+        return;
+    PyObject *type, *value, *traceback;
+    PyErr_Fetch(&type, &value, &traceback);
+    PyObject *new_address = PyLong_FromVoidPtr(set), *known = new_address ? PyDict_GetItem(pop_orders, new_address) : NULL;
+    PyObject *added = known ? PyTuple_GetItem(known, 0) : NULL;
+    if (!new_address)
+        PyDict_Clear(pop_orders);
+    else if (added && (!member || Py_SIZE(added) > PySet_Size(set) || PyList_Append(added, member) < 0))
+        PyDict_DelItem(pop_orders, new_address);
+    Py_XDECREF(new_address);
+    PyErr_Restore(type, value, traceback);
+}
+
+void forget_pop_order(PyObject *set) { update_pop_order(set, NULL); }
+
+int add_member(PyObject *set, PyObject *member)
+{
+    update_pop_order(set, member);
+    return PySet_Add(set, member) == 0;
+}
+
+int add_pop_orders(PyObject *module) { return (pop_orders = PyDict_New()) && PyModule_AddObjectRef(module, "POP_ORDERS", pop_orders) == 0; }
+
 static int undo_addition(struct change *change) { return PySet_Discard(change->owner, change->key) >= 0; }
-static int undo_removal(struct change *change) { return PySet_Add(change->owner, change->key) == 0; }
+static int undo_removal(struct change *change) { return add_member(change->owner, change->key); }
 
 static int check_member(struct check *check, struct change *change)
 {
@@ -18,7 +48,7 @@ static int adopt_member(struct undo_log *log, struct change *change)
     PyObject *set = change->owner, *new_member = NULL;
     int done = !change->added || !is_tracked(set) || adopt_value(shape_of(set)->parts[0].shape, change->key, 0, &new_member);
     int was_present = new_member ? PySet_Discard(set, change->key) : 0;
-    done = done && was_present >= 0 && (!was_present || PySet_Add(set, new_member) == 0);
+    done = done && was_present >= 0 && (!was_present || add_member(set, new_member));
     Py_XDECREF(new_member);
     return done;
 }
@@ -38,7 +68,7 @@ static PyObject *set_add(PyObject *self, PyObject *member)
         change->added = 1;
         change->is_pending = !is_settled(shape->parts[0].shape, member) || is_limited(shape);
     }
-    return is_present >= 0 && PySet_Add(self, member) == 0 ? Py_NewRef(Py_None) : NULL;
+    return is_present >= 0 && (is_present || add_member(self, member)) ? Py_NewRef(Py_None) : NULL;
 }
 
 /* Whether every value of this place that equals this one is the same in all respects. 1.0 equals 1, for example. */

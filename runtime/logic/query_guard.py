@@ -15,7 +15,7 @@ from attrs import define
 from ...actors.machine.machine import Machine
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND
-from ...actors.system_messages.system_requests import SYSTEM
+from ...actors.system_messages.system_requests import SYSTEM, ListEffects, ListParked
 from ...actors.system_messages.web_requests import TrackQuery
 from ...shm import monotonic_ns
 from ..builds.code_hash import OWN, SHIPPED
@@ -81,7 +81,7 @@ class QueryGuard:
                 raise error
             elif not done:
                 batch, done = self.answer_one(machine, run[at : at + length]), slots.padded(length)
-            if len(batch) > part_bytes and _is_for_the_app(run[at:]):
+            if len(batch) > part_bytes and _may_be_large(run[at:]):
                 batch = split(batch, part_bytes)
             answers, at = answers + batch, at + done
             if len(answers) >= ANSWERS_BYTES or monotonic_ns() >= due_ns:
@@ -117,7 +117,7 @@ class QueryGuard:
             raise QueryInterrupted
 
 
-def _is_for_the_app(query: memoryview) -> bool:
-    """The machine's own answers stay whole, since older clients read all of them."""
+def _may_be_large(query: memoryview) -> bool:
+    """The machine's other answers stay whole, since older clients read all of them."""
     _, _, id, *_, version = COMMAND.unpack_from(query)
-    return id != SYSTEM or version == message_version(TrackQuery)
+    return id != SYSTEM or version in map(message_version, (TrackQuery, ListParked, ListEffects))

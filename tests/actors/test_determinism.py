@@ -21,6 +21,7 @@ BANNED = {
 ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
     ("warnings/hidden_state.py", "random"),  # Only to recognize an app's own generator.
+    ("transaction/set_pop.py", "weakref"),  # Only to free a cache, which changes no result.
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
     ("legacy/context.py", "datetime"),

@@ -78,7 +78,7 @@ def effects(
 def _list(client: BlockingClient, limit: int) -> tuple[list[EffectRow], int]:
     rows: list[EffectRow] = []
     while True:
-        page = client.query(NO_KEY, ListEffects(len(rows)))
+        page = client.query(NO_KEY, ListEffects(len(rows), limit - len(rows)))
         rows += page.rows
         if len(rows) >= min(limit, page.total):
             return rows[:limit], page.total

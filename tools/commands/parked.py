@@ -2,6 +2,7 @@
 that were dropped."""
 
 import json as json_module
+from collections.abc import Callable
 from typing import Annotated
 
 import attrs
@@ -61,7 +62,7 @@ def parked(
     id = _parse_id(retry or discard or "all")
     with system_client(connect or default_addresses()) as client:
         most = 1 if retry or discard else limit
-        rows, total = _list(client, ListParked, most)
+        rows, total = _list(client, lambda skip: ListParked(skip, most - skip), most)
         dropped_rows, dropped_total = _list(client, ListDropped, most)
         if retry or discard:
             count = 0
@@ -103,7 +104,7 @@ def _parse_id(text: str) -> int | None:
 
 
 def _list(
-    client: BlockingClient, request: type[ListParked | ListDropped], limit: int
+    client: BlockingClient, request: Callable[[int], ListParked | ListDropped], limit: int
 ) -> tuple[list[ParkedRow], int]:
     rows: list[ParkedRow] = []
     while True:

@@ -4,6 +4,7 @@ system.py         dispatches them, and handles holds and assigned ids
 effects.py        leases and results, for workers
 imports.py        stream positions and dead letters, for importers
 web_requests.py   idempotency keys, presence and live queries, for web servers
+pages.py          pages of an operator's lists
 parked_timers.py  lists, retries and discards timers and results that have failed
 jobs.py           lists, starts, cancels and retries jobs
 quarantined_actors.py  lists and releases quarantined actors

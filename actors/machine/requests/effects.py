@@ -30,6 +30,7 @@ from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
+from .pages import page_of
 
 T = TypeVar("T")
 
@@ -163,7 +164,7 @@ class Effects:
         """A page for operators."""
         timers = self.state.timers
         ids = timers.effects.by_key.values()
-        page = islice(islice(ids, request.skip, None), ROWS_MAX)
+        page = page_of(ids, request.skip, request.count or ROWS_MAX)
         return requests.EffectRows([self._row(timers.by_id[id]) for id in page], len(ids))
 
     def fire(self, timer: Timer) -> None:

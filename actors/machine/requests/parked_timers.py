@@ -8,7 +8,6 @@ author meant, so no new build retries it, and it does not keep a build from remo
 """
 
 from collections.abc import Collection, Iterable
-from itertools import islice
 
 from attrs import define, evolve
 
@@ -23,9 +22,7 @@ from ...system_messages import system_requests as requests
 from ..execution import Executor
 from ..failures import Failures
 from ..lifetimes import is_returned_post
-
-ROWS_MAX = 32
-"""This many fit in one answer."""
+from .pages import PAGE_ROWS, page_of
 
 
 @define(eq=False)
@@ -40,17 +37,18 @@ class ParkedTimers:
         """One replica answers a query, so a row may have the exception's message."""
         timers = self.state.timers
         items = (
-            (evolve(timers.by_id[id], deadline_ns=parked.deadline_ns), parked.failure)
-            for id, parked in timers.parked.items()
+            (evolve(timers.by_id[parked.timer_id], deadline_ns=parked.deadline_ns), parked.failure)
+            for parked in page_of(timers.parked.values(), request.skip, request.count or PAGE_ROWS)
         )
-        rows = self._page(items, request.skip, self.executor._failures)  # pyright: ignore[reportPrivateUsage]
+        rows = self._rows(items, self.executor._failures)  # pyright: ignore[reportPrivateUsage]
         return requests.ParkedRows(rows, len(timers.parked))
 
     def dropped_rows(self, request: requests.ListDropped) -> requests.ParkedRows:
         """The same for dropped results."""
         dropped = self.state.timers.dropped
-        items = ((item.timer, item.failure) for item in dropped.values())
-        rows = self._page(items, request.skip, self.executor._drops)  # pyright: ignore[reportPrivateUsage]
+        page = page_of(dropped.values(), request.skip)
+        items = ((item.timer, item.failure) for item in page)
+        rows = self._rows(items, self.executor._drops)  # pyright: ignore[reportPrivateUsage]
         return requests.ParkedRows(rows, len(dropped))
 
     def retry(self, request: requests.RetryParked) -> requests.Affected:
@@ -99,13 +97,12 @@ class ParkedTimers:
             return "the active build has no method that can take it"
         return ""
 
-    def _page(
-        self, items: Iterable[tuple[Timer, str]], skip: int, failures: Failures
+    def _rows(
+        self, items: Iterable[tuple[Timer, str]], failures: Failures
     ) -> list[requests.ParkedRow]:
         recent = failures.recent.values()
         explained = {failure.replicated: str(failure) for failure in recent if failure.is_parked}
-        page = islice(islice(items, skip, None), ROWS_MAX)
-        return [self._row(timer, explained.get(failure, failure)) for timer, failure in page]
+        return [self._row(timer, explained.get(failure, failure)) for timer, failure in items]
 
     def _row(self, timer: Timer, failure: str) -> requests.ParkedRow:
         """A later build may have removed the classes of a dropped result."""

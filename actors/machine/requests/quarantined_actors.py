@@ -5,7 +5,6 @@ decides whether the actor continues with the state that it has, or is deleted.
 """
 # pyright: reportPrivateUsage=false
 
-from itertools import islice
 from typing import cast
 
 import msgspec
@@ -23,7 +22,7 @@ from ...system_messages import system_requests as requests
 from .. import lifetimes
 from ..execution import Executor
 from ..transaction_context import TransactionContext
-from .parked_timers import ROWS_MAX
+from .pages import page_of
 
 
 @define(eq=False)
@@ -37,7 +36,7 @@ class QuarantinedActors:
     def rows(self, request: requests.ListQuarantined) -> requests.QuarantinedRows:
         """A page of them."""
         quarantined = self.state.quarantined
-        page = islice(islice(quarantined.items(), request.skip, None), ROWS_MAX)
+        page = page_of(quarantined.items(), request.skip)
         rows = [self._row(*name, quarantine) for name, quarantine in page]
         return requests.QuarantinedRows(rows, len(quarantined))
 

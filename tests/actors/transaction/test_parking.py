@@ -117,3 +117,8 @@ def test_a_timer_that_is_not_parked_cannot_be_discarded():
 def test_an_older_cluster_does_not_know_the_requests():
     with pytest.raises(CommandFailed, match="UNKNOWN_MESSAGE"):
         Folded(app, rules=5).ask_system(RetryParked(None))
+
+
+def test_a_page_has_the_rows_that_were_asked_for():
+    bank = failing("bug")
+    assert bank.ask_system(ListParked(1, 1)).rows == parked(bank)[1:2]
