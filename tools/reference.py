@@ -68,7 +68,8 @@ PLUMBING = {
     "Retry": "pause_ns",
     "Session": (
         "fix_logon fix_open fix_heartbeat fix_sequence_reset fix_logout fix_reject fix_refuse"
-        " fix_resend fix_prompt fix_disconnect fix_abandon fix_flush"
+        " fix_resend fix_prompt fix_disconnect fix_abandon fix_flush fix_resume fix_refuse_logon"
+        " fix_alive fix_confirm fix_deliver fix_probe fix_close fix_give_up"
     ),
     "Scenario": "apply",
 }

@@ -1,14 +1,25 @@
 """FIX 4.4 for applications: typed messages, and the session as an actor. Apps import `leftfold.fix`.
 
+tags.py      the names of the session layer's tags and MsgTypes
 values.py    the text of each type of field
 messages.py  `@message`, `@group` and `tag`, and how such classes are read and written
-session.py   `Session`: sequence numbers, the messages kept for resending, and `@on`
+hours.py     `Hours`: the trading day
+records.py   a session's state, and what it exchanges with the acceptors
+outbox.py    numbering, keeping and queuing what is sent
+closing.py   logout, and the end of the day
+session.py   `Session`: logon, the incoming sequence, and the commands of apps and operators
+handlers.py  `@on`
 
-This is the replicated half, and is built on the public API. Sockets, framing and the measuring of
-silence are in runtime/fix/.
+This is the replicated half. Sockets, framing and the measuring of silence are in runtime/fix/.
+
+The log keeps this package's sources with each build that uses it, so it imports only public names.
+A change in behavior needs a new number in SHIPPED (runtime/builds/code_hash.py).
 """
 
+from .handlers import on
+from .hours import Hours
 from .messages import group, message, tag
-from .session import Session, on
+from .records import BusinessReject
+from .session import Session
 
-__all__ = ["Session", "group", "message", "on", "tag"]
+__all__ = ["BusinessReject", "Hours", "Session", "group", "message", "on", "tag"]

@@ -1,11 +1,12 @@
 """FIX messages as classes, and how they are read from fields and written as text.
 
-A class declares the tags that the app cares about, and reading skips all others. Writing follows
-the order of the class, with header fields first. The instances are ordinary `@state` objects, so
-actors can store them and pass them on.
+A class declares the tags that the app cares about, and reading skips all others, or only those that
+the class names. Writing follows the order of the class, with header fields first. The instances are
+ordinary `@state` objects, so actors can store them and pass them on.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
 from types import NoneType, UnionType
 from typing import (
     Annotated,
@@ -23,7 +24,7 @@ import attrs
 
 from leftfold import DefinitionError, state
 
-from .values import FORMATS, SOH, Format, Invalid, Reason, format_of
+from .values import FORMATS, MICROSECONDS, SOH, Format, Invalid, Reason, format_of
 
 C = TypeVar("C", bound=type)
 Fields = Sequence[tuple[int, str]]
@@ -31,6 +32,9 @@ Fields = Sequence[tuple[int, str]]
 ADMINISTRATIVE = frozenset("012345A")
 SESSION_TAGS = frozenset((8, 9, 10, 34, 35, 43, 49, 52, 56, 122))
 """The session writes these itself."""
+READABLE_TAGS = frozenset((43, 52, 122))
+"""Those of them that a class may declare, to read them."""
+TRAILER_TAGS = frozenset((89, 93))
 PASSWORD_TAGS = frozenset((554, 925))
 HEADER_TAGS = (SESSION_TAGS - {10}) | {
     *(50, 57, 90, 91, 97, 115, 116, 128, 129, 142, 143, 144, 145, 212, 213, 347, 369),
@@ -66,9 +70,16 @@ class Layout:
     """By tag, in the order in which they are written."""
     tags: frozenset[int]
     """Including those of lengths, and those within groups."""
+    written: tuple[Tagged, ...]
+    allowed: frozenset[int] | None
+    """The tags that a received message may have; None for any."""
 
     def read(self, fields: Fields) -> Any:
         """The message that these fields hold. Raises Invalid."""
+        if (allowed := self.allowed) is not None:
+            for tag, _ in fields:
+                if tag not in allowed:
+                    raise Invalid(Reason.NOT_IN_MESSAGE, tag)
         return self._read(fields, 0, frozenset())[0]
 
     def _read(self, fields: Fields, start: int, outer: frozenset[int]) -> tuple[Any, int]:
@@ -120,7 +131,7 @@ class Layout:
         if type(instance) is not self.cls:
             raise ValueError(f"expected {self.cls.__qualname__}, got {type(instance).__qualname__}")
         written = ""
-        for name, tag, is_required, (_, write), length_tag, group in self.tagged.values():
+        for name, tag, is_required, (_, write), length_tag, group in self.written:
             value = getattr(instance, name)
             try:
                 if value is None:
@@ -163,7 +174,24 @@ def layout_of(cls: type) -> Layout:
     return layout
 
 
-def tag(number: int, *, default: Any = attrs.NOTHING, length: int | None = None) -> Any:
+def header_fields(body: str) -> dict[int, str]:
+    """The fields of the header with which a written message begins."""
+    found: dict[int, str] = {}
+    for part in body.split(SOH, len(HEADER_TAGS)):
+        name, _, value = part.partition("=")
+        if not (name.isdecimal() and len(name) <= 3 and int(name) in HEADER_TAGS):
+            break
+        found[int(name)] = value
+    return found
+
+
+def tag(
+    number: int,
+    *,
+    default: Any = attrs.NOTHING,
+    length: int | None = None,
+    microseconds: bool = False,
+) -> Any:
     """Give a field of a message or a group its tag. Without a default, the field is required.
 
         @fix.message("B")
@@ -173,13 +201,18 @@ def tag(number: int, *, default: Any = attrs.NOTHING, length: int | None = None)
             raw: bytes | None = fix.tag(96, length=95, default=None)
 
     `length` is the tag that carries the length of a `bytes` field. A field that is None, or empty,
-    is not sent.
+    is not sent. A `datetime` is sent in milliseconds, or with `microseconds`. SendingTime (52),
+    OrigSendingTime (122) and PossDupFlag (43) are only read: the session writes its own.
     """
-    return attrs.field(default=default, kw_only=True, metadata={"fix": (number, length)})
+    return attrs.field(
+        default=default, kw_only=True, metadata={"fix": (number, length, microseconds)}
+    )
 
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(tag,))
-def message(type: str, /, *, resend: bool = True) -> Callable[[C], C]:
+def message(
+    type: str, /, *, resend: bool = True, ignores: Iterable[int] | None = None
+) -> Callable[[C], C]:
     """Declare a FIX application message with this MsgType.
 
         @fix.message("D")
@@ -190,12 +223,18 @@ def message(type: str, /, *, resend: bool = True) -> Callable[[C], C]:
     Fields may be `str`, `int`, `bool`, `Decimal`, `datetime`, `date`, `bytes`, an `Enum`, a
     `Literal`, or a list of a group. `resend=False` is for messages that go stale, such as quotes:
     they are dropped while the member is away, and a resend skips them.
+
+    Tags that the class does not declare are skipped. With `ignores`, only those and the header's
+    are: a message with any other gets a Reject, so that no term of an order is overlooked.
     """
     if not (isinstance(type, str) and type.isascii() and type.isalnum()):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise DefinitionError('@fix.message takes the MsgType, as in @fix.message("D")')
     if type in ADMINISTRATIVE:
         raise DefinitionError(f"MsgType {type} is administrative: the session handles it itself")
-    return lambda cls: _declare(cls, type, resend)
+    ignored = None if ignores is None else tuple(ignores)
+    if not all(each.__class__ is int for each in ignored or ()):
+        raise DefinitionError("`ignores` takes tags, as in ignores=[21, 60]")
+    return lambda cls: _declare(cls, type, resend, ignored)
 
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(tag,))
@@ -212,10 +251,10 @@ def group(cls: C, /) -> C:
 
     The tag of the list is that of the group's count.
     """
-    return _declare(cls, "", False)
+    return _declare(cls, "", False, None)
 
 
-def _declare(written: C, type: str, is_resent: bool) -> C:
+def _declare(written: C, type: str, is_resent: bool, ignored: tuple[int, ...] | None) -> C:
     cls: Any = state(written)
     try:
         hints = get_type_hints(cls)
@@ -235,7 +274,9 @@ def _declare(written: C, type: str, is_resent: bool) -> C:
     if type:
         tagged.sort(key=lambda each: each.tag not in HEADER_TAGS)
     by_tag = {each.tag: each for each in tagged}
-    cls.__fix__ = Layout(cls, type, is_resent, by_tag, frozenset(tags))
+    sent = tuple(each for each in tagged if each.tag not in READABLE_TAGS)
+    allowed = None if ignored is None else HEADER_TAGS | TRAILER_TAGS | {*tags, *ignored}
+    cls.__fix__ = Layout(cls, type, is_resent, by_tag, frozenset(tags), sent, allowed)
     return cls
 
 
@@ -243,22 +284,24 @@ def _member(cls: type, field: "attrs.Attribute[Any]", hint: Any) -> Tagged:
     where = f"{cls.__qualname__}.{field.name}"
     if "fix" not in field.metadata:
         raise DefinitionError(f"{where} has no tag: write `= fix.tag(NUMBER)`")
-    number, length = field.metadata["fix"]
+    number, length, microseconds = field.metadata["fix"]
     if not all(type(each) is int and each > 0 for each in (number, length or 1)):
         raise DefinitionError(f"{where}: a tag is a positive integer")
-    if number in SESSION_TAGS:
+    if number in SESSION_TAGS - READABLE_TAGS:
         raise DefinitionError(f"{where}: tag {number} belongs to the session; leave it out")
     if number in PASSWORD_TAGS:
         raise DefinitionError(f"{where}: tag {number} is a password, which must not reach the log")
     hint, is_required = _value_type(hint), field.default is attrs.NOTHING
     if (hint is bytes) != (length is not None):
         raise DefinitionError(f"{where}: bytes, and only bytes, need `length=`, the length's tag")
+    if microseconds and hint is not datetime:
+        raise DefinitionError(f"{where}: `microseconds` is for a datetime")
     if get_origin(hint) is list:
         entry: Layout | None = getattr(_value_type(get_args(hint)[0]), "__fix__", None)
         if entry is None or entry.type:
             raise DefinitionError(f"{where}: the entries of a list are a @fix.group class")
         return Tagged(field.name, number, is_required, FORMATS[int], None, entry)
-    if (format := format_of(hint)) is None:
+    if (format := MICROSECONDS if microseconds else format_of(hint)) is None:
         advice = "Decimal, which is exact" if hint is float else SUPPORTED
         raise DefinitionError(f"{where}: FIX cannot carry this type; use {advice}")
     return Tagged(field.name, number, is_required, format, length, None)

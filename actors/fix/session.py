@@ -1,95 +1,60 @@
-"""A FIX session as an actor: both sequence numbers, and the messages that may have to be resent.
+"""A FIX session as an actor: its logon, its incoming sequence, and what apps and operators can do.
 
 Accepting a member's message, acting on it and numbering the answers are one transaction, so nothing
 is taken or numbered twice, whichever acceptor or leader dies. Only the message that is next in
-sequence has any effect. The acceptor (runtime/fix/conversation.py) holds those that come early, and
-sends them again in their turn.
+sequence has any effect. The acceptor (runtime/fix/) holds those that come early, and sends them again
+in their turn. Once the numbers have gone back, the member's own timestamps show which of its resent
+messages may have run.
 
 Each connection has an id, and commands from any but the current one are ignored. Messages leave as
-private events, to which the acceptor adds the rest of the header and the checksum.
-
-The log keeps this package's sources with each build that uses it, so it imports only public names.
-A change in behavior needs a new number in SHIPPED (runtime/builds/code_hash.py).
+private events, to which the acceptor adds the rest of the header and the checksum. Acceptors of other
+releases send these commands too, so their arguments never change.
 """
 
-import inspect
-from collections.abc import Callable
 from datetime import timedelta
-from functools import update_wrapper
-from typing import Any, ClassVar, TypeVar
+from typing import ClassVar
 
-from leftfold import Actor, DefinitionError, Rejected, Table, command, event, state, timer
+from leftfold import Rejected, command, query, timer
 
+from .closing import EPOCH, MICROSECOND, Closing, duration_ns
 from .messages import Layout, layout_of
-from .values import REASON_TEXTS, SOH, Reason, printable
+from .outbox import TEXT_MAX, fields
+from .records import (
+    BODY_BYTES_MAX,
+    CHALLENGE,
+    ENDED,
+    UNAVAILABLE,
+    WAIT,
+    BusinessReject,
+    FixHangUp,
+    FixOutgoing,
+    Header,
+    Page,
+    Phase,
+    SessionStatus,
+)
+from .tags import (
+    BUSINESS_REJECT,
+    HEARTBEAT,
+    LOGON,
+    LOGOUT,
+    REJECT,
+    RESEND_REQUEST,
+    SEQUENCE_RESET,
+    TEST_REQUEST,
+    Tag,
+)
+from .values import REASON_TEXTS, Reason
 
-F = TypeVar("F", bound=Callable[[Any, Any], None])
-
-ENDED = 0
-"""The reply to a connection that is not the session's. Any other gets the next number expected."""
 PAGE_NUMBERS, PAGE_BYTES = 1_000, 256 << 10
 """One command resends at most this much."""
-BODY_BYTES_MAX = 30_000
-"""Of a message in either direction. Even if UTF-8 doubles it, it fits into an event."""
-TEXT_MAX = 512
-OTHER, UNSUPPORTED = 0, 3
-"""Values of BusinessRejectReason (380)."""
+NUMBER_MAX, LISTED_MAX = 10**9, 200
+CHALLENGES_MAX = 10
+"""A connection whose acceptor ignores this many gives way. They are counted rather than timed, since
+log time also passes while no acceptor can reach the cluster."""
 
 
-@state
-class Header:
-    """Where a member's message came from."""
-
-    connection: int
-    number: int
-    is_duplicate: bool = False
-
-
-@event
-class FixOutgoing:
-    """A message for the acceptor to write."""
-
-    connection: int
-    number: int
-    type: str
-    body: str
-    first_sent_ns: int | None = None
-    """Set if it is resent."""
-
-
-@event
-class FixHangUp:
-    """The acceptor must close this connection."""
-
-    connection: int
-    reason: str
-
-
-@state
-class Page:
-    """What is left of a resend."""
-
-    first: int
-    last: int
-    has_forgotten: bool = False
-    """Whether it skipped messages because they are no longer kept."""
-
-
-@state
-class SessionState:
-    connection: int = 0
-    next_in: int = 1
-    next_out: int = 1
-    kept: Table[int, tuple[str, str, int]] = Table()
-    """By number: the type, the body, and when it was sent."""
-    forgotten: int = 0
-    """The highest number that was dropped from `kept`."""
-    latest: dict[str, tuple[str, str]] = {}  # noqa: RUF012 (each instance gets a copy)
-    """By topic: the type and the body of a published message that has to wait."""
-    is_conflating: bool = False
-
-
-class Session(Actor[str]):
+class Session(Closing):
     """The base of the actor that stands for one member. Its key is the member's CompID.
 
         class Member(fix.Session):
@@ -102,8 +67,6 @@ class Session(Actor[str]):
     Put `allow=` on methods: on the class, it would also apply to the acceptor.
     """
 
-    fix: SessionState = SessionState()
-
     kept_max: ClassVar[int] = 100_000
     """How many sent messages are kept for resending. A resend skips older ones."""
     conflation: ClassVar[timedelta] = timedelta(milliseconds=50)
@@ -111,18 +74,19 @@ class Session(Actor[str]):
 
     # For applications
 
-    @property
-    def is_logged_on(self) -> bool:
-        """Whether the member has a connection."""
-        return self.fix.connection != 0
-
     def send(self, message: object) -> None:
         """Send the member a message, from any actor: `Member.at("BANK").send(report)`.
 
-        A member that is away gets it after its next logon, unless that resets the numbers.
+        A member that is away gets it after its next logon, unless a reset during the day discards it.
         """
         layout = layout_of(type(message))
-        self._send(layout.type, _body(layout, message), is_kept=layout.is_resent)
+        body = _body(layout, message)
+        if layout.is_resent:
+            self._post(layout.type, body)
+            if self.hours is not None and not self.fix.is_probing:
+                self._watch()
+        elif not self._is_leaving():
+            self._send(layout.type, body)
 
     def publish(self, topic: str, message: object) -> None:
         """Send a message that replaces the previous one of its topic, such as a price.
@@ -130,21 +94,27 @@ class Session(Actor[str]):
         Of those within one `conflation` interval, only the last is sent. None is ever resent.
         """
         layout, fix = layout_of(type(message)), self.fix
-        if fix.connection:
+        if fix.connection and not self._is_leaving():
             fix.latest[topic] = layout.type, _body(layout, message)
             if not fix.is_conflating:
                 self._conflate()
 
     def log_out(self, reason: str = "") -> None:
-        """Send a Logout and close the member's connection, if it has one."""
-        if self.fix.connection:
-            self._send("5", _text(reason))
-            self._end(reason)
+        """Send a Logout, if the member is logged on. From now on its messages are rejected.
 
-    def reset_numbers(self) -> None:
-        """Log the member out, restart both sequences at 1, and drop the kept messages."""
-        self.log_out("The session has ended")
-        self._reset()
+        The connection closes when it answers, or after 5 s. Until then it can ask for resends.
+        """
+        if self.is_logged_on:
+            self._leave(reason, Phase.DISMISSED)
+            self.disconnected()
+
+    def reset_numbers(self) -> int:
+        """Log the member out, restart both sequences at 1, and drop the kept messages.
+
+        Returns how many of them the member may have missed. For a daily reset, use `hours`.
+        """
+        self._drop("The session has ended")
+        return self._reset("The numbers were reset")
 
     @command(frees=True)
     def forget_sent(self, older_than: timedelta = timedelta(0)) -> int:
@@ -153,66 +123,163 @@ class Session(Actor[str]):
         The member stays logged on, and both sequences continue. A resend skips these messages, so
         a member that has not received them never will.
         """
-        fix, count = self.fix, len(self.fix.kept)
-        cutoff_ns = self.context.time_ns - older_than // timedelta(microseconds=1) * 1_000
+        fix, count = self.fix, len(self.fix.kept) + len(self.fix.queued)
+        cutoff_ns = self.context.time_ns - duration_ns(older_than)
         for number in [number for number, kept in fix.kept.items() if kept[2] <= cutoff_ns]:
             del fix.kept[number]
             fix.forgotten = number
-        return count - len(fix.kept)
+        for key in [key for key, queued in fix.queued.items() if queued[2] <= cutoff_ns]:
+            del fix.queued[key]
+        return count - len(fix.kept) - len(fix.queued)
 
     def connected(self) -> None:
         """Override this to act after a logon. Raising `Rejected` refuses the logon."""
 
-    def disconnected(self) -> None:
-        """Override this to act when the connection ends for any reason, such as to cancel orders."""
+    # For operators
+
+    @query
+    def fix_status(self) -> SessionStatus:
+        """The session's numbers, and the end of its day."""
+        fix = self.fix
+        ends = EPOCH + fix.ends_ns // 1_000 * MICROSECOND if fix.ends_ns else None
+        numbers = fix.next_in, fix.next_out, fix.confirmed, len(fix.kept), len(fix.queued)
+        return SessionStatus(self.key, self.is_logged_on, *numbers, ends)
+
+    @command(frees=True)
+    def fix_sessions(self, after: str = "") -> list[SessionStatus]:
+        """The status of up to 200 sessions whose keys follow `after`. Send it to the key ""."""
+        keys = sorted(each.key for each in self._cls.all() if each.key > after)
+        statuses = [self._cls.at(key).fix_status() for key in keys[:LISTED_MAX]]
+        if not self.key:
+            self.context.delete()
+        return statuses
+
+    @command(internal=True, frees=True)
+    def fix_log_out(self, reason: str = "Logged out by the operator") -> None:
+        """As `log_out`. The member may log on again."""
+        if not self.is_logged_on:
+            raise Rejected(f"{self.key} is not logged on")
+        self._tell_operator("The operator logged it out")
+        self.log_out(reason)
+
+    @command(internal=True, frees=True)
+    def fix_reset(self) -> int:
+        """As `reset_numbers`."""
+        self._check_known()
+        return self.reset_numbers()
+
+    @command(internal=True)
+    def fix_end_day(self) -> None:
+        """End the trading day now, as its hours would."""
+        self._check_known()
+        self._tell_operator("The operator ended its day")
+        self.fix.ends_ns = self.context.time_ns
+        self._close()
+
+    @command(internal=True)
+    def fix_set_numbers(self, next_in: int | None = None, next_out: int | None = None) -> None:
+        """Log the member out, and set either number. Kept messages from `next_out` on are sent again."""
+        given = [number for number in (next_in, next_out) if number is not None]
+        if not given or not all(1 <= number <= NUMBER_MAX for number in given):
+            raise Rejected(f"give next_in, next_out or both, from 1 to {NUMBER_MAX:,}")
+        self._drop("The sequence numbers are being changed")
+        fix = self.fix
+        before = f"{fix.next_in} in and {fix.next_out} out"
+        self._expect(next_in or fix.next_in)
+        if next_out is not None:
+            if again := self._kept_after(next_out - 1):
+                self._queue_again(again)
+            for number in [number for number in fix.kept if number >= next_out]:
+                del fix.kept[number]
+            fix.next_out, last = next_out, next_out - 1
+            fix.forgotten, fix.confirmed = min(fix.forgotten, last), min(fix.confirmed, last)
+        after = f"{fix.next_in} in and {fix.next_out} out"
+        self._tell_operator(f"The operator changed the next numbers from {before} to {after}")
+
+    def _check_known(self) -> None:
+        """A mistyped CompID must not become a session."""
+        fix = self.fix
+        if fix.next_in == fix.next_out == 1 and fix.taken_us is None and not fix.is_new_day:
+            raise Rejected(f"{self.key} has no session")
 
     # For acceptors. Those that keep nothing are taken even while memory is full.
 
     @command
     def fix_logon(self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool) -> int:
         """`is_asked`: the member set ResetSeqNumFlag, rather than the acceptor's options."""
-        fix = self.fix
-        if not header.connection:
-            raise Rejected("a connection's id is never 0")
-        if fix.connection == header.connection and not is_asked:
-            self.log_out("Already logged on")
-            return ENDED
-        is_low = not reset and header.number < fix.next_in
-        if fix.connection not in (0, header.connection):
-            # Only an engine that continues the sequence can have lost the other connection.
-            if reset or is_low:
-                self.context.emit(FixHangUp(header.connection, "Already logged on"), to=())
-                return ENDED
-            self._end("The member has logged on again")
-        refusal = self._too_low(header) if is_low else None
-        if refusal is None:
-            try:
-                self.fix_open(header, heartbeat_s, reset, is_asked)
-            except Rejected as rejected:
-                refusal = rejected.reason
-        if refusal is not None:
-            self.fix.connection = header.connection
-            self._send("5", _text(refusal))
-            self._hang_up(refusal)
-        return self._expected(header)
+        return self._log_on(header, heartbeat_s, reset, is_asked, 0)
+
+    @command
+    def fix_resume(
+        self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int
+    ) -> int:
+        """A Logon with NextExpectedMsgSeqNum. The acceptor asks for what the member lacks."""
+        return self._log_on(header, heartbeat_s, reset, is_asked, next_expected)
+
+    @command(frees=True)
+    def fix_refuse_logon(self, header: Header, reason: str) -> int:
+        """An invalid Logon from a member. It must not use up a number of another connection."""
+        if self.fix.connection or self._is_closed():
+            return self._turn_away(header, reason)
+        return self._refuse_logon(header, reason)
 
     @command(internal=True)
-    def fix_open(self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool) -> None:
+    def fix_open(
+        self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int
+    ) -> None:
         """The part of a logon that `connected` can roll back."""
-        is_new = not self.fix.connection
-        if reset:
-            self._reset()
-        self.fix.connection = header.connection
-        self.fix.next_in += header.number == self.fix.next_in
-        self._send("A", _fields((98, 0), (108, heartbeat_s), (141, "Y" if is_asked else None)))
+        fix, is_new = self.fix, not self.fix.connection
+        if fix.taken_us is None and fix.next_in == 1:
+            fix.taken_us = 0
+        if reset and (fix.is_new_day or self._is_closed()):  # The member's own end of the day.
+            self._restart(carries=True)
+        elif reset:
+            self._reset("Its Logon reset the numbers")
+        fix.connection, fix.answers_challenges = header.connection, header.sent_us > 0
+        fix.next_in += (is_in_turn := header.number == fix.next_in)
+        fix.confirmed = max(next_expected - 1, 0) if next_expected else fix.confirmed
+        answer = fields(
+            (Tag.ENCRYPT_METHOD, 0),
+            (Tag.HEART_BT_INT, heartbeat_s),
+            (Tag.RESET_SEQ_NUM_FLAG, "Y" if is_asked else None),
+            (Tag.NEXT_EXPECTED_MSG_SEQ_NUM, fix.next_in if next_expected else None),
+        )
+        self._send(LOGON, answer)
+        self._watch()
+        if is_in_turn:
+            self._fall_in_step()
         if is_new:
             self.connected()
 
     @command(frees=True)
+    def fix_alive(self, connection: int) -> int:
+        """The answer to a challenge."""
+        fix = self.fix
+        if not self._is_current(connection):
+            return ENDED
+        if fix.challenger:
+            self.context.emit(FixHangUp(fix.challenger, "Already logged on"), to=())
+            fix.challenger = 0
+        return fix.next_in
+
+    @command(frees=True)
     def fix_heartbeat(self, header: Header, test_id: str | None = None) -> int:
         """A TestRequest, or any message that only uses up its number."""
-        if self._take(header) and test_id is not None:
-            self._send("0", _fields((112, test_id)))
+        if self._take(header):
+            self._fall_in_step()
+            if test_id is not None:
+                self._send(HEARTBEAT, fields((Tag.TEST_REQ_ID, test_id)))
+        return self._expected(header)
+
+    @command(frees=True)
+    def fix_confirm(self, header: Header, test_id: str) -> int:
+        """A Heartbeat that answers a TestRequest."""
+        fix = self.fix
+        if self._take(header):
+            if fix.test and fix.test[0] == test_id:
+                fix.confirmed, fix.test = fix.test[1], None
+                fix.is_new_day = fix.phase is Phase.STARTING
+            self._fall_in_step()
         return self._expected(header)
 
     @command(frees=True)
@@ -220,35 +287,37 @@ class Session(Actor[str]):
         """A gap fill must come in its turn, and a reset may have any number."""
         if self._take(header) if is_gap_fill else self._is_current(header.connection):
             if number < self.fix.next_in:
-                self._reject(header, "4", Reason.OUT_OF_RANGE)
+                self._send(REJECT, _reject(header, SEQUENCE_RESET, Reason.OUT_OF_RANGE))
             else:
                 self.fix.next_in = number
+                self._fall_in_step()
         return self._expected(header)
 
     @command(frees=True)
     def fix_logout(self, header: Header) -> int:
-        """A Logout is answered whatever its number."""
+        """A Logout is answered whatever its number: the acceptor has tried to fill a gap before it."""
         if self._is_current(header.connection):
             self.fix.next_in += header.number == self.fix.next_in
-            self.log_out()
+            self._drop("")
         return ENDED
 
-    @command(frees=True)
+    @command
     def fix_reject(
         self, header: Header, type: str, reason: int, tag: int | None, route: dict[int, str]
     ) -> int:
         """A message that breaks the session's rules. `route`: header fields for the Reject."""
+        fix = self.fix
         if not self._is_current(header.connection):
             return ENDED
-        is_fatal = reason in (Reason.COMP_ID, Reason.SENDING_TIME)
-        if is_fatal or type == "4" or (tag == 122 and header.number < self.fix.next_in):
-            self.fix.next_in += header.number == self.fix.next_in and type != "4"
+        is_fatal, is_reset = reason in (Reason.COMP_ID, Reason.SENDING_TIME), type == SEQUENCE_RESET
+        if is_fatal or is_reset or (tag == Tag.ORIG_SENDING_TIME and header.number < fix.next_in):
+            fix.next_in += header.number == fix.next_in and not is_reset
         elif not self._take(header):
             return self._expected(header)
-        self._reject(header, type, reason, tag, _fields(*sorted(route.items())))
+        body = fields(*sorted(route.items())) + _reject(header, type, reason, tag)
+        self._send(REJECT, body, is_kept=True)
         if is_fatal:
-            self._send("5", "")
-            self._end(REASON_TEXTS[reason])
+            self._drop(REASON_TEXTS[reason])
         return self._expected(header)
 
     @command
@@ -261,49 +330,52 @@ class Session(Actor[str]):
     @command(frees=True)
     def fix_resend(self, connection: int, first: int, last: int) -> Page:
         """Resend one page, with gap fills for what is not kept. A `last` of 0 means all."""
-        fix, now_ns = self.fix, self.context.time_ns
+        fix = self.fix
         first, last = max(first, 1), min(last or fix.next_out, fix.next_out - 1)
         if not self._is_current(connection) or first > last:
             return Page(1, 0)
+        fix.confirmed = min(fix.confirmed, first - 1)
         start = max(first, fix.forgotten + 1)
         gap, end, size = first, min(last + 1, start + PAGE_NUMBERS), 0
         for number in range(start, end):
             if (kept := fix.kept.get(number)) is None:
                 continue
-            self._fill_gap(gap, number, now_ns)
+            self._fill_gap(gap, number)
             self.context.emit(FixOutgoing(connection, number, *kept), to=())
             gap, size = number + 1, size + len(kept[1])
             if size > PAGE_BYTES:
                 end = gap
                 break
-        self._fill_gap(gap, end, now_ns)
+        self._fill_gap(gap, end)
         return Page(end, last, first <= fix.forgotten)
 
     @command(frees=True)
     def fix_prompt(self, connection: int, type: str) -> int:
-        """Send a Heartbeat (0), a TestRequest (1), or a ResendRequest (2) for all that is missing."""
+        """Send a Heartbeat, a TestRequest, or a ResendRequest for all that is missing."""
         if not self._is_current(connection):
             return ENDED
-        if type == "2":
-            self._send("2", _fields((7, self.fix.next_in), (16, 0)))
-        elif type == "1":
-            self._send("1", _fields((112, "TEST")))
+        if type == RESEND_REQUEST:
+            self._send(type, fields((Tag.BEGIN_SEQ_NO, self.fix.next_in), (Tag.END_SEQ_NO, 0)))
+        elif self._is_leaving():
+            pass
+        elif type == TEST_REQUEST:
+            self._test()
         else:
-            self._send("0", "")
+            self._send(HEARTBEAT, "")
         return self.fix.next_in
 
     @command(frees=True)
     def fix_disconnect(self, connection: int, reason: str, log_out: bool = False) -> int:
         """The connection is gone, or the acceptor is about to close it."""
         if self._is_current(connection):
-            (self.log_out if log_out else self._end)(reason)
+            (self._drop if log_out else self._end)(reason)
         return ENDED
 
     @command(frees=True)
     def fix_abandon(self, connection: int) -> int:
         """End a connection without `disconnected`, whose failure must not lock the member out."""
         if self._is_current(connection):
-            self._send("5", _text("Internal error"))
+            self._send(LOGOUT, fields((Tag.TEXT, "Internal error")))
             self._hang_up("A command of the session failed")
         return ENDED
 
@@ -314,77 +386,126 @@ class Session(Actor[str]):
         if self.fix.latest:
             self._conflate()
 
-    def _conflate(self) -> None:
-        fix = self.fix
-        for type, body in fix.latest.values():
-            self._send(type, body)
-        fix.latest, fix.is_conflating = {}, True
-        actor: Any = self.__class__
-        self.context.set_timer(actor.fix_flush(), after=self.conflation)
+    # Logon
 
-    def _is_current(self, connection: int) -> bool:
-        return connection == self.fix.connection != 0
+    def _log_on(
+        self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int
+    ) -> int:
+        fix = self.fix
+        if not header.connection:
+            raise Rejected("a connection's id is never 0")
+        if not fix.connection:
+            self._end_day_if_due()
+        fault = ""
+        if not reset and header.number < fix.next_in:
+            fault = self._too_low(header)
+        elif next_expected > (most := 1 if reset else fix.next_out):
+            fault = f"NextExpectedMsgSeqNum too high, expecting {most} but received {next_expected}"
+        if fix.connection == header.connection:
+            if fault or self._is_leaving() or not is_asked:
+                self._drop(fault if is_asked else "Already logged on")
+                return ENDED
+        elif self._is_closed():
+            return self._turn_away(header, "The session is closed at this time")
+        elif fix.connection:
+            if self.is_logged_on and (reply := self._defend(header, reset, fault)) is not None:
+                return reply
+            self._end("The member has logged on again")
+        if not fault:
+            try:
+                self.fix_open(header, heartbeat_s, reset, is_asked, next_expected)
+                return self._expected(header)
+            except Rejected as rejected:
+                fault = rejected.reason
+        return self._refuse_logon(header, fault)
+
+    def _defend(self, header: Header, reset: bool, fault: str) -> int | None:
+        """The reply to a second connection's Logon; None if the first gives way."""
+        fix = self.fix
+        # An acceptor of release 0.2 neither answers a challenge nor waits for the outcome of one.
+        if fault or (not header.sent_us if fix.answers_challenges else reset):
+            return self._turn_away(header, "Already logged on")
+        if fix.challenger != header.connection:
+            fix.challenger, fix.challenges = header.connection, 0
+        if not fix.answers_challenges or fix.challenges >= CHALLENGES_MAX:
+            return None
+        fix.challenges += 1
+        self.context.emit(FixOutgoing(fix.connection, CHALLENGE, "", ""), to=())
+        return WAIT
+
+    def _turn_away(self, header: Header, reason: str) -> int:
+        """Without a Logout: engines count one, whatever its number."""
+        self.context.emit(FixHangUp(header.connection, reason[:TEXT_MAX]), to=())
+        return ENDED
+
+    def _refuse_logon(self, header: Header, reason: str) -> int:
+        self.fix.connection = header.connection
+        self._send(LOGOUT, fields((Tag.TEXT, reason)))
+        self._hang_up(reason)
+        return ENDED
+
+    def _fall_in_step(self) -> None:
+        """The member follows our numbers. Before, it might have skipped what is queued."""
+        fix = self.fix
+        if fix.phase is Phase.STARTING:
+            fix.phase = Phase.OPEN
+        if fix.queued:
+            self._deliver()
+            self._watch()
+
+    # The incoming sequence
 
     def _expected(self, header: Header) -> int:
-        return self.fix.next_in if self._is_current(header.connection) else ENDED
+        fix = self.fix
+        return fix.next_in if header.connection == fix.connection != 0 else ENDED
 
     def _take(self, header: Header) -> bool:
         """Use up the message's number, if it is the next one."""
         fix = self.fix
-        if not self._is_current(header.connection):
+        if not header.connection == fix.connection != 0:
             return False
         if header.number == fix.next_in:
             fix.next_in += 1
             return True
         if header.number < fix.next_in and not header.is_duplicate:
-            self.log_out(self._too_low(header))
+            self._drop(self._too_low(header))
         return False
+
+    def _admit(self, header: Header) -> None:
+        """Raises Rejected unless a handler may run for this message."""
+        fix = self.fix
+        if fix.phase and fix.phase is Phase.DISMISSED:
+            raise BusinessReject("Not executed: it arrived after our Logout", code=UNAVAILABLE)
+        if header.is_duplicate and header.sent_us <= fix.cutoff_us != 0:
+            self._tell_operator(f"Message {header.number} is from before a reset, and was refused")
+            raise Rejected("Not executed again: it was first sent before the numbers were reset")
+        if (sent_us := header.sent_us or self._latest_sent_us()) > (fix.taken_us or 0):
+            fix.taken_us = sent_us
 
     def _too_low(self, header: Header) -> str:
         return f"MsgSeqNum too low, expecting {self.fix.next_in} but received {header.number}"
 
-    def _send(self, type: str, body: str, *, is_kept: bool = False) -> None:
-        fix, context = self.fix, self.context
-        number = fix.next_out
-        if fix.connection:
-            context.emit(FixOutgoing(fix.connection, number, type, body), to=())
-        elif not is_kept:
-            return
-        fix.next_out = number + 1
-        if is_kept:
-            fix.kept[number] = type, body, context.time_ns
-            while len(fix.kept) > self.kept_max:
-                fix.forgotten = next(iter(fix.kept))  # Millions of prices may lie between two.
-                del fix.kept[fix.forgotten]
-
-    def _fill_gap(self, first: int, end: int, now_ns: int) -> None:
-        if first < end:
-            body = _fields((36, end), (123, "Y"))
-            self.context.emit(FixOutgoing(self.fix.connection, first, "4", body, now_ns), to=())
-
-    def _reject(
-        self, header: Header, type: str, reason: int, tag: int | None = None, route: str = ""
-    ) -> None:
-        text = REASON_TEXTS.get(reason)
-        fields = (45, header.number), (58, text), (371, tag), (372, type), (373, reason)
-        self._send("3", route + _fields(*fields))
-
     def _refuse(self, header: Header, type: str, reference: str, reason: int, text: str) -> None:
-        fields = (45, header.number), (58, text), (372, type), (379, reference), (380, reason)
-        self._send("j", _fields(*fields), is_kept=True)
+        body = fields(
+            (Tag.REF_SEQ_NUM, header.number),
+            (Tag.TEXT, text),
+            (Tag.REF_MSG_TYPE, type),
+            (Tag.BUSINESS_REJECT_REF_ID, reference),
+            (Tag.BUSINESS_REJECT_REASON, reason),
+        )
+        self._post(BUSINESS_REJECT, body)
 
-    def _reset(self) -> None:
+    def _conflate(self) -> None:
         fix = self.fix
-        fix.next_in, fix.next_out, fix.kept, fix.forgotten = 1, 1, Table(), 0
+        for type, body in fix.latest.values():
+            self._send(type, body)
+        fix.latest, fix.is_conflating = {}, True
+        self.context.set_timer(self._cls.fix_flush(), after=self.conflation)
 
-    def _hang_up(self, reason: str) -> None:
-        fix = self.fix
-        self.context.emit(FixHangUp(fix.connection, reason[:TEXT_MAX]), to=())
-        fix.connection, fix.latest = 0, {}
-
-    def _end(self, reason: str) -> None:
-        self._hang_up(reason)
-        self.disconnected()
+    def _reset(self, what: str) -> int:
+        discarded = self._restart(carries=False)
+        self._tell_operator(f"{what}. Discarded messages that it may have missed: {discarded}")
+        return discarded
 
 
 def _body(layout: Layout, message: object) -> str:
@@ -396,79 +517,11 @@ def _body(layout: Layout, message: object) -> str:
     return body
 
 
-def _fields(*fields: tuple[int, object]) -> str:
-    """Administrative fields, without those that have no value."""
-    present = ((tag, str(value)) for tag, value in fields if value not in (None, ""))
-    return "".join(f"{tag}={printable(text[:TEXT_MAX])}{SOH}" for tag, text in present)
-
-
-def _text(text: str) -> str:
-    return _fields((58, text))
-
-
-def on(message: type, /) -> Callable[[F], F]:
-    """Mark the method of a session that handles one class of messages.
-
-        @fix.message("D")
-        class NewOrder:
-            client_id: str = fix.tag(11)
-
-        class Member(fix.Session):
-            @fix.on(NewOrder)
-            def order(self, order: NewOrder) -> None:
-                raise Rejected("the market is closed")
-
-    If it raises, its changes are rolled back and the member gets a BusinessMessageReject, with the
-    reason if the exception is `Rejected`. The method is also a command that clients and actors can
-    call with a message: `Member.at("BANK").order(order)`.
-    """
-    layout = layout_of(message)
-
-    def decorate(handler: Any) -> Any:
-        if not inspect.isfunction(handler) or handler.__code__.co_argcount != 2:
-            raise DefinitionError(f"{handler!r}: @fix.on marks a method that takes (self, message)")
-        return command(_in_sequence(handler, layout))
-
-    return decorate
-
-
-def _in_sequence(handler: Callable[[Any, Any], None], layout: Layout) -> Callable[..., int]:
-    """The command of a handler. Its header is None unless the message came from the member."""
-    name = handler.__name__
-
-    def receive(self: Any, message: Any, header: Header | None = None) -> int:
-        if header is None:
-            handler(self, message)
-            return self.fix.next_in
-        if self._take(header):
-            try:
-                getattr(self, name)(message)  # As a command, it has a savepoint.
-            except Rejected as rejected:
-                self._refuse(header, layout.type, layout.reference(message), OTHER, rejected.reason)
-        return self._expected(header)
-
-    signature = inspect.signature(receive)
-    this, typed, header = signature.parameters.values()
-    parameters = this, typed.replace(annotation=layout.cls), header
-    wrapper: Any = update_wrapper(receive, handler, ("__module__", "__name__", "__qualname__"))
-    wrapper.__doc__, wrapper.__handler__ = handler.__doc__, handler
-    wrapper.__signature__, wrapper.__fix__ = signature.replace(parameters=parameters), layout
-    return wrapper
-
-
-def handlers_of(session: type[Session]) -> dict[str, tuple[Layout, Any]]:
-    """By MsgType: the class of the messages, and the command that handles them."""
-    handlers: dict[str, tuple[Layout, Any]] = {}
-    for name in dict.fromkeys(name for base in session.__mro__ for name in vars(base)):
-        methods = [vars(base)[name] for base in session.__mro__ if name in vars(base)]
-        functions = [getattr(getattr(each, "declared", None), "function", None) for each in methods]
-        layouts: list[Layout | None] = [getattr(each, "__fix__", None) for each in functions]
-        where = f"{session.__qualname__}.{name}"
-        if (layout := layouts[0]) is None:
-            if any(layouts):
-                raise DefinitionError(f"{where} overrides a handler, so it needs @fix.on too")
-        elif layout.type in handlers:
-            raise DefinitionError(f"{where} is a second handler for MsgType {layout.type}")
-        else:
-            handlers[layout.type] = layout, getattr(session, name)
-    return handlers
+def _reject(header: Header, type: str, reason: int, tag: int | None = None) -> str:
+    return fields(
+        (Tag.REF_SEQ_NUM, header.number),
+        (Tag.TEXT, REASON_TEXTS.get(reason)),
+        (Tag.REF_TAG_ID, tag),
+        (Tag.REF_MSG_TYPE, type),
+        (Tag.SESSION_REJECT_REASON, reason),
+    )

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum, EnumType, IntEnum
+from functools import partial
 from operator import methodcaller
 from typing import Any, Literal, NamedTuple, cast, get_args, get_origin
 
@@ -38,6 +39,7 @@ class Reason(IntEnum):
     OUT_OF_ORDER = 14
     GROUP_ORDER = 15
     GROUP_COUNT = 16
+    DELIMITER = 17
     TOO_LARGE = 99
 
 
@@ -55,6 +57,7 @@ REASON_TEXTS: dict[int, str] = {
     Reason.OUT_OF_ORDER: "Tag specified out of required order",
     Reason.GROUP_ORDER: "Repeating group fields out of order",
     Reason.GROUP_COUNT: "Incorrect NumInGroup count for repeating group",
+    Reason.DELIMITER: "Non-data value includes field delimiter",
     Reason.TOO_LARGE: "Message too large",
 }
 
@@ -108,12 +111,12 @@ def read_timestamp(text: str) -> datetime:
     return datetime.fromisoformat(f"{text[:4]}-{text[4:6]}-{text[6:8]}T{text[9:24]}Z")
 
 
-def write_timestamp(value: datetime) -> str:
-    """In milliseconds, the most that FIX 4.4 has."""
+def write_timestamp(value: datetime, microseconds: bool = False) -> str:
+    """FIX 4.4 has at most milliseconds. More digits need the other side's agreement."""
     if _checked(value, datetime).tzinfo is None:
         raise ValueError("a datetime needs a time zone")
-    text = value.astimezone(UTC).isoformat("-", "milliseconds")
-    return f"{text[:4]}{text[5:7]}{text[8:23]}"
+    text = value.astimezone(UTC).isoformat("-", "microseconds")
+    return f"{text[:4]}{text[5:7]}{text[8 : 26 if microseconds else 23]}"
 
 
 def printable(text: str) -> str:
@@ -166,6 +169,7 @@ FORMATS: dict[object, Format] = {
     date: Format(read_date, _write_date),
     bytes: Format(methodcaller("encode", ENCODING), _write_data),
 }
+MICROSECONDS = Format(read_timestamp, partial(write_timestamp, microseconds=True))
 
 
 def format_of(hint: Any) -> Format | None:

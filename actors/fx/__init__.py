@@ -5,18 +5,25 @@
 
 Members trade on price-time books, or ask the dealers for quotes. Two members can trade only within
 the credit between them. An order, its credit checks, its trades and all their reports are one
-transaction. messages.py has the FIX messages.
+transaction. The trading day ends at 17:00 in New York.
+
+messages.py  the FIX messages
+terms.py     the pairs, the hours, and which terms of a deal are accepted
+credit.py    the limit between two members
 """
 
 from bisect import insort
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
-from itertools import groupby, islice
-from typing import NamedTuple
+from itertools import groupby, islice, takewhile
+from typing import Any
 
-from leftfold import Actor, App, Rejected, command, fix, index, invariant, timer
+from attrs import asdict, evolve
 
+from leftfold import Actor, App, Rejected, Table, command, fix, index, invariant, timer
+
+from .credit import Credit, credit_between
 from .messages import (
     CancelOrder,
     CancelReject,
@@ -25,66 +32,46 @@ from .messages import (
     Level,
     MarketDataRequest,
     NewOrder,
+    Party,
     Quote,
     QuoteRequest,
+    ReplaceOrder,
     Side,
     Snapshot,
     Status,
+    StatusRequest,
+)
+from .terms import (
+    DAY,
+    FILL_OR_KILL,
+    HOURS,
+    ID_MAX,
+    PAIRS,
+    ZERO,
+    Order,
+    Trade,
+    check_id,
+    check_order,
+    check_quantity,
+    check_spot,
+    value_date,
 )
 
-
-class Terms(NamedTuple):
-    opening: Decimal
-    tick: Decimal
-    dollars: Decimal  # What one unit of the base currency counts for in a credit limit.
-
-
-PAIRS = {
-    "EUR/USD": Terms(Decimal("1.08500"), Decimal("0.00001"), Decimal("1.085")),
-    "USD/JPY": Terms(Decimal("151.200"), Decimal("0.001"), Decimal(1)),
-    "GBP/USD": Terms(Decimal("1.27100"), Decimal("0.00001"), Decimal("1.271")),
-    "AUD/USD": Terms(Decimal("0.65800"), Decimal("0.00001"), Decimal("0.658")),
-}
-ZERO, QUANTITY_MAX, FIRST_LIMIT = Decimal(0), 50_000_000, Decimal(25_000_000)
 PRICE_BAND, LAST_LOOK_TOLERANCE = Decimal("0.05"), Decimal("0.0001")  # Fractions of the price.
 LAST_LOOK, QUOTE_LIFE, REQUEST_LIFE = (timedelta(seconds=s) for s in (0.1, 3, 10))
-ORDERS_MAX, ID_MAX, DEPTH, TRADES_KEPT = 100, 64, 3, 20
-
-
-@dataclass
-class Order:
-    id: str
-    member: str
-    request: NewOrder
-    filled: Decimal = ZERO
-    paid: Decimal = ZERO
-
-    @property
-    def left(self) -> Decimal:
-        return self.request.quantity - self.filled
-
-    @property
-    def rank(self) -> Decimal:
-        """Lower is better, on both sides."""
-        return -self.request.price if self.request.side is Side.BUY else self.request.price
-
-
-@dataclass
-class Trade:
-    at: datetime
-    taker: str
-    maker: str
-    side: Side  # The taker's.
-    quantity: Decimal
-    price: Decimal
-    was_quoted: bool
+ORDERS_MAX, DAILY_ORDERS_MAX, DEPTH, TRADES_KEPT = 100, 1_000_000, 3, 20
+LIVE = (Status.NEW, Status.PARTLY_FILLED)
 
 
 class Member(fix.Session):
+    hours = HOURS
+
     is_dealer: bool = index(False)
     balances: dict[str, Decimal] = {}
     reports: int = 0
     since: datetime | None = None
+    today: Table[str, ExecutionReport] = Table()  # By ClOrdID, the last report of each order.
+    yesterday: Table[str, ExecutionReport] = Table()
 
     @command
     def make_dealer(self, is_dealer: bool = True) -> None:
@@ -99,27 +86,70 @@ class Member(fix.Session):
         for pair in Pair.all():
             pair.forget(self.key)
 
+    def day_ended(self) -> None:
+        for pair in Pair.all():
+            for order in pair.orders_of(self.key):
+                if order.request.time_in_force == DAY:
+                    pair.cancel(order, Status.EXPIRED)
+        self.today, self.yesterday = Table(), self.today
+
     @fix.on(NewOrder)
     def order(self, request: NewOrder) -> None:
         check_id(request.client_id)
         check_quantity(request.quantity)
-        order = Order("{}.{}".format(*self.context.position), self.key, request)
-        pair = pair_of(request.symbol)
+        if request.is_resend and self.last_report(request.client_id):
+            return self.status(
+                StatusRequest(client_id=request.client_id, symbol=request.symbol, side=request.side)
+            )
+        id, pair = "{}.{}".format(*self.context.position), pair_of(request.symbol)
         try:  # Both are commands, so a rejection undoes whatever they have done.
+            self.check_new(order := Order(id, self.key, request))
             if request.quote_id:
                 rfq_of(request.quote_id.rpartition(":")[0]).accept(order)
             else:
                 pair.place(order)
         except Rejected as rejected:
-            self.report(order, Status.REJECTED, text=rejected.reason)
+            report = self.describe(Order(id, self.key, request), Status.REJECTED, rejected.reason)
+            self.send(report)
+            if len(self.today) < DAILY_ORDERS_MAX:
+                self.today.setdefault(request.client_id, report)
 
     @fix.on(CancelOrder)
     def cancel(self, request: CancelOrder) -> None:
         check_id(request.client_id, request.original_id)
-        if order := pair_of(request.symbol).remove(self.key, request.original_id):
-            self.report(order, Status.CANCELED, cancel_id=request.client_id)
+        pair = pair_of(request.symbol)
+        if order := pair.find_order(self.key, request.original_id):
+            pair.cancel(order, client_id=request.client_id, original_id=request.original_id)
         else:
-            self.send(CancelReject(client_id=request.client_id, original_id=request.original_id))
+            self.refuse_change(request)
+
+    @fix.on(ReplaceOrder)
+    def replace(self, request: ReplaceOrder) -> None:
+        check_id(request.client_id, request.original_id)
+        pair, terms = pair_of(request.symbol), asdict(request, recurse=False)
+        if not (old := pair.find_order(self.key, terms.pop("original_id"))):
+            return self.refuse_change(request)
+        try:
+            check_quantity(request.quantity)
+            self.check_new(new := Order(old.id, self.key, NewOrder(**terms), old.filled, old.paid))
+            pair.replace(request.original_id, new)
+        except Rejected as rejected:
+            self.refuse_change(request, rejected.reason)
+
+    @fix.on(StatusRequest)
+    def status(self, request: StatusRequest) -> None:
+        check_id(request.client_id, request.request_id or "none")
+        unknown = NewOrder(
+            client_id=request.client_id,
+            symbol=pair_of(request.symbol).key,
+            side=request.side,
+            quantity=ZERO,
+            price=ZERO,
+        )
+        report = self.last_report(request.client_id) or self.describe(
+            Order("NONE", self.key, unknown), Status.REJECTED, "unknown order"
+        )
+        self.send(evolve(report, kind="I", execution_id="0", request_id=request.request_id))
 
     @fix.on(MarketDataRequest)
     def subscribe(self, request: MarketDataRequest) -> None:
@@ -140,79 +170,75 @@ class Member(fix.Session):
         check_id(quote.quote_id)
         rfq_of(quote.request_id).add_quote(self.key, quote)
 
-    def fill(self, order: Order, quantity: Decimal, price: Decimal) -> None:
-        order.filled, order.paid = order.filled + quantity, order.paid + quantity * price
-        base, terms = order.request.symbol.split("/")
-        bought = quantity if order.request.side is Side.BUY else -quantity
-        for currency, amount in ((base, bought), (terms, -bought * price)):
-            self.balances[currency] = self.balances.get(currency, ZERO) + amount
-        self.report(order, Status.PARTLY_FILLED if order.left else Status.FILLED, (quantity, price))
+    def check_new(self, order: Order) -> None:
+        id, pair = order.request.client_id, Pair.at(order.request.symbol)
+        if id in self.today or pair.find_order(self.key, id):
+            raise Rejected("a duplicate ClOrdID")
+        if len(self.today) >= DAILY_ORDERS_MAX:
+            raise Rejected("too many orders for one day")
+        check_order(order, self.context.now)
 
-    def report(
-        self,
-        order: Order,
-        status: Status,
-        fill: tuple[Decimal, Decimal] | None = None,
-        *,
-        text: str = "",
-        cancel_id: str = "",
-    ) -> None:
+    def last_report(self, client_id: str) -> ExecutionReport | None:
+        return self.today.get(client_id) or self.yesterday.get(client_id)
+
+    def refuse_change(self, request: CancelOrder | ReplaceOrder, text: str = "") -> None:
+        last = self.last_report(request.original_id)
+        reject = CancelReject(
+            order_id=last.order_id if last else "NONE",
+            client_id=request.client_id,
+            original_id=request.original_id,
+            status=last.status if last else Status.REJECTED,
+            response_to="1" if isinstance(request, CancelOrder) else "2",
+            reason="99" if text else "0" if last else "1",
+            text=text,
+        )
+        self.send(reject)
+
+    def fill(self, order: Order, trade: Trade) -> None:
+        quantity, amount = trade.quantity, trade.quantity * trade.price
+        order.filled, order.paid = order.filled + quantity, order.paid + amount
+        base, counter = order.request.symbol.split("/")
+        sign = 1 if order.request.side is Side.BUY else -1
+        for currency, change in ((base, sign * quantity), (counter, -sign * amount)):
+            self.balances[currency] = self.balances.get(currency, ZERO) + change
+        self.report(
+            order,
+            kind="F",
+            last_quantity=quantity,
+            last_price=trade.price,
+            trade_id=trade.id,
+            trade_date=HOURS.day(trade.at).date,
+            value_date=value_date(trade.at),
+            counter_amount=amount,
+            counter_currency=counter,
+            parties=[Party(id=trade.maker if self.key == trade.taker else trade.taker)],
+        )
+
+    def report(self, order: Order, end: Status | None = None, text: str = "", **more: Any) -> None:
+        """`end`: why the order is over, unless it is filled. `more`: the fields of this event."""
+        working = Status.PARTLY_FILLED if order.filled else Status.NEW
+        report = self.describe(order, end or (working if order.left else Status.FILLED), text)
+        self.send(evolve(report, **more))
+        if not order.is_quote:
+            self.today[order.request.client_id] = report
+
+    def describe(self, order: Order, status: Status, text: str) -> ExecutionReport:
         self.reports += 1
-        request, is_over = order.request, status in (Status.CANCELED, Status.REJECTED)
-        report = ExecutionReport(
+        return ExecutionReport(
             order_id=order.id,
-            client_id=cancel_id or request.client_id,
-            original_id=request.client_id if cancel_id else "",
+            client_id=order.request.client_id,
             execution_id=str(self.reports),
-            kind="F" if fill else status.value,
+            kind=status.value,
             status=status,
-            symbol=request.symbol,
-            side=request.side,
-            last_quantity=fill[0] if fill else None,
-            last_price=fill[1] if fill else None,
-            left=ZERO if is_over else order.left,
+            symbol=order.request.symbol,
+            side=order.request.side,
+            left=order.left if status in LIVE else ZERO,
             filled=order.filled,
             average_price=round(order.paid / order.filled, 8) if order.filled else ZERO,
             text=text.encode("ascii", "replace").decode(),
+            currency=order.request.symbol[:3],
+            time=self.context.now,
         )
-        self.send(report)
-
-
-class Credit(Actor[tuple[str, str]]):
-    """The limit between two members, in dollars. Their net position in each pair counts against it."""
-
-    limit: Decimal = FIRST_LIMIT
-    positions: dict[str, Decimal] = {}  # What the first member has bought from the second.
-    reserved: Decimal = ZERO  # For orders in last look.
-
-    @command
-    def set_limit(self, limit: Decimal) -> None:
-        if self.key[0] >= self.key[1]:
-            raise Rejected("name two members, in alphabetical order")
-        if not (limit.is_finite() and limit >= self.used()):
-            raise Rejected(f"{self.used():,.0f} is in use")
-        self.limit = limit
-
-    @invariant
-    def is_within_its_limit(self) -> bool:
-        return self.used() <= self.limit and self.reserved >= 0
-
-    def used(self) -> Decimal:
-        amounts = (abs(net) * PAIRS[symbol].dollars for symbol, net in self.positions.items())
-        return sum(amounts, self.reserved)
-
-    def room(self, order: Order) -> Decimal:
-        """How much of this order the two may trade. What reduces their position frees credit."""
-        symbol = order.request.symbol
-        net = self.positions.get(symbol, ZERO) * self._direction(order)
-        return (self.limit - self.used()) // PAIRS[symbol].dollars + abs(net) - net
-
-    def add(self, order: Order, quantity: Decimal) -> None:
-        net = self.positions.get(order.request.symbol, ZERO)
-        self.positions[order.request.symbol] = net + quantity * self._direction(order)
-
-    def _direction(self, order: Order) -> int:
-        return 1 if (order.member == self.key[0]) == (order.request.side is Side.BUY) else -1
 
 
 class Pair(Actor[str]):
@@ -221,6 +247,7 @@ class Pair(Actor[str]):
     offers: list[Order] = []
     subscribers: dict[str, str] = {}  # By member, the id of its request.
     trades: list[Trade] = []
+    count: int = 0  # Of trades.
 
     @command
     def set_mark(self, price: Decimal) -> None:
@@ -228,57 +255,94 @@ class Pair(Actor[str]):
         pair_of(self.key).check_price(price)
         self.mark = price
 
+    @invariant
+    def is_not_crossed(self) -> bool:
+        return not (self.bids and self.offers and self.bids[0].crosses(self.offers[0]))
+
+    @invariant
+    def nobody_trades_with_itself(self) -> bool:
+        return all(trade.taker != trade.maker for trade in self.trades)
+
     @command(internal=True)
     def place(self, order: Order) -> None:
-        request, member = order.request, Member.at(order.member)
+        if len(self.orders_of(order.member)) >= ORDERS_MAX:
+            raise Rejected("too many orders")
+        Member.at(order.member).report(order)
+        self.match(order)
+
+    @command(internal=True)
+    def replace(self, original_id: str, new: Order) -> None:
+        """An order keeps its place in the queue if it only gets smaller."""
+        old, request = self.find_order(new.member, original_id), new.request
+        member = Member.at(new.member)
+        if not old or request.side is not old.request.side or request.quote_id or new.left <= 0:
+            raise Rejected("a replacement has the same side, and more than the quantity filled")
+        member.today[original_id] = member.describe(old, Status.CANCELED, "replaced")
+        member.report(new, kind="5", original_id=original_id)
+        if new.may_rest and new.rank == old.rank and new.left <= old.left:
+            old.request = request
+            self.publish()
+        else:
+            self.side_of(old).remove(old)
+            self.match(new)
+
+    def match(self, order: Order) -> None:
+        request, member, before = order.request, Member.at(order.member), order.filled
         self.check_price(request.price)
-        resting = [each.request.client_id for each in self.orders_of(order.member)]
-        if request.client_id in resting or len(resting) >= ORDERS_MAX:
-            raise Rejected("a duplicate ClOrdID, or too many orders")
-        member.report(order, Status.NEW)
-        ours, theirs = (self.bids, self.offers)[:: 1 if request.side is Side.BUY else -1]
-        for other in theirs:
-            if not order.left or other.rank > -order.rank:
-                break
-            if other.member != order.member:  # Orders without credit are passed over.
+        theirs = self.offers if request.side is Side.BUY else self.bids
+        crossed = list(takewhile(order.crosses, theirs))
+        if crossed and request.instructions:
+            raise Rejected("a post-only order would trade")
+        for other in crossed:
+            if order.left and other.member == order.member:
+                self.cancel(other, text="it would trade with your own order")
+            elif order.left:  # Orders without credit are passed over.
                 room = credit_between(order.member, other.member).room(order)
                 if quantity := min(order.left, other.left, room):
                     self.trade(order, other, quantity)
         theirs[:] = [other for other in theirs if other.left]
-        if order.left and request.time_in_force == "3":
+        is_killed = order.left and request.time_in_force == FILL_OR_KILL
+        if is_killed or order.filled - before < (request.minimum or 0):
+            raise Rejected("too little is available")
+        if order.left and not order.may_rest:
             member.report(order, Status.CANCELED)
+        elif order.left and theirs and order.crosses(theirs[0]):
+            member.report(order, Status.CANCELED, "no credit for the orders that it crosses")
         elif order.left:
-            insort(ours, order, key=lambda each: each.rank)
+            insort(self.side_of(order), order, key=lambda each: each.rank)
         self.publish()
 
     def trade(self, taker: Order, maker: Order, quantity: Decimal) -> None:
-        request, price = taker.request, maker.request.price
-        credit_between(taker.member, maker.member).add(taker, quantity)
+        self.count += 1
+        parties, id = (taker.member, maker.member), f"{self.key.replace('/', '')}-{self.count}"
+        side, price = taker.request.side, maker.request.price
+        trade = Trade(self.context.now, *parties, side, quantity, price, maker.is_quote, id)
+        credit_between(*parties).add(taker, quantity)
         for order in (taker, maker):
-            Member.at(order.member).fill(order, quantity, price)
-        parties, was_quoted = (taker.member, maker.member), bool(request.quote_id)
-        self.trades.append(
-            Trade(self.context.now, *parties, request.side, quantity, price, was_quoted)
-        )
+            Member.at(order.member).fill(order, trade)
+        self.trades.append(trade)
         del self.trades[:-TRADES_KEPT]
+
+    def side_of(self, order: Order) -> list[Order]:
+        return self.bids if order.request.side is Side.BUY else self.offers
 
     def orders_of(self, member: str) -> list[Order]:
         return [order for order in (*self.bids, *self.offers) if order.member == member]
 
-    def remove(self, member: str, client_id: str) -> Order | None:
-        for order in self.orders_of(member):
-            if order.request.client_id == client_id:
-                (self.bids if order.request.side is Side.BUY else self.offers).remove(order)
-                self.publish()
-                return order
-        return None
+    def find_order(self, member: str, client_id: str) -> Order | None:
+        orders = self.orders_of(member)
+        return next((order for order in orders if order.request.client_id == client_id), None)
+
+    def cancel(self, order: Order, end: Status = Status.CANCELED, **more: Any) -> None:
+        self.side_of(order).remove(order)
+        Member.at(order.member).report(order, end, **more)
+        self.publish()
 
     def forget(self, member: str) -> None:
         """Cancel on disconnect. The member gets the reports when it is back."""
         self.subscribers.pop(member, None)
         for order in self.orders_of(member):
-            self.remove(member, order.request.client_id)
-            Member.at(member).report(order, Status.CANCELED, text="disconnected")
+            self.cancel(order, text="disconnected")
 
     def subscribe(self, member: str, request_id: str) -> None:
         self.subscribers.pop(member, None)
@@ -337,6 +401,7 @@ class Rfq(Actor[str]):
     quotes: dict[str, DealerQuote] = {}  # By the id that the taker sees.
     count: int = 0
     held: Held | None = None
+    ends: datetime | None = None
 
     @command(creates=True, internal=True)
     def open(self, taker: str, request: QuoteRequest) -> None:
@@ -344,11 +409,13 @@ class Rfq(Actor[str]):
         self.taker, self.request_id = taker, request.request_id
         self.symbol, self.quantity = pair_of(instrument.symbol).key, instrument.quantity or ZERO
         check_quantity(self.quantity)
+        check_spot(instrument, self.context.now)
         wanted = Instrument(symbol=self.symbol, quantity=self.quantity)
         for dealer in Member.find(is_dealer=True):
             if dealer.key != taker:
                 dealer.send(QuoteRequest(request_id=self.key, instruments=[wanted]))
-        self.context.set_timer(Rfq.expire(), after=REQUEST_LIFE)
+        self.ends = self.context.now + REQUEST_LIFE
+        self.context.set_timer(Rfq.expire(), at=self.ends)
 
     @command(internal=True)
     def add_quote(self, dealer: str, quote: Quote) -> None:
@@ -358,7 +425,10 @@ class Rfq(Actor[str]):
         pair, valid_until = Pair.at(self.symbol), self.context.now + QUOTE_LIFE
         for price in (quote.bid, quote.offer):
             pair.check_price(price)
-        valid_until = min(valid_until, quote.valid_until or valid_until)
+        if quote.bid > quote.offer:
+            raise Rejected("the bid is above the offer")
+        check_spot(quote, self.context.now)
+        valid_until = min(filter(None, (valid_until, quote.valid_until, self.ends)))
         self.count += 1
         quote_id = f"{self.key}:{self.count}"
         self.quotes = {id: other for id, other in self.quotes.items() if other.dealer != dealer}
@@ -370,8 +440,17 @@ class Rfq(Actor[str]):
             bid=quote.bid,
             offer=quote.offer,
             valid_until=valid_until,
+            bid_size=self.size_of(quote, Side.SELL),
+            offer_size=self.size_of(quote, Side.BUY),
         )
         Member.at(self.taker).send(shown)
+
+    def size_of(self, quote: Quote, side: Side) -> Decimal:
+        """What the taker deals on this side: all that it asked for, unless the quote is for less."""
+        size = quote.offer_size if side is Side.BUY else quote.bid_size
+        size = next(each for each in (size, quote.quantity, self.quantity) if each is not None)
+        check_quantity(size)
+        return min(size, self.quantity)
 
     @command(internal=True)
     def accept(self, order: Order) -> None:
@@ -383,15 +462,11 @@ class Rfq(Actor[str]):
             raise Rejected("the quote has expired")
         price = quoted.quote.offer if request.side is Side.BUY else quoted.quote.bid
         Pair.at(self.symbol).check_price(request.price)
-        if (request.symbol, request.quantity, request.price) != (self.symbol, self.quantity, price):
+        size = self.size_of(quoted.quote, request.side)
+        if (request.symbol, request.quantity, request.price) != (self.symbol, size, price):
             raise Rejected("the order differs from the quote")
-        credit = credit_between(self.taker, quoted.dealer)
-        dollars = self.quantity * PAIRS[self.symbol].dollars
-        if credit.used() + dollars > credit.limit:
-            raise Rejected("not enough credit")
-        credit.reserved += dollars
-        self.held = Held(order, quoted, dollars)
-        Member.at(self.taker).report(order, Status.NEW)
+        self.held = Held(order, quoted, credit_between(self.taker, quoted.dealer).reserve(order))
+        Member.at(self.taker).report(order)
         self.context.set_timer(Rfq.last_look(), after=LAST_LOOK)
 
     @timer
@@ -399,18 +474,21 @@ class Rfq(Actor[str]):
         """Trade unless the market has moved, in either party's favor."""
         assert self.held is not None
         pair, order, quoted = Pair.at(self.symbol), self.held.order, self.held.quoted
-        credit_between(self.taker, quoted.dealer).reserved -= self.held.dollars
+        credit = credit_between(self.taker, quoted.dealer)
+        credit.reserved -= self.held.dollars
         if abs(pair.reference() - quoted.reference) > quoted.reference * LAST_LOOK_TOLERANCE:
-            Member.at(self.taker).report(order, Status.REJECTED, text="the market has moved")
+            Member.at(self.taker).report(order, Status.REJECTED, "the market has moved")
+        elif credit.room(order) < order.left:  # The limit was cut, or the position has changed.
+            Member.at(self.taker).report(order, Status.REJECTED, "not enough credit")
         else:
             counter = NewOrder(
                 client_id=quoted.quote.quote_id,
                 symbol=self.symbol,
                 side=Side.SELL if order.request.side is Side.BUY else Side.BUY,
-                quantity=self.quantity,
+                quantity=order.left,
                 price=order.request.price,
             )
-            pair.trade(order, Order(order.id, quoted.dealer, counter), self.quantity)
+            pair.trade(order, Order(order.id, quoted.dealer, counter, is_quote=True), order.left)
         self.context.delete()
 
     @timer
@@ -429,20 +507,6 @@ def rfq_of(key: str) -> Rfq:
     if len(key) > 4 * ID_MAX:  # It would be too long for a key.
         raise Rejected("unknown request for quotes")
     return Rfq.at(key)
-
-
-def credit_between(one: str, other: str) -> Credit:
-    return Credit.at((min(one, other), max(one, other)))
-
-
-def check_id(*ids: str) -> None:
-    if not all(0 < len(id) <= ID_MAX and id.isascii() and id.isprintable() for id in ids):
-        raise Rejected(f"an id has 1 to {ID_MAX} ASCII characters")
-
-
-def check_quantity(quantity: Decimal) -> None:
-    if not (quantity.is_finite() and 1 <= quantity <= QUANTITY_MAX) or quantity % 1:
-        raise Rejected(f"a quantity is a whole number from 1 to {QUANTITY_MAX:,}")
 
 
 @invariant

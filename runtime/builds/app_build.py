@@ -16,7 +16,7 @@ from hashlib import blake2b
 from ...actors.app import App
 from ..errors import OperatorError
 from ..protocol.build_names import Build
-from .code_hash import DIGEST_BYTES, Code, code_hash, matches_first_release
+from .code_hash import DIGEST_BYTES, Code, code_hash, fix_numbers, matches_first_release
 from .first_release.first_build import first_name
 from .load_app import settings_of
 
@@ -30,11 +30,12 @@ def build_of(app: App, module: str | None = None) -> Build:
 
 def _build_by_name(app: App, module: str | None) -> Build:
     settings = settings_of(app).values
+    named = None if app.build is None else app.build + fix_numbers(app)
     if settings:  # The same code answers differently with other settings.
-        identity = json.dumps([app.build or code_hash(app, module), settings], sort_keys=True)
+        identity = json.dumps([named or code_hash(app, module), settings], sort_keys=True)
         return Build((blake2b(identity.encode(), digest_size=DIGEST_BYTES).hexdigest(),))
-    if app.build is not None:
-        return Build((app.build,))
+    if named is not None:
+        return Build((named,))
     code = Code()
     name = code_hash(app, module, code)
     if code.has_schedules or not matches_first_release(app):

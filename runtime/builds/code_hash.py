@@ -48,13 +48,13 @@ SHIPPED = {
         ("exchange", 1),
         ("cache", 5),
         ("webhook", 1),
-        ("fix", 1),
-        ("fx", 1),
+        ("fix", 2),
+        ("fx", 2),
     )
-} | {f"{OWN}.fix": 1}
+} | {f"{OWN}.fix": 2}
 """The apps that come with leftfold. The number must be raised when an app's answers or state
-change, even by a byte; 1 means as in the first release. When an app first changes, its original
-modules go into first_parts.json.xz: see first_release/rebuild.py."""
+change, even by a byte; 1 means as in the first release. When an app of that release first changes,
+its original modules go into first_parts.json.xz: see first_release/rebuild.py."""
 LIBRARIES = {f"{OWN}.actors.cache": "lupa"}
 """Libraries that affect these apps' answers. Their presence and versions are hashed too."""
 INSTALLED = frozenset(("site-packages", "dist-packages"))
@@ -106,6 +106,14 @@ def _number(shipped: str) -> str:
         with suppress(PackageNotFoundError):
             release = f" {library} {version(library)}"
     return f"{shipped} {SHIPPED[shipped]}{release}"
+
+
+def fix_numbers(app: App) -> str:
+    """What follows `App(build=...)` in the name of a build that has FIX sessions. Its author does not
+    know when they change, and under the same name the new ones would replay the old entries."""
+    used = {_shipped(name) for name in _modules_of(app)}
+    parts = (part for part in ("fix", "fx") if f"{OWN}.actors.{part}" in used)
+    return "".join(f"-{part}{SHIPPED[f'{OWN}.actors.{part}']}" for part in parts)
 
 
 def matches_first_release(app: App) -> bool:

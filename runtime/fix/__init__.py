@@ -4,12 +4,15 @@ Without I/O:
 wire.py          bytes to fields and back: framing, checksums, data fields
 dictionary.py    strict validation against a data dictionary
 requests.py      a member's message as a command of its session, or as a Reject
-conversation.py  one connection: its logon, gaps, resends and heartbeats
+gaps.py          the messages that came early, and when to ask for the missing ones
+heartbeats.py    what silence in either direction calls for
+conversation.py  one connection: its logon, its commands and their outcomes
 testing.py       `FixMember`, which drives a conversation in `Folded`
 
 With I/O:
 config.py        the options and limits
 members.py       who may log on
+message_log.py   the files of all messages
 connection.py    one socket: its flow control, and its commands to the cluster
 process.py       the listener, the client, events and wills
 

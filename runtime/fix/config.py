@@ -10,6 +10,7 @@ from ..errors import OperatorError
 from ..replica.host_address import is_loopback
 
 DEFAULT_FIX_PORT = 9878
+MESSAGE_LOG_DAYS = 30.0
 is_comp_id = re.compile(r"[!-~]([ -~]{0,62}[!-~])?").fullmatch
 
 
@@ -22,7 +23,7 @@ class FixLimits:
     """Connections that have not logged on. A new one displaces the oldest."""
     logon_s: float = 10.0
     messages_per_s_max: int = 5_000
-    """Above this rate a member is read more slowly. It may send a second's worth at once."""
+    """Above this rate a member is served more slowly. It may send a second's worth at once."""
     waiting_max: int = 1_024
     """With this many of a member's messages waiting for the cluster, it is not read."""
     unread_bytes_max: int = 8 << 20
@@ -43,7 +44,10 @@ class FixConfig:
     grace_s: float = 5.0
     tls_certificate: str = ""
     tls_key: str = ""
+    tls_client_authority: str = ""
     insecure: bool = False
+    message_log: Path | None = None
+    message_log_days: float = MESSAGE_LOG_DAYS
     credentials: Credentials = field(factory=Credentials)
     limits: FixLimits = FixLimits()
 
@@ -52,6 +56,8 @@ class FixConfig:
             raise OperatorError("--comp-id takes 1 to 64 printable ASCII characters.")
         if bool(self.tls_certificate) != bool(self.tls_key):
             raise OperatorError("TLS needs two files: give --tls-certificate and --tls-key.")
+        if self.tls_client_authority and not self.tls_certificate:
+            raise OperatorError("--tls-client-authority needs --tls-certificate and --tls-key.")
         if is_loopback(self.host):
             return
         if self.members is None:

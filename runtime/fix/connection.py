@@ -1,7 +1,7 @@
 """One member's socket: it feeds a conversation, and carries its commands to the cluster.
 
 One batch of commands is in flight at a time, while the next is being read. A member that sends too
-fast is read more slowly, and one that does not read is disconnected, so neither delays the others.
+fast is served more slowly, and one that does not read is disconnected, so neither delays the others.
 """
 
 import asyncio
@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Any, cast
 from attrs import define, field
 
 from ...actors.errors import Rejected
-from ...actors.fix.session import FixHangUp, FixOutgoing
+from ...actors.fix.records import FixHangUp, FixOutgoing
 from ..client import Client, ClientError, MemoryFull, RequestFailed
 from ..replica.host_address import address_text
 from ..serving.token_bucket import Bucket
-from .conversation import Conversation, Refused
+from .conversation import Admission, Conversation, Refused
+from .message_log import Transcript
 
 if TYPE_CHECKING:
     from .process import Acceptor
@@ -42,6 +43,10 @@ class Connection(asyncio.BufferedProtocol):
     task: "asyncio.Task[None]" = field(init=False)
     _transport: asyncio.Transport = field(init=False)
     _bucket: Bucket = field(init=False)
+    """Limits what is read."""
+    _turns: Bucket = field(init=False)
+    """Limits what goes to the cluster, since one read may hold hundreds of messages."""
+    _transcript: Transcript | None = field(default=None, init=False)
     _previous: "Connection | None" = field(default=None, init=False)
     """The same member's connection that is still ending."""
     _has_work: asyncio.Event = field(factory=asyncio.Event, init=False)
@@ -60,16 +65,24 @@ class Connection(asyncio.BufferedProtocol):
         self._limit_to(self.acceptor.limits.messages_per_s_max)
 
     def _limit_to(self, rate: int) -> None:
-        self._bucket = Bucket(rate, rate)
+        self._bucket, self._turns = Bucket(rate, rate), Bucket(rate, rate)
 
-    def _admit(self, comp_id: str, password: str) -> bool:
-        member = self.acceptor.members.check(comp_id, password)
-        self._previous = self.acceptor.by_member.get(comp_id)
+    def _admit(self, comp_id: str, sub_id: str, password: str) -> Admission:
+        admission = self.acceptor.members.admit(comp_id, sub_id, password, self._certified_names())
+        self._previous = self.acceptor.by_member.get(admission.key)
         if self._previous is not None and not self._previous.conversation.is_closing:
-            raise Refused(f"{comp_id} is already logged on")
-        self.acceptor.admitted(self, comp_id)
-        self._limit_to(member.rate or self.acceptor.limits.messages_per_s_max)
-        return member.resets_on_logon
+            raise Refused(f"{admission.key} is already logged on")
+        self.acceptor.admitted(self, admission.key)
+        self._limit_to(admission.rate or self.acceptor.limits.messages_per_s_max)
+        return admission
+
+    def _certified_names(self) -> list[str] | None:
+        if not self.acceptor.config.tls_client_authority:
+            return None
+        certificate: dict[str, Any] = self._transport.get_extra_info("peercert") or {}
+        subject = (pair for part in certificate.get("subject", ()) for pair in part)
+        pairs = *subject, *certificate.get("subjectAltName", ())
+        return [name for kind, name in pairs if kind in ("commonName", "DNS")]
 
     def _report(self, counter: str, sentence: str) -> None:
         self.acceptor.counters[counter] += 1
@@ -83,6 +96,8 @@ class Connection(asyncio.BufferedProtocol):
         self.address = address_text((transport.get_extra_info("peername") or ("?", 0))[:2])
         with contextlib.suppress(OSError):  # A member without heartbeats could vanish unnoticed.
             transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        if (log := self.acceptor.message_log) is not None:
+            self._transcript = Transcript(log.add, self.address)
         self.task = asyncio.create_task(self._run())
         self.acceptor.opened(self)
 
@@ -90,8 +105,10 @@ class Connection(asyncio.BufferedProtocol):
         return self.acceptor.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        now_s = time.monotonic()
-        count = self.conversation.feed(bytes(self.acceptor.buffer[:nbytes]), now_s, time.time())
+        now_s, data = time.monotonic(), bytes(self.acceptor.buffer[:nbytes])
+        count = self.conversation.feed(data, now_s, time.time())
+        if self._transcript is not None:
+            self._transcript.received(self.conversation.member, data)
         self._has_work.set()
         self.acceptor.counters["received"] += count
         if delay_s := self._bucket.borrow(max(count, nbytes / MESSAGE_BYTES), now_s):
@@ -150,6 +167,8 @@ class Connection(asyncio.BufferedProtocol):
         if output and not self._transport.is_closing():
             self.acceptor.counters["sent"] += len(output)
             self._transport.write(b"".join(output))
+            if self._transcript is not None:
+                self._transcript.sent(self.conversation.member, output)
             if self._transport.get_write_buffer_size() > self.acceptor.limits.unread_bytes_max:
                 self.drop("It does not read")
 
@@ -164,7 +183,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._backlog_since_s is not None and now_s - self._backlog_since_s > limits.unread_s:
             self.drop("It does not read")
         conversation.tick(now_s)
-        if conversation.has_own_work:
+        if conversation.has_work:
             self._has_work.set()
 
     # The cluster
@@ -188,6 +207,8 @@ class Connection(asyncio.BufferedProtocol):
             await self._until(lambda: self._is_lost, LINGER_S)
         finally:
             self._transport.abort()
+            if self._transcript is not None:
+                self._transcript.end(conversation.member)
             self.acceptor.closed(self)
 
     async def _until(self, condition: Callable[[], object], timeout_s: float | None = None) -> None:
@@ -206,10 +227,12 @@ class Connection(asyncio.BufferedProtocol):
             client = await self.acceptor.leave_wills(conversation)
             while not conversation.is_over:
                 self._has_work.clear()
-                batch = conversation.next_batch(may_resend=self._backlog_since_s is None)
-                if not batch:
+                now_s, may_resend = time.monotonic(), self._backlog_since_s is None
+                room = self._turns.available(now_s)
+                if not (batch := conversation.next_batch(may_resend=may_resend, room=room)):
                     await self._has_work.wait()
                     continue
+                self._turns.borrow(len(conversation.in_flight), now_s)
                 if self._is_paused:
                     self._control_flow()
                 was_logged_on = conversation.is_logged_on

@@ -1,4 +1,4 @@
-"""One connection's side of the protocol, without I/O: its logon, gaps, resends and heartbeats.
+"""One connection's side of the protocol, without I/O: its logon, its commands and their outcomes.
 
 The driver feeds it bytes, events and the time. It takes a batch of commands with `next_batch`, and
 returns their outcomes to `settle` before it takes another. Nothing here needs to survive: the session
@@ -10,33 +10,91 @@ and rejects the message, and those that were sent behind it are sent again.
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any
+from enum import IntEnum
+from typing import Any, NamedTuple
 
 from attrs import define, field
 
 from ...actors.errors import Rejected
-from ...actors.fix.session import ENDED, FixHangUp, FixOutgoing, Header, Page
-from ...actors.fix.values import Invalid, is_integer
+from ...actors.fix.messages import header_fields
+from ...actors.fix.outbox import fields
+from ...actors.fix.records import CHALLENGE, ENDED, WAIT, FixHangUp, FixOutgoing, Header, Page
+from ...actors.fix.tags import HEARTBEAT, LOGON, LOGOUT, RESEND_REQUEST, TEST_REQUEST, Tag
+from ...actors.fix.values import REASON_TEXTS, Invalid, Reason, is_integer
 from ...actors.message import Command
 from ..client.errors import BadRequest, UnknownMessage
-from .requests import Request, Translator
+from .gaps import Gaps
+from .heartbeats import Due, Heartbeats
+from .requests import REVERSE_ADDRESS, Request, Translator, reversed_ids
 from .wire import VERSION, Frame, Parser, frame
 
 BATCH_MAX = 256
-EARLY_MAX = 1_000
-"""Messages that are held behind a gap. The member resends the others with the missing ones."""
-TEST_AFTER, GONE_AFTER = 1.2, 2.4
-"""The heartbeat intervals of silence until a TestRequest, and until the connection is closed."""
-RESEND_PATIENCE_S = 10.0
-"""A gap that has not shrunk for this long is requested again."""
+RESEND_REQUESTS_MAX = 3
+"""For one number. A member that has still not sent it is logged out."""
+LOGOUT_PATIENCE_S = 3.0
+"""A Logout behind a gap is confirmed once the gap has not shrunk for this long."""
+LOGON_RETRY_S = 0.15
+"""Between the attempts of a Logon that waits for another connection to give way."""
+TERSE = {fields((Tag.TEXT, REASON_TEXTS[each])) for each in (Reason.COMP_ID, Reason.SENDING_TIME)}
+"""The bodies of the Logouts that only a trusted member gets."""
+LOST = "Messages for it were lost on their way here"
 
 
 class Refused(Exception):
     """Why a connection may not log on."""
 
 
-Admit = Callable[[str, str], bool]
-"""Takes a CompID and a password, and returns whether each logon resets the numbers. Raises Refused."""
+class Admission(NamedTuple):
+    """A member's terms."""
+
+    key: str
+    """Of its session."""
+    resets: bool = False
+    """Whether each logon resets the numbers."""
+    is_trusted: bool = True
+    """False if anybody could claim to be it. Then it is not told why its Logon is invalid, and a
+    Logout for its CompIDs or its clock has no Text, as QuickFIX's acceptance cases expect."""
+    microseconds: bool = False
+    rate: int | None = None
+
+
+Admit = Callable[[str, str, str], Admission]
+"""Takes the SenderCompID, the SenderSubID and the password. Raises Refused."""
+
+
+class Stage(IntEnum):
+    """A connection only moves down this list. It may skip stages."""
+
+    STRANGER = 0
+    """It has sent no Logon with the right credentials."""
+    ADMITTED = 1
+    """Its messages go to its session. It is logged on once that has accepted the Logon."""
+    CLOSING = 2
+    """Further input is ignored. What has arrived is still answered, and then the session is told."""
+    OVER = 3
+    """The session is done with it. Its last messages may be on their way."""
+
+
+class Deferred(NamedTuple):
+    """A Logon that waits for another connection to give way, or a Logout for a gap to be filled."""
+
+    request: Request
+    since_s: float
+
+
+@define(eq=False)
+class Outgoing:
+    """How a connection's messages are addressed and numbered."""
+
+    comp_id: str = ""
+    address: dict[int, str] = field(factory=dict[int, str])
+    """The SubIDs and LocationIDs of the Logon, reversed."""
+    next_number: int = 0
+    """0 until the first message."""
+    next_expected: int = 0
+    """What the Logon said."""
+    resends: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]])
+    """The ranges that the member lacks."""
 
 
 @define(eq=False)
@@ -45,157 +103,216 @@ class Conversation:
 
     translator: Translator
     id: int
-    admit: Admit = lambda comp_id, password: False
+    admit: Admit = lambda comp_id, sub_id, password: Admission(comp_id)
     report: Callable[[str, str], None] = lambda counter, sentence: None
     """Takes the name of a counter to increase, and a sentence for the operator, if any."""
-    member: str = field(default="", init=False)
-    """The CompID, once it is admitted."""
     reason: str = field(default="", init=False)
     """Why the connection ends."""
-    is_over: bool = field(default=False, init=False)
-    """Whether the session is done with this connection. Its last messages may be on their way."""
     has_hung_up: bool = field(default=False, init=False)
     """Whether nothing more will be written."""
-    is_closing: bool = field(default=False, init=False)
-    """Whether further input is ignored."""
     has_spoken: bool = field(default=False, init=False)
     waiting: deque[Request] = field(factory=deque[Request], init=False)
+    in_flight: Sequence[Request] = field(default=(), init=False)
+    _stage: Stage = field(default=Stage.STRANGER, init=False)
+    _admission: Admission = field(default=Admission(""), init=False)
     _parser: Parser = field(init=False)
+    _gaps: Gaps = field(factory=Gaps, init=False)
+    _heartbeats: Heartbeats = field(factory=Heartbeats, init=False)
+    _outgoing: Outgoing = field(factory=Outgoing, init=False)
     _urgent: deque[Command[Any]] = field(factory=deque[Command[Any]], init=False)
     """Our own commands, which go before the member's."""
+    _deferred: Deferred | None = field(default=None, init=False)
     _last: Command[Any] | None = field(default=None, init=False)
     """The command that ends the connection, after those that wait."""
-    _in_flight: Sequence[Request] = field(default=(), init=False)
     _batch_size: int = field(default=BATCH_MAX, init=False)
     _has_failed: bool = field(default=False, init=False)
-    _expected: int = field(default=0, init=False)
-    """0 until the logon is accepted."""
-    _early: dict[int, Request] = field(factory=dict[int, Request], init=False)
-    _highest: int = field(default=0, init=False)
-    _requested: int = field(default=0, init=False)
-    """The highest number that the last ResendRequest is known to cover."""
-    _requested_from: int = field(default=0, init=False)
-    _resends: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
-    _next_out: int = field(default=0, init=False)
-    _heartbeat_s: int = field(default=0, init=False)
-    _heard_s: float = field(default=0.0, init=False)
-    _written_s: float = field(default=0.0, init=False)
-    _advanced_s: float = field(default=0.0, init=False)
-    _is_testing: bool = field(default=False, init=False)
+    _now_s: float = field(default=0.0, init=False)
 
     def __attrs_post_init__(self) -> None:
         self._parser = Parser(self.translator.data_tags)
+
+    @property
+    def member(self) -> str:
+        """The key of its session, once it is admitted."""
+        return self._admission.key
+
+    @property
+    def is_closing(self) -> bool:
+        return self._stage >= Stage.CLOSING
+
+    @property
+    def is_over(self) -> bool:
+        return self._stage is Stage.OVER
+
+    @property
+    def has_logged_on(self) -> bool:
+        return self._gaps.expected > 0
 
     @property
     def is_logged_on(self) -> bool:
         return self.has_logged_on and not self.is_over
 
     @property
-    def has_logged_on(self) -> bool:
-        return self._expected > 0
-
-    @property
-    def has_own_work(self) -> bool:
-        """Whether there is a command that no message of the member has caused."""
-        return bool(self._urgent) or self.is_closing
+    def has_work(self) -> bool:
+        """Whether `next_batch` may have something, although nothing new has arrived."""
+        queues = self._urgent, self.waiting, self._outgoing.resends, self._deferred
+        return any(queues) or self.is_closing
 
     # From the member
 
     def feed(self, data: bytes, now_s: float, time_s: float) -> int:
         """Returns how many messages are complete. `now_s` is monotonic, and `time_s` since 1970."""
-        count = 0
+        count, self._now_s = 0, now_s
         self.has_spoken |= bool(data)
         for received in self._parser.feed(data):
             if self.is_closing:
                 break
             count += 1
-            if received is None:
-                self.report("garbled", "")
-                if not self.member:
-                    self.close("Its first message is garbled")
-            else:
+            values = dict(reversed(received.fields)) if received else {}
+            if received and not (received.fault and _is_garbled(received.fault, values)):
                 self.heard(now_s)
-                self._receive(received, time_s)
+                self._receive(received, values, time_s)
+            elif self.member:
+                self.report("garbled", "sent a garbled message, which was skipped")
+            else:
+                self.report("garbled", "")
+                self.close("Its first message is garbled")
         return count
 
     def heard(self, now_s: float) -> None:
         """The member's silence is measured from now."""
-        self._heard_s, self._is_testing = now_s, False
+        self._heartbeats.heard_s, self._heartbeats.is_testing = now_s, False
 
-    def _receive(self, received: Frame, time_s: float) -> None:
-        values = dict(reversed(received.fields))
+    def _receive(self, received: Frame, values: dict[int, str], time_s: float) -> None:
         if received.version != VERSION:
             return self.close("Incorrect BeginString", log_out=True)
-        if not is_integer(values.get(34, "")):
+        number = values.get(Tag.MSG_SEQ_NUM, "")
+        if self._stage is Stage.STRANGER:
+            return self._receive_logon(received, values, time_s)
+        if not is_integer(number):
             return self.close("MsgSeqNum is missing or not a number", log_out=True)
-        header = Header(self.id, int(values[34]), values.get(43) == "Y")
-        member = self.member or values.get(49, "")
+        header = Header(self.id, int(number), values.get(Tag.POSS_DUP_FLAG) == "Y")
+        sender = self._outgoing.comp_id
         try:
-            request = self.translator.request(received, values, header, member, time_s)
+            request = self.translator.request(received, values, header, sender, time_s)
         except Invalid as invalid:
-            if not self.member:
-                return self.close(f"Its Logon is invalid ({invalid})")
-            self.report("invalid", "")
+            self.report("invalid", f"sent message {header.number}, which is invalid ({invalid})")
             request = self.translator.reject(values, header, invalid)
-        if not self.member:
-            try:
-                if request.type != "A":
-                    raise Refused("Its first message is not a Logon")
-                resets = self.admit(member, values.get(554, ""))
-            except Refused as refused:
-                return self.close(str(refused))
-            if resets and values.get(141) != "Y":
-                logon = self.translator.session.fix_logon
-                request.command = logon(header, request.heartbeat_s, True, False)
-            self.member, self._heartbeat_s = member, request.heartbeat_s
+        if request.logon:
+            self._outgoing.next_expected = request.logon.next_expected
         self.waiting.append(request)
+
+    def _receive_logon(self, received: Frame, values: dict[int, str], time_s: float) -> None:
+        """Only a member that has shown who it is gets an answer."""
+        translator, sender = self.translator, values.get(Tag.SENDER_COMP_ID, "")
+        try:
+            if values[Tag.MSG_TYPE] != LOGON:
+                raise Refused("Its first message is not a Logon")
+            if (target := values.get(Tag.TARGET_COMP_ID, "")) != translator.comp_id:
+                raise Refused(f"Its Logon is for {target[:64]!r}, and we are {translator.comp_id}")
+            sub_id, password = values.get(Tag.SENDER_SUB_ID, ""), values.get(Tag.PASSWORD, "")
+            self._admission = self.admit(sender, sub_id, password)
+        except Refused as refused:
+            return self.close(str(refused))
+        self._stage = Stage.ADMITTED
+        self._outgoing = Outgoing(sender, reversed_ids(values, REVERSE_ADDRESS))
+        number = values.get(Tag.MSG_SEQ_NUM, "")
+        header = Header(self.id, int(number) if is_integer(number) else 0)
+        try:
+            if header.number < 1:
+                raise Invalid(Reason.OUT_OF_RANGE if number else Reason.MISSING, Tag.MSG_SEQ_NUM)
+            logon = translator.request(received, values, header, sender, time_s).logon
+        except Invalid as invalid:
+            if self._admission.is_trusted:
+                self.waiting.append(translator.invalid_logon(header, f"Invalid Logon: {invalid}"))
+            else:
+                self.has_hung_up = True
+            return self.close(f"Its Logon is invalid ({invalid})")
+        assert logon is not None
+        self._outgoing.next_expected = logon.next_expected
+        self.waiting.append(translator.logon(header, logon, resets=self._admission.resets))
 
     def close(self, reason: str, *, log_out: bool = False, at_once: bool = False) -> None:
         """End the connection: after the messages that have arrived, or at once."""
         if at_once:
-            self.waiting.clear()
-            self._early.clear()
+            self._forget_input()
         if not self.is_closing:
-            self.is_closing, self.reason = True, reason
-            self._resends.clear()
+            self._stage, self.reason = Stage.CLOSING, reason
+            self._outgoing.resends.clear()
+            if self._deferred and not self.has_logged_on:
+                self._forget_input()
             self._last = self.translator.session.fix_disconnect(self.id, reason, log_out)
             if not self.member:
-                self.is_over = self.has_hung_up = True
+                self._stage, self.has_hung_up = Stage.OVER, True
+
+    def _forget_input(self) -> None:
+        self.waiting.clear()
+        self._gaps.early.clear()
+        self._deferred = None
 
     # To the cluster
 
-    def next_batch(self, *, may_resend: bool = True) -> list[Command[Any]]:
-        """Empty if there is nothing to do. `may_resend`: the member has read what was written."""
-        self._in_flight = ()
+    def next_batch(self, *, may_resend: bool = True, room: int = BATCH_MAX) -> list[Command[Any]]:
+        """Empty if there is nothing to do. `may_resend`: the member has read what was written.
+        `room`: how many of its waiting messages may go."""
+        self.in_flight = ()
         if self.is_over:
             return []
+        if self.waiting and self.waiting[0].type == LOGOUT:
+            self._defer_early_logout()
         if self._urgent:
             return [self._urgent.popleft()]
-        if self._resends:
-            resend = self.translator.session.fix_resend
+        if resends := self._outgoing.resends:
             if may_resend:
-                return [resend(self.id, *self._resends[0])]
+                return [self.translator.session.fix_resend(self.id, *resends[0])]
             if self.waiting and self.waiting[0].resend:
                 return []
-        batch = self._in_flight = self._held() or self._arrived()
-        if not batch and self._last is not None:
+        batch = self.in_flight = self._held() or self._undeferred() or self._arrived(room)
+        if not (batch or self.waiting) and self._last is not None:
             return [self._last]
         return [request.command for request in batch]
 
+    def _defer_early_logout(self) -> None:
+        """The missing messages might be lost to a reset after the Logout."""
+        logout, gaps = self.waiting[0], self._gaps
+        if logout.is_ordered or self._deferred or self.is_closing:
+            return
+        if logout.header.number > gaps.expected > 0:
+            self._deferred = Deferred(self.waiting.popleft(), self._now_s)
+            # The answer to a request that has just left may still be on its way.
+            if self._now_s - gaps.requested_s > LOGOUT_PATIENCE_S:
+                gaps.highest = max(gaps.highest, logout.header.number - 1)
+                if gaps.needs_request():
+                    self._request_resend()
+
     def _held(self) -> list[Request]:
         """The early messages whose turn has come."""
-        batch: list[Request] = []
-        while (request := self._early.get(self._expected + len(batch))) and self._fits(
-            batch, request
-        ):
-            batch.append(self._early.pop(request.header.number))
+        batch, early, expected = list[Request](), self._gaps.early, self._gaps.expected
+        while (request := early.get(expected + len(batch))) and self._fits(batch, request):
+            batch.append(early.pop(request.header.number))
         return batch
 
-    def _arrived(self) -> list[Request]:
-        batch: list[Request] = []
-        while self.waiting and self._fits(batch, self.waiting[0]):
-            batch.append(self.waiting.popleft())
-            if batch[-1].header.number + 1 in self._early:
+    def _undeferred(self) -> list[Request]:
+        if self._deferred is None:
+            return []
+        request, since_s = self._deferred
+        if request.type == LOGON:
+            is_due = self._now_s - since_s >= LOGON_RETRY_S
+        else:
+            waited_s = self._now_s - max(since_s, self._gaps.advanced_s)
+            is_hopeless = not self.waiting and (self.is_closing or waited_s > LOGOUT_PATIENCE_S)
+            is_due = self._gaps.expected >= request.header.number or is_hopeless
+        if is_due:
+            self._deferred = None
+        return [request] if is_due else []
+
+    def _arrived(self, room: int) -> list[Request]:
+        batch, waiting, early = list[Request](), self.waiting, self._gaps.early
+        if self._deferred and self._deferred.request.type == LOGON:
+            return batch
+        while waiting and len(batch) < room and self._fits(batch, waiting[0]):
+            batch.append(waiting.popleft())
+            if batch[-1].header.number + 1 in early:
                 break
         return batch
 
@@ -207,50 +324,53 @@ class Conversation:
 
     def settle(self, outcomes: Sequence[object], now_s: float) -> None:
         """Take the replies or errors of the last batch."""
-        before = self._expected
-        if not self._in_flight:
+        before, self._now_s = self._gaps.expected, now_s
+        if not self.in_flight:
             self._settle_own(outcomes[0])
         else:
             self._batch_size = min(2 * self._batch_size, BATCH_MAX)
-        for request, outcome in zip(self._in_flight, outcomes, strict=False):
+        for request, outcome in zip(self.in_flight, outcomes, strict=False):
             if isinstance(outcome, int):
                 self._settle_request(request, outcome)
             elif request.is_handled:
                 self._refuse(request, outcome)
+            elif request.fallback and isinstance(outcome, UnknownMessage):
+                request.command, request.fallback = request.fallback, None
+                self.waiting.appendleft(request)
             else:
                 self._abandon(outcome)
-        if self._expected != before:
-            self._advanced_s = now_s
-            if self._early:
-                self._early = {n: each for n, each in self._early.items() if n >= self._expected}
-        if self._expected == self._requested_from:  # The member has not begun to resend.
-            self._requested = self._highest
-        if self._has_gap() and self._requested < self._expected:
-            self._request_resend(now_s)
+        if self._gaps.expected != before:
+            self._gaps.advanced(now_s)
+        if self._gaps.needs_request() and not self.is_closing:
+            self._request_resend()
 
     def _settle_request(self, request: Request, expected: int) -> None:
         number = request.header.number
         if expected == ENDED:
             return self._end()
+        if expected == WAIT:
+            if self.is_closing:
+                return self._end()
+            self._deferred = Deferred(request, self._now_s)
+            return None
         if not request.is_ordered:  # The numbers may have started again.
-            self._highest = self._requested = self._requested_from = 0
-            self._early.clear()
-        self._expected = expected
+            self._gaps = Gaps()
+        self._gaps.expected = expected
         if request.complaint and expected == number + 1:
             self.report("rejected_by_member", request.complaint)
         if request.resend is not None and not self.is_closing:
-            self._resends.append(request.resend)
-        if number >= expected and (request.is_ordered or request.type == "A"):
-            if request.resend is not None or not request.is_ordered:  # Only its number is left.
+            self._outgoing.resends.append(request.resend)
+        if number >= expected and (request.is_ordered or request.logon):
+            if request.resend is not None or request.logon:  # Only its number is left.
                 heartbeat = self.translator.session.fix_heartbeat(request.header)
-                request = Request(request.header, "0", heartbeat)
-            self._hold(request)
-
-    def _hold(self, request: Request) -> None:
-        number = request.header.number
-        self._highest = max(self._highest, number)
-        if len(self._early) < EARLY_MAX or number == self._expected:
-            self._early[number] = request
+                self._gaps.hold(Request(request.header, HEARTBEAT, heartbeat))
+            else:
+                self._gaps.hold(request)
+        if request.logon:
+            self._heartbeats.interval_s = request.logon.heartbeat_s
+            self.heard(self._now_s)
+            if request.logon.next_expected and request.fallback:  # Our Logon names the gap.
+                self._gaps.requested(self._now_s)
 
     def _refuse(self, request: Request, error: object) -> None:
         text = "Internal error"
@@ -265,8 +385,8 @@ class Conversation:
         # Otherwise each failure in a batch would send all that follow it once more.
         self._batch_size = 1
         refusal = self.translator.refusal(request, text)
-        if request.header.number >= self._expected:
-            self._hold(refusal)
+        if request.header.number >= self._gaps.expected:
+            self._gaps.hold(refusal)
         else:
             self.waiting.appendleft(refusal)
 
@@ -274,10 +394,10 @@ class Conversation:
         if isinstance(outcome, Page):
             if outcome.has_forgotten:
                 self.report("forgotten", "asked for messages that are no longer kept")
-            if self._resends:
-                self._resends.popleft()
+            if resends := self._outgoing.resends:
+                resends.popleft()
                 if outcome.first <= outcome.last:
-                    self._resends.appendleft((outcome.first, outcome.last))
+                    resends.appendleft((outcome.first, outcome.last))
         elif not isinstance(outcome, int):
             self._abandon(outcome)
         elif outcome == ENDED:
@@ -294,23 +414,22 @@ class Conversation:
         self._has_failed = True
 
     def _end(self) -> None:
-        self.is_over = self.is_closing = True
-        self.waiting.clear()
-        self._early.clear()
+        self._stage = Stage.OVER
+        self._forget_input()
 
-    def _has_gap(self) -> bool:
-        is_missing = self._highest >= self._expected and self._expected not in self._early
-        return is_missing and self.is_logged_on and not self.is_closing
-
-    def _request_resend(self, now_s: float) -> None:
-        self._requested_from, self._requested = self._expected, self._highest
-        self._advanced_s = now_s
-        self._prompt("2")
+    def _request_resend(self) -> None:
+        self._gaps.requested(self._now_s)
+        if self._gaps.attempts <= RESEND_REQUESTS_MAX:
+            return self._prompt(RESEND_REQUEST)
+        missing = f"Message {self._gaps.expected} is still missing or garbled"
+        self.close(f"{missing} after {RESEND_REQUESTS_MAX} ResendRequests", log_out=True)
 
     def _prompt(self, type: str) -> None:
-        prompt = self.translator.session.fix_prompt(self.id, type)
-        if prompt not in self._urgent:
-            self._urgent.append(prompt)
+        self._urge(self.translator.session.fix_prompt(self.id, type))
+
+    def _urge(self, command: Command[int]) -> None:
+        if command not in self._urgent:
+            self._urgent.append(command)
 
     # From the cluster
 
@@ -322,41 +441,52 @@ class Conversation:
             self.has_hung_up, self.reason = True, self.reason or event.reason or "It logged out"
             self._end()
             return b""
+        type, number, body, outgoing = event.type, event.number, event.body, self._outgoing
+        if number == CHALLENGE:
+            if not (self.is_closing or self._heartbeats.is_testing):
+                self._urge(self.translator.session.fix_alive(self.id))
+            return b""
         if event.first_sent_ns is None:
-            if event.type != "A" and self._next_out not in (0, event.number):
-                self.close("Messages for it were lost on their way here", at_once=True)
+            if type == LOGON:
+                if 0 < outgoing.next_expected < number:
+                    outgoing.resends.append((outgoing.next_expected, number))
+            elif outgoing.next_number not in (0, number):
+                self.close(LOST, at_once=True)
                 self.has_hung_up = True
                 return b""
-            self._next_out = event.number + 1
-        self._written_s, ours = now_s, self.translator.comp_id
-        type, number, body = event.type, event.number, event.body
-        return frame(type, number, ours, self.member, time_ns, body, event.first_sent_ns)
+            outgoing.next_number = number + 1
+        if type == LOGOUT and body in TERSE and not self._admission.is_trusted:
+            body = ""
+        if outgoing.address:
+            own = header_fields(body)
+            body = fields(*(each for each in outgoing.address.items() if each[0] not in own)) + body
+        self._heartbeats.written_s, ours = now_s, self.translator.comp_id
+        first_ns, microseconds = event.first_sent_ns, self._admission.microseconds
+        return frame(type, number, ours, outgoing.comp_id, time_ns, body, first_ns, microseconds)
 
     def events_lost(self) -> None:
         """The acceptor has missed events. The number of a heartbeat shows whether any were ours."""
-        if self.member and (self._resends or not self._next_out):
-            self.close("Messages for it were lost on their way here", at_once=True)
+        if self.member and (self._outgoing.resends or not self._outgoing.next_number):
+            self.close(LOST, at_once=True)
         elif self.is_logged_on:
-            self._prompt("0")
+            self._prompt(HEARTBEAT)
 
     # Time
 
     def tick(self, now_s: float) -> None:
         """Call this several times a second."""
+        self._now_s = now_s
         if not self.is_logged_on or self.is_closing:
             return
-        if now_s - self._advanced_s > RESEND_PATIENCE_S and self._has_gap():
-            self._request_resend(now_s)
-        if not self._heartbeat_s:
-            return
-        silence = (now_s - self._heard_s) / self._heartbeat_s
-        if silence >= GONE_AFTER:
+        if self._gaps.is_overdue(now_s):
+            self._request_resend()
+        if (due := self._heartbeats.take_due(now_s)) is Due.DISCONNECT:
             self.close("It did not answer a TestRequest")
-        elif self._is_testing:
-            pass
-        elif silence >= TEST_AFTER:
-            self._is_testing = True
-            self._prompt("1")
-        elif self._next_out and now_s - self._written_s >= self._heartbeat_s:
-            self._written_s = now_s
-            self._prompt("0")
+        elif due is not None:
+            self._prompt(TEST_REQUEST if due is Due.TEST_REQUEST else HEARTBEAT)
+
+
+def _is_garbled(fault: Invalid, values: dict[int, str]) -> bool:
+    """A tag that is not a number may be an accident, so the message is rejected only when resent."""
+    is_first_try = fault.reason is Reason.INVALID_TAG and values.get(Tag.POSS_DUP_FLAG) != "Y"
+    return is_first_try or (fault.reason is not Reason.TOO_LARGE and Tag.MSG_SEQ_NUM not in values)

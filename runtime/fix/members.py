@@ -5,12 +5,14 @@
     reset-on-logon = true
     rate = 500
 
+A table named COMPID/SUBID gives the engine that logs on with that SenderSubID a session of its own.
 No message quotes the file's values, since one may be a password.
 """
 
 import hmac
 import re
 import tomllib
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any, cast
 
@@ -20,12 +22,14 @@ from ...actors.fix.values import ENCODING
 from ..errors import OperatorError
 from ..gateway.tls_renewal import file_stamp
 from .config import is_comp_id
-from .conversation import Refused
+from .conversation import Admission, Refused
 
 KINDS: dict[str, tuple[type, str]] = {
     "password": (str, 'a quoted string, which is "" for a member without one'),
     "reset-on-logon": (bool, "true or false"),
     "rate": (int, "a positive number of messages per second"),
+    "microseconds": (bool, "true or false"),
+    "certificate": (str, "a quoted string: the name in the member's certificate"),
 }
 
 
@@ -34,6 +38,8 @@ class Member:
     password: str = field(default="", repr=False)
     resets_on_logon: bool = False
     rate: int | None = None
+    microseconds: bool = False
+    certificate: str = ""
 
 
 @define(eq=False)
@@ -58,15 +64,24 @@ class Members:
     def __contains__(self, comp_id: str) -> bool:
         return comp_id in self._members if self.path else bool(is_comp_id(comp_id))
 
-    def check(self, comp_id: str, password: str) -> Member:
-        """`password`: as it came from the wire. Raises Refused."""
-        if comp_id not in self:
+    def admit(
+        self, comp_id: str, sub_id: str, password: str, certified: Collection[str] | None = None
+    ) -> Admission:
+        """`password`: as it came from the wire. `certified`: the names in the client's certificate,
+        if the acceptor asks for one. Raises Refused."""
+        key = own if (own := f"{comp_id}/{sub_id}") in self._members else comp_id
+        if key not in self:
             raise Refused(f"{comp_id[:64]!r} is not a member")
-        member = self._members.get(comp_id, Member())
+        member = self._members.get(key, Member())
+        if certified is None and member.certificate:
+            raise Refused(f"{key} needs a certificate, but there is no --tls-client-authority")
+        if certified is not None and (name := member.certificate or comp_id) not in certified:
+            raise Refused(f"The certificate of {key} is not issued to {name}")
         expected = member.password.encode()
         if expected and not hmac.compare_digest(expected, password.encode(ENCODING)):
-            raise Refused(f"The password of {comp_id} is wrong")
-        return member
+            raise Refused(f"The password of {key} is wrong")
+        is_trusted = self.path is None or bool(expected or certified)
+        return Admission(key, member.resets_on_logon, is_trusted, member.microseconds, member.rate)
 
 
 def _read(path: Path) -> dict[str, Member]:
@@ -84,7 +99,7 @@ def _member(path: Path, comp_id: str, table: object) -> Member:
     if not isinstance(table, dict) or not is_comp_id(comp_id):
         raise OperatorError(f"{path}: {comp_id!r} is not a member's table, such as [BANK].")
     settings = cast(dict[str, Any], table)
-    for name in ("password", *settings):
+    for name in ("certificate" if settings.get("certificate") else "password", *settings):
         if name not in KINDS:
             raise OperatorError(
                 f"{path}: [{comp_id}] has no setting {name}; there are {', '.join(KINDS)}. A CompID "
@@ -93,4 +108,11 @@ def _member(path: Path, comp_id: str, table: object) -> Member:
         value, (kind, advice) = settings.get(name), KINDS[name]
         if type(value) is not kind or (kind is int and cast(int, value) < 1):
             raise OperatorError(f"{path}: {name} of [{comp_id}] must be {advice}.")
-    return Member(settings["password"], settings.get("reset-on-logon", False), settings.get("rate"))
+    get = settings.get
+    return Member(
+        get("password", ""),
+        get("reset-on-logon", False),
+        get("rate"),
+        get("microseconds", False),
+        get("certificate", ""),
+    )

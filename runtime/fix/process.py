@@ -8,6 +8,7 @@ leaves wills, which end it in its session if this process stops reporting it.
 import asyncio
 import contextlib
 import secrets
+import ssl
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from ...actors.app import App
-from ...actors.fix.session import FixHangUp, FixOutgoing
+from ...actors.fix.records import NOBODY, FixHangUp, FixOutgoing
 from ...actors.message import Command, message_names
 from ...actors.post import EncodedCommand
 from ...actors.system_messages.system_requests import NO_KEY, ReadIds
@@ -41,6 +42,7 @@ from .connection import LINGER_S, Connection
 from .conversation import Conversation
 from .dictionary import Dictionary
 from .members import Members
+from .message_log import MessageLog
 from .requests import Translator, session_class
 
 Report = Callable[..., None]
@@ -73,7 +75,10 @@ class Acceptor:
         self._ids: dict[str, int] = {}
         self._changed = asyncio.Event()
         """Set and replaced when there is a client, and when a connection has ended."""
-        self._warnings = Bucket(20, 1)
+        self._warnings, self._notices = Bucket(20, 1), Bucket(config.limits.connections_max, 20)
+        self.message_log: MessageLog | None = None
+        if config.message_log is not None:
+            self.message_log = MessageLog(config.message_log, config.message_log_days)
         self._grace_ns = reported_grace_ns(config.grace_s)
 
     def warn(self, sentence: str) -> None:
@@ -216,8 +221,16 @@ class Acceptor:
         async for event in client.subscribe(
             actor=session, message=wanted, after=after, all_private=True
         ):
-            if (connection := connections.get(event.message.connection)) is not None:
-                connection.write(event.message, event.time_ns)
+            message = event.message
+            if (connection := connections.get(message.connection)) is not None:
+                connection.write(message, event.time_ns)
+            elif message.connection == NOBODY and isinstance(message, FixHangUp):
+                self._notify(str(event.key), message.reason)
+
+    def _notify(self, member: str, sentence: str) -> None:
+        """What a session tells the operator. At the end of a day, all may do so at once."""
+        if self._notices.take(time.monotonic()):
+            self._report("notice", f"{sentence}.", member=member)
 
     async def _report_presence(self, client: Client) -> None:
         owners = [_owner(connection.id) for connection in self.by_member.values()]
@@ -234,6 +247,13 @@ class Acceptor:
             now_s = time.monotonic()
             for connection in [*self.connections.values()]:
                 connection.tick(now_s)
+
+    async def _watch_message_log(self, log: MessageLog) -> None:
+        while True:
+            await asyncio.sleep(RELOAD_S)
+            self.counters["unlogged"] = log.lost
+            for event, sentence in log.take_news():
+                self._report(event, sentence)
 
     async def _follow_members(self) -> None:
         while True:
@@ -257,6 +277,10 @@ class Acceptor:
             certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))
             tls, handshake_s = certificate.context, self.limits.logon_s
             work.append(certificate.follow)
+            if config.tls_client_authority:
+                _require_certificates(tls, config.tls_client_authority)
+        if (log := self.message_log) is not None:
+            work.append(lambda: self._watch_message_log(log))
         try:
             server = await asyncio.get_running_loop().create_server(
                 self._accept,
@@ -273,6 +297,8 @@ class Acceptor:
             ) from None
         tasks = [asyncio.create_task(function()) for function in work]
         try:
+            if log is not None:
+                log.start()
             ready(config.host, server.sockets[0].getsockname()[1])
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             done.pop().result()
@@ -285,9 +311,20 @@ class Acceptor:
             for task in (*tasks, *ending):
                 task.cancel()
             await asyncio.wait((*tasks, *ending))
+            if log is not None:
+                log.stop()
 
     def _accept(self) -> Connection:
         return Connection(self, secrets.randbits(ID_BITS) or 1)
+
+
+def _require_certificates(tls: ssl.SSLContext, authority: str) -> None:
+    try:
+        tls.load_verify_locations(authority)
+    except OSError as error:
+        reason = error.reason if isinstance(error, ssl.SSLError) else error.strerror
+        raise OperatorError(f"{authority} is not a PEM file of authorities: {reason}.") from None
+    tls.verify_mode = ssl.CERT_REQUIRED
 
 
 def _owner(id: int) -> bytes:

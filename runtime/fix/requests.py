@@ -5,24 +5,57 @@ app's classes. A command carries only fields that the session or a class declare
 cannot reach the log.
 """
 
+import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from attrs import define, field
 
 from ...actors.app import App
-from ...actors.fix.messages import ADMINISTRATIVE, HEADER_TAGS, SESSION_TAGS, Layout
-from ...actors.fix.session import OTHER, UNSUPPORTED, Header, Session, handlers_of
+from ...actors.fix.handlers import handlers_of
+from ...actors.fix.messages import ADMINISTRATIVE, HEADER_TAGS, SESSION_TAGS, TRAILER_TAGS, Layout
+from ...actors.fix.records import CLOCK_SKEW_MAX_S, OTHER, UNSUPPORTED, Header
+from ...actors.fix.session import Session
+from ...actors.fix.tags import (
+    BUSINESS_REJECT,
+    HEARTBEAT,
+    LOGON,
+    LOGOUT,
+    REJECT,
+    RESEND_REQUEST,
+    SEQUENCE_RESET,
+    TEST_REQUEST,
+    Tag,
+)
 from ...actors.fix.values import Invalid, Reason, read_flag, read_integer, read_timestamp
 from ...actors.message import Command
 from ..errors import OperatorError
 from .dictionary import Dictionary
 from .wire import DATA_TAGS, Frame
 
-CLOCK_SKEW_MAX_S = 120
 HEARTBEAT_MAX_S = 3_600
-REVERSE_ROUTE = {115: 128, 116: 129, 144: 145, 128: 115, 129: 116, 145: 144}
+REVERSE_ADDRESS = {
+    Tag.SENDER_SUB_ID: Tag.TARGET_SUB_ID,
+    Tag.TARGET_SUB_ID: Tag.SENDER_SUB_ID,
+    Tag.SENDER_LOCATION_ID: Tag.TARGET_LOCATION_ID,
+    Tag.TARGET_LOCATION_ID: Tag.SENDER_LOCATION_ID,
+}
+REVERSE_ROUTE = REVERSE_ADDRESS | {115: 128, 116: 129, 144: 145, 128: 115, 129: 116, 145: 144}
 """A Reject goes back through the third parties that the message came through."""
+ID_MAX = 64
+GROUP_TAGS = frozenset((372, 385, 628, 629, 630))
+"""The only tags that an administrative message may repeat, apart from a member's own."""
+FIRST_USER_TAG = 5_000
+is_defined_type = re.compile(r"[0-9A-HJ-NP-TV-Za-z]|A[A-Z]|B[A-H]|U[0-9A-Za-z]*").fullmatch
+
+
+class Logon(NamedTuple):
+    """The terms of a Logon."""
+
+    heartbeat_s: int
+    asks_for_reset: bool
+    next_expected: int
+    """0 if it has none."""
 
 
 @define(eq=False)
@@ -36,7 +69,9 @@ class Request:
     """Whether the command is one of the app's handlers."""
     is_ordered: bool = True
     """Whether it must wait for its turn. Otherwise it acts at once, and may leave its number unused."""
-    heartbeat_s: int = 0
+    fallback: Command[int] | None = None
+    """What is sent instead while the cluster runs a build of release 0.2, which lacks the command."""
+    logon: "Logon | None" = None
     resend: tuple[int, int] | None = None
     complaint: str = ""
     """What the operator should hear of it."""
@@ -71,30 +106,29 @@ class Translator:
             self.data_tags |= layout.data_tags()
 
     def request(
-        self, frame: Frame, values: dict[int, str], header: Header, member: str, time_s: float
+        self, frame: Frame, values: dict[int, str], header: Header, sender: str, time_s: float
     ) -> Request:
         """`values`: the frame's fields by tag. `time_s`: the time since 1970. Raises Invalid."""
-        type = frame.fields[0][1]
-        if frame.is_oversized:
-            raise Invalid(Reason.TOO_LARGE)
+        type, has_repeats = frame.fields[0][1], len(values) < len(frame.fields)
+        if frame.fault is not None:
+            raise frame.fault
         if self.dictionary is not None and type not in self.dictionary.messages:
             raise Invalid(Reason.INVALID_TYPE)
-        _check_fields(frame.fields, len(values) < len(frame.fields))
+        _check_order(frame.fields)
+        if has_repeats:
+            _check_repeats(frame.fields, type in ADMINISTRATIVE)
         if self.dictionary is not None:
             self.dictionary.check(type, frame.fields)
-        if (_value(values, 49), _value(values, 56)) != (member, self.comp_id):
+        comp_ids = _value(values, Tag.SENDER_COMP_ID), _value(values, Tag.TARGET_COMP_ID)
+        if comp_ids != (sender, self.comp_id):
             raise Invalid(Reason.COMP_ID)
-        sent = _value(values, 52, read_timestamp)
-        if abs(sent.timestamp() - time_s) > CLOCK_SKEW_MAX_S:
-            raise Invalid(Reason.SENDING_TIME)
-        if _flag(values, 43) and type != "4" and _value(values, 122, read_timestamp) > sent:
-            raise Invalid(Reason.SENDING_TIME)
+        header.sent_us = round(_first_sent_s(type, values, time_s) * 1e6)
         if type in self.handlers:
             layout, handler = self.handlers[type]
             return Request(header, type, handler(_read(layout, frame), header), is_handled=True)
-        if type in ADMINISTRATIVE or type == "j":
+        if type in ADMINISTRATIVE or type == BUSINESS_REJECT:
             return self._administrative(type, values, header)
-        if not (type.isascii() and type.isalnum()):
+        if self.dictionary is None and not is_defined_type(type):
             raise Invalid(Reason.INVALID_TYPE)
         refuse = self.session.fix_refuse(header, type, "", UNSUPPORTED, "Unsupported Message Type")
         return Request(header, type, refuse)
@@ -102,36 +136,51 @@ class Translator:
     def _administrative(self, type: str, values: dict[int, str], header: Header) -> Request:
         session = self.session
         request = Request(header, type, session.fix_heartbeat(header))
-        if type == "1":
-            request.command = session.fix_heartbeat(header, _value(values, 112))
-        elif type == "2":
-            request.resend = _value(values, 7, read_integer), _value(values, 16, read_integer)
+        if type == HEARTBEAT and Tag.TEST_REQ_ID in values:
+            request.fallback = request.command
+            request.command = session.fix_confirm(header, values[Tag.TEST_REQ_ID][:ID_MAX])
+        elif type == TEST_REQUEST:
+            request.command = session.fix_heartbeat(header, _value(values, Tag.TEST_REQ_ID))
+        elif type == RESEND_REQUEST:
+            first = _number(values, Tag.BEGIN_SEQ_NO, 0)
+            if 0 < (last := _number(values, Tag.END_SEQ_NO, 0)) < first:
+                raise Invalid(Reason.OUT_OF_RANGE, Tag.END_SEQ_NO)
+            request.resend = first, last
             # It is served whatever its number, or two sides that both have a gap would deadlock.
             request.command = session.fix_heartbeat(Header(header.connection, header.number, True))
-        elif type in ("3", "j"):
-            number, text = values.get(45, "?"), values.get(58, "")
+        elif type in (REJECT, BUSINESS_REJECT):
+            number, text = values.get(Tag.REF_SEQ_NUM, "?"), values.get(Tag.TEXT, "")
             request.complaint = f"rejected message {number[:20]!r}: {text[:200]!r}"
-        elif type == "4":
-            number, request.is_ordered = _value(values, 36, read_integer), _flag(values, 123)
+        elif type == SEQUENCE_RESET:
+            number = _value(values, Tag.NEW_SEQ_NO, read_integer)
+            request.is_ordered = _flag(values, Tag.GAP_FILL_FLAG)
             request.command = session.fix_sequence_reset(header, number, request.is_ordered)
-        elif type == "5":
+        elif type == LOGOUT:
             request.command, request.is_ordered = session.fix_logout(header), False
-        elif type == "A":
-            request.heartbeat_s, is_reset = _value(values, 108, read_integer), _flag(values, 141)
-            if _value(values, 98, read_integer) != 0:
-                raise Invalid(Reason.OUT_OF_RANGE, 98)
-            if not 0 <= request.heartbeat_s <= HEARTBEAT_MAX_S:
-                raise Invalid(Reason.OUT_OF_RANGE, 108)
-            request.command = session.fix_logon(header, request.heartbeat_s, is_reset, is_reset)
-            request.is_ordered = False
+        elif type == LOGON:
+            return self.logon(header, _logon(values, header))
         return request
+
+    def logon(self, header: Header, logon: Logon, *, resets: bool = False) -> Request:
+        """`resets`: whether the acceptor's options reset the numbers."""
+        terms = header, logon.heartbeat_s, resets or logon.asks_for_reset, logon.asks_for_reset
+        request = Request(header, LOGON, self.session.fix_logon(*terms), False, False, logon=logon)
+        if logon.next_expected:
+            request.fallback = request.command
+            request.command = self.session.fix_resume(*terms, logon.next_expected)
+        return request
+
+    def invalid_logon(self, header: Header, reason: str) -> Request:
+        """The request that tells a member why it cannot log on."""
+        fallback = self.session.fix_disconnect(header.connection, reason)
+        refusal = self.session.fix_refuse_logon(header, reason)
+        return Request(header, LOGON, refusal, is_ordered=False, fallback=fallback)
 
     def reject(self, values: dict[int, str], header: Header, invalid: Invalid) -> Request:
         """The request that answers an invalid message."""
-        route = {back: values[tag][:64] for tag, back in REVERSE_ROUTE.items() if values.get(tag)}
-        type = values[35][:8]
+        route, type = reversed_ids(values, REVERSE_ROUTE), values[Tag.MSG_TYPE][:8]
         command = self.session.fix_reject(header, type, int(invalid.reason), invalid.tag, route)
-        return Request(header, type, command, is_ordered=type != "4")
+        return Request(header, type, command, is_ordered=type != SEQUENCE_RESET)
 
     def refusal(self, request: Request, text: str) -> Request:
         """The request that answers a message whose handler has failed."""
@@ -141,22 +190,64 @@ class Translator:
         return Request(request.header, request.type, command)
 
 
-def _check_fields(fields: list[tuple[int, str]], has_repeats: bool) -> None:
-    is_in_body = False
+def reversed_ids(values: dict[int, str], tags: dict[int, int]) -> dict[int, str]:
+    """The header fields that address an answer to a message."""
+    return {back: values[tag][:ID_MAX] for tag, back in tags.items() if values.get(tag)}
+
+
+def _check_order(fields: list[tuple[int, str]]) -> None:
+    """The header comes first, then the body, and then the trailer."""
+    is_in_body = is_in_trailer = False
     for tag, value in fields:
         if tag <= 0:
             raise Invalid(Reason.INVALID_TAG, tag)
         if not value:
             raise Invalid(Reason.NO_VALUE, tag)
-        if tag not in HEADER_TAGS:
-            is_in_body = True
-        elif is_in_body:
+        if tag in HEADER_TAGS:
+            if is_in_body:
+                raise Invalid(Reason.OUT_OF_ORDER, tag)
+        elif tag in TRAILER_TAGS:
+            is_in_body = is_in_trailer = True
+        elif is_in_trailer:
             raise Invalid(Reason.OUT_OF_ORDER, tag)
-    if has_repeats:
-        own = [tag for tag, _ in fields if tag in SESSION_TAGS]
-        for tag in SESSION_TAGS:
-            if own.count(tag) > 1:
-                raise Invalid(Reason.REPEATED, tag)
+        else:
+            is_in_body = True
+
+
+def _check_repeats(fields: list[tuple[int, str]], is_administrative: bool) -> None:
+    """The classes of the app check their own tags."""
+    seen: set[int] = set()
+    for tag, _ in fields:
+        is_single = is_administrative and tag < FIRST_USER_TAG and tag not in GROUP_TAGS
+        if tag in seen and (is_single or tag in SESSION_TAGS):
+            raise Invalid(Reason.REPEATED, tag)
+        seen.add(tag)
+
+
+def _first_sent_s(type: str, values: dict[int, str], time_s: float) -> float:
+    sent_s = _value(values, Tag.SENDING_TIME, read_timestamp).timestamp()
+    if abs(sent_s - time_s) > CLOCK_SKEW_MAX_S:
+        raise Invalid(Reason.SENDING_TIME)
+    if not _flag(values, Tag.POSS_DUP_FLAG) or type == SEQUENCE_RESET:
+        return sent_s
+    if (first_s := _value(values, Tag.ORIG_SENDING_TIME, read_timestamp).timestamp()) > sent_s:
+        raise Invalid(Reason.SENDING_TIME)
+    return first_s
+
+
+def _logon(values: dict[int, str], header: Header) -> Logon:
+    heartbeat_s = _number(values, Tag.HEART_BT_INT, 0, HEARTBEAT_MAX_S)
+    _number(values, Tag.ENCRYPT_METHOD, 0, 0)
+    if (asks_for_reset := _flag(values, Tag.RESET_SEQ_NUM_FLAG)) and header.number != 1:
+        raise Invalid(Reason.OUT_OF_RANGE, Tag.MSG_SEQ_NUM)
+    tag = Tag.NEXT_EXPECTED_MSG_SEQ_NUM
+    return Logon(heartbeat_s, asks_for_reset, _number(values, tag, 1) if tag in values else 0)
+
+
+def _number(values: Mapping[int, str], tag: int, least: int, most: int = 1 << 63) -> int:
+    if not least <= (number := _value(values, tag, read_integer)) <= most:
+        raise Invalid(Reason.OUT_OF_RANGE, tag)
+    return number
 
 
 def _read(layout: Layout, frame: Frame) -> object:

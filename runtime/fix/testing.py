@@ -7,7 +7,7 @@ from attrs import define, field, frozen
 
 from ...actors.errors import Rejected
 from ...actors.fix.messages import Fields, layout_of
-from ...actors.fix.session import FixHangUp, FixOutgoing
+from ...actors.fix.records import FixHangUp, FixOutgoing
 from ...actors.fix.values import SOH
 from ...actors.testing import CommandFailed, Folded
 from .conversation import Conversation
@@ -102,9 +102,12 @@ class FixMember:
         self._exchange()
         return self._connection is not None and self._connection.conversation.is_logged_on
 
-    def log_on(self) -> None:
-        """Connect again, and ask for the messages that were missed."""
+    def log_on(self, *, reset: bool = False) -> None:
+        """Connect again, and ask for the messages that were missed. With `reset`, first restart our
+        own numbers at 1, as an engine does for a new trading day."""
         self.disconnect()
+        if reset:
+            self._next_in = self._next_out = 1
         translator = Translator(session_class(self._fold.app), VENUE)
         id = len(self._fold.log)
         conversation = Conversation(translator, id)
@@ -157,8 +160,16 @@ class FixMember:
             )
         if not all(is_in_turn):
             self._send("2", f"7={self._next_in}{SOH}16=0{SOH}")
+        for message in messages:
+            self._answer(message, connection.conversation)
         if connection.failures:
             raise connection.failures.pop(0)
+
+    def _answer(self, message: Received, conversation: Conversation) -> None:
+        if message.type == "1" and conversation.is_logged_on:
+            self._send("0", f"112={message[112]}{SOH}")
+        elif message.type == "5" and conversation.is_logged_on:
+            self._send("5", "")
 
     def _take(self, message: Received) -> bool:
         """Whether no message is missing before this one."""

@@ -1,7 +1,8 @@
 """FIX on the wire: splits a stream of bytes into the fields of messages, and frames outgoing ones.
 
 Any bytes are safe to feed, and the result does not depend on how they are split into reads. As the
-specification asks, a garbled message is skipped: its sender notices the gap and resends it.
+specification asks, a garbled message is skipped: its sender notices the gap and resends it. One whose
+length and checksum are right would come back the same, so its malformed field is reported instead.
 """
 
 import re
@@ -12,8 +13,8 @@ from typing import NamedTuple
 from attrs import define, field
 
 from ...actors.clock.instants import datetime_of
-from ...actors.fix.session import BODY_BYTES_MAX
-from ...actors.fix.values import ENCODING, SOH, is_integer, write_timestamp
+from ...actors.fix.records import BODY_BYTES_MAX
+from ...actors.fix.values import ENCODING, SOH, Invalid, Reason, is_integer, write_timestamp
 
 VERSION = "FIX.4.4"
 DATA_TAGS = {
@@ -38,8 +39,8 @@ class Frame(NamedTuple):
     version: str
     fields: list[tuple[int, str]]
     """From MsgType up to the checksum, without that."""
-    is_oversized: bool = False
-    """If so, it has only its first fields."""
+    fault: Invalid | None = None
+    """If there is one, some fields are missing."""
 
 
 @define(eq=False)
@@ -59,7 +60,7 @@ class Parser:
                 if len(text) < body + HEAD_BYTES:
                     break
                 head = text[body : body + HEAD_BYTES].rpartition(SOH)[0]
-                yield self._frame(start[1], head, is_oversized=True)
+                yield self._frame(start[1], head, Invalid(Reason.TOO_LARGE))
                 at = body
             elif trailer := TRAILER.search(text, end - 1, body + BODY_BYTES_MAX + TRAILER_MAX):
                 is_whole = trailer[0] == f"{SOH}10={_checksum(text[at:end])}{SOH}"
@@ -75,7 +76,7 @@ class Parser:
             at = max(at, len(text) - START_MAX)
         self._unread = text[at:]
 
-    def _frame(self, version: str, body: str, *, is_oversized: bool = False) -> Frame | None:
+    def _frame(self, version: str, body: str, fault: Invalid | None = None) -> Frame | None:
         fields: list[tuple[int, str]] = []
         parts, data_tags = iter(body.split(SOH)), self.data_tags
         data_tag, length = None, 0
@@ -83,22 +84,25 @@ class Parser:
             name, equals, value = part.partition("=")
             tag = TAGS.get(name)
             if not equals or (tag is None and not is_integer(name)):
-                return self._head(version, fields) if is_oversized else None
+                if not fields:
+                    return None
+                last = fields[-1][0]
+                malformed = (
+                    Invalid(Reason.INVALID_TAG) if equals else Invalid(Reason.DELIMITER, last)
+                )
+                fault = fault or malformed
+                continue
             tag = tag or int(name)
             if tag == data_tag:
                 while len(value) < length and (more := next(parts, None)) is not None:
                     value += SOH + more
                 if len(value) != length:
-                    return self._head(version, fields) if is_oversized else None
+                    fault = fault or Invalid(Reason.FORMAT, tag)
             data_tag = data_tags.get(tag)
             if data_tag is not None:
                 length = int(value) if is_integer(value) else -1
             fields.append((tag, value))
-        return Frame(version, fields, is_oversized) if fields[0][0] == 35 else None
-
-    @staticmethod
-    def _head(version: str, fields: list[tuple[int, str]]) -> Frame | None:
-        return Frame(version, fields, True) if fields and fields[0][0] == 35 else None
+        return Frame(version, fields, fault) if fields[0][0] == 35 else None
 
 
 def _checksum(text: str) -> str:
@@ -106,9 +110,9 @@ def _checksum(text: str) -> str:
 
 
 @lru_cache(maxsize=16)
-def timestamp(time_ns: int) -> str:
+def timestamp(time_ns: int, microseconds: bool = False) -> str:
     """A UTCTimestamp. All messages of one log entry have the same."""
-    return write_timestamp(datetime_of(time_ns))
+    return write_timestamp(datetime_of(time_ns), microseconds)
 
 
 def frame(
@@ -119,14 +123,15 @@ def frame(
     time_ns: int,
     body: str,
     first_sent_ns: int | None = None,
+    microseconds: bool = False,
 ) -> bytes:
     """A whole message. With `first_sent_ns`, it is marked as a possible duplicate."""
     again = original = ""
     if first_sent_ns is not None:
-        again, original = "43=Y\x01", f"122={timestamp(first_sent_ns)}\x01"
+        again, original = "43=Y\x01", f"122={timestamp(first_sent_ns, microseconds)}\x01"
     text = (
-        f"35={type}\x0134={number}\x01{again}49={sender}\x0152={timestamp(time_ns)}\x01"
-        f"56={target}\x01{original}{body}"
+        f"35={type}\x0134={number}\x01{again}49={sender}\x01"
+        f"52={timestamp(time_ns, microseconds)}\x0156={target}\x01{original}{body}"
     )
     text = f"8={VERSION}\x019={len(text)}\x01{text}"
     return f"{text}10={_checksum(text)}\x01".encode(ENCODING, "replace")

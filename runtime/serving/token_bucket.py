@@ -24,6 +24,11 @@ class Bucket:
         self.borrow(0, now_s)
         return self._used + 1 > self.size
 
+    def available(self, now_s: float) -> int:
+        """How many tokens could be taken."""
+        self.borrow(0, now_s)
+        return max(0, int(self.size - self._used))
+
     def borrow(self, count: float, now_s: float) -> float:
         """Take tokens even if there are too few. Returns the seconds until the debt is paid."""
         self._used = max(0.0, self._used - (now_s - self._updated_s) * self.per_s) + count

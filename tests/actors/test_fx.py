@@ -6,7 +6,7 @@ import pytest
 from campaign_length import rounds
 from hypothesis import strategies as st
 
-from leftfold import Folded, Rejected
+from leftfold import Folded
 from leftfold.actors.fx import Credit, Member, Pair, Rfq, app
 from leftfold.actors.fx.messages import (
     CancelOrder,
@@ -78,8 +78,7 @@ def test_credit_limits_a_trade_and_a_trade_back_frees_it(fold):
 
     c.send(order("c", BUY, 5, "1.08520", time_in_force="3"))
     assert fills(c) == [("c", 2, "1.08510"), ("c", 1, "1.08520")]
-    with pytest.raises(Rejected, match="2,170,000 is in use"):
-        fold.at(Credit, ("A", "C")).set_limit(MILLION)
+    assert fold.actor(Credit, ("A", "C")).used() == 2_170_000
 
     a.send(order("bid", BUY, 9, "1.08400"))
     c.send(order("back", SELL, 9, "1.08400", time_in_force="3"))

@@ -11,7 +11,7 @@ from ...actors.errors import DefinitionError
 from ...runtime.builds.load_app import load_app
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
-from ...runtime.fix.config import DEFAULT_FIX_PORT, FixConfig, FixLimits
+from ...runtime.fix.config import DEFAULT_FIX_PORT, MESSAGE_LOG_DAYS, FixConfig, FixLimits
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
 from ...shm import die_with_parent
@@ -42,9 +42,13 @@ def fix(
     grace_s: Annotated[float, between(0.1, 3_600)] = 5.0,
     tls_certificate: str = "",
     tls_key: str = "",
+    tls_client_authority: str = "",
     insecure_i_know: bool = False,
+    message_log: Path | None = None,
+    message_log_days: Annotated[float, between(0.01, 36_500)] = MESSAGE_LOG_DAYS,
     connections: Limit = LIMITS.connections_max,
     rate: Limit = LIMITS.messages_per_s_max,
+    sessions: bool = False,
     report_to: Path | None = None,
     config: Path | None = None,
     json: bool = False,
@@ -79,12 +83,21 @@ def fix(
         without a restart.
     tls_key
         PEM file with the private key of that certificate.
+    tls_client_authority
+        PEM file with the authorities of members' certificates. Every member must then present one,
+        issued to its CompID or to its `certificate` in the members file.
     insecure_i_know
         Serve other machines without TLS. Anyone in between can then read and write.
+    message_log
+        A directory for files with every message in both directions, with passwords masked.
+    message_log_days
+        How long those files are kept.
     connections
         The maximum number of connections.
     rate
-        The maximum messages per second from one member. A faster one is read more slowly.
+        The maximum messages per second from one member. A faster one is served more slowly.
+    sessions
+        List the cluster's sessions with their numbers, and exit.
     report_to
         A replica's data directory, whose `status` and `metrics` then include this acceptor.
     config
@@ -94,8 +107,11 @@ def fix(
         JSON lines on stdout.
     """
     from ...runtime.fix.process import Acceptor
+    from ..replicas.fix_sessions import print_sessions
 
     del config  # Its options have been filled in (replicas/run_settings.py).
+    if sessions:
+        return print_sessions(load_app(app), connect, json=json)
     if end_with is not None:
         die_with_parent(end_with)
     if report_to is not None and not report_to.is_dir():
@@ -112,7 +128,10 @@ def fix(
         grace_s=grace_s,
         tls_certificate=tls_certificate,
         tls_key=tls_key,
+        tls_client_authority=tls_client_authority,
         insecure=insecure_i_know,
+        message_log=message_log,
+        message_log_days=message_log_days,
         credentials=Credentials.from_environment(),
         limits=FixLimits(connections_max=connections, messages_per_s_max=rate),
     )

@@ -13,7 +13,7 @@ from attrs import evolve, field, frozen
 
 LOCAL = frozenset(
     {"app", "host", "port", "http", "connect", "tls-certificate", "tls-key", "insecure-i-know"}
-) | {"report-to"}
+) | {"report-to", "tls-client-authority"}
 SECRET = frozenset({"token", "token-file", "members"})
 FILES = frozenset({"static", "dictionary"})
 """Settings that name a path in the application's directory."""

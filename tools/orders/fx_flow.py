@@ -127,6 +127,8 @@ class Trader:
             for received in filter(None, parser.feed(data)):
                 if layout := READ.get(received.fields[0][1]):
                     self._react(layout.read(received.fields))
+                elif received.fields[0][1] == "1":
+                    self._write("0", f"112={dict(received.fields)[112]}\x01")
         raise ConnectionError
 
     def _react(self, message: Snapshot | QuoteRequest | Quote) -> None:

@@ -19,5 +19,6 @@ sidecar.py            another `leftfold` command as a child process, and its JSO
 web_sidecar.py        the web server as such a sidecar
 fix_sidecar.py        the FIX acceptor as such a sidecar
 fix_record.py         its members and counters, for status and metrics
+fix_sessions.py       the list of a cluster's FIX sessions
 temporary_directory.py    directories that are removed even after a kill -9 of their owner
 """

@@ -28,6 +28,7 @@ COUNTERS = {
     "rejected_by_member": "Rejects that members sent.",
     "forgotten": "Resend requests for messages that are no longer kept.",
     "throttled": "How often a member exceeded its rate.",
+    "unlogged": "Messages that could not be written to the message log.",
 }
 
 

@@ -9,8 +9,8 @@ from typing import Literal
 import pytest
 
 from leftfold import App, DefinitionError, fix
+from leftfold.actors.fix.handlers import handlers_of
 from leftfold.actors.fix.messages import layout_of
-from leftfold.actors.fix.session import handlers_of
 from leftfold.actors.fix.values import Invalid, Reason
 from leftfold.runtime.fix.wire import Parser, frame
 

@@ -120,8 +120,8 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "590bbec48e90037e",
-    "fix": "d12279d414ed9b64",
-    "fx": "43a0537589cf2a34",
+    "fix": "3e76d4441747d23c",
+    "fx": "cd6ba5d8f5b558e3",
 }
 
 

@@ -6,7 +6,7 @@ from fix_engines.cases import CASES, DICTIONARY, MEMBER, VENUE, needs_cases, run
 from fix_engines.peers import FoldedPeer
 
 from leftfold import Folded
-from leftfold.runtime.fix.conversation import Refused
+from leftfold.runtime.fix.conversation import Admission, Refused
 from leftfold.runtime.fix.dictionary import Dictionary
 from leftfold.runtime.fix.requests import Translator
 
@@ -18,10 +18,10 @@ def translator():
     return Translator(Echo, VENUE, Dictionary.read(DICTIONARY))
 
 
-def admit(comp_id, password):
+def admit(comp_id, sub_id, password):
     if comp_id != MEMBER:
         raise Refused("It is not a member")
-    return True
+    return Admission(comp_id, resets=True, is_trusted=False)
 
 
 def test_all_cases_are_there():

@@ -6,7 +6,7 @@ from fix_engines.peers import FoldedPeer, completed
 
 from leftfold import Folded
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.fix import conversation
+from leftfold.runtime.fix import gaps
 from leftfold.runtime.fix.config import FixConfig
 from leftfold.runtime.fix.dictionary import Dictionary
 from leftfold.runtime.fix.members import Members
@@ -73,7 +73,7 @@ def test_a_message_without_a_number_ends_the_session(bank):
 
 
 def test_messages_beyond_those_held_are_requested_again(fold, bank, monkeypatch):
-    monkeypatch.setattr(conversation, "EARLY_MAX", 2)
+    monkeypatch.setattr(gaps, "EARLY_MAX", 2)
     for number in range(3, 8):
         bank.send("D", f"11={number}|", number)
     assert bank.next(35, 7, 16) == ("2", "2", "0") and bank.is_quiet()
@@ -98,6 +98,7 @@ def test_one_request_covers_all_gaps_before_the_resend_begins(bank):
 
 def test_a_member_continues_at_another_acceptor_and_the_old_connection_is_ignored(fold, bank):
     bank.send("D", "11=a|")
+    bank.kill_acceptor()
     again = FoldedPeer(fold, TRANSLATOR, number=bank.number)
 
     assert again.log_on()[34] == "3"

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from leftfold import Folded
-from leftfold.actors.fix.session import BODY_BYTES_MAX
+from leftfold.actors.fix.records import BODY_BYTES_MAX
 from leftfold.runtime.fix.dictionary import Dictionary
 from leftfold.runtime.fix.requests import Translator
 from leftfold.runtime.fix.wire import Parser, frame

@@ -1,6 +1,7 @@
 """A FIX app for tests: it fills each order at once, and counts what it has taken. Some symbols make
 its handlers misbehave."""
 
+from datetime import datetime
 from decimal import Decimal
 from enum import Enum
 
@@ -50,6 +51,14 @@ class News:
     headline: str = fix.tag(148)
 
 
+@fix.message("U1")
+class Ping:
+    sent: datetime = fix.tag(52)
+    first_sent: datetime | None = fix.tag(122, default=None)
+    is_duplicate: bool = fix.tag(43, default=False)
+    is_resend: bool = fix.tag(97, default=False)
+
+
 class Book(Actor[str]):
     trades: int = 0
 
@@ -68,6 +77,8 @@ class Book(Actor[str]):
         Member.at(member).send(report)
         if order.symbol == "CLOSED":
             raise Rejected("the market is closed")
+        if order.symbol == "LIMIT" and order.price is None:
+            raise fix.BusinessReject("it needs a price", code=5)
         if order.symbol == "BUG":
             raise KeyError("a secret")
         if order.symbol == "WRONG":
@@ -94,11 +105,20 @@ class Member(fix.Session):
         self.taken[order.client_id] = self.taken.get(order.client_id, 0) + 1
         Book.at("main").take(self.key, order)
 
+    @fix.on(Ping)
+    def ping(self, ping: Ping) -> None:
+        age_s = (ping.sent - (ping.first_sent or ping.sent)).total_seconds()
+        self.send(News(headline=f"{ping.is_duplicate} {ping.is_resend} {age_s}"))
+
     @command
     def announce(self, headlines: list[str], topic: str = "", repeat: int = 1) -> None:
         for headline in headlines * repeat:
             news = News(headline=headline)
             self.publish(topic, news) if topic else self.send(news)
+
+    @command
+    def dismiss(self, reason: str = "") -> None:
+        self.fix_log_out(reason)
 
     @command
     def end_day(self) -> None:

@@ -5,13 +5,15 @@ import itertools
 import re
 import socket
 import time
+import weakref
 from datetime import UTC, datetime
 
-from leftfold.runtime.fix.conversation import Conversation
+from leftfold.runtime.fix.conversation import Admission, Conversation
 from leftfold.runtime.fix.testing import FoldedConnection
 
 MESSAGE = re.compile(rb"(8=FIX\.4\.4\x019=(\d+)\x01)(.*?\x01)10=(\d{3})\x01", re.DOTALL)
 IDS = itertools.count(1)
+RUNNING = weakref.WeakKeyDictionary()
 PATIENCE_S = 60
 
 
@@ -82,15 +84,20 @@ class Peer:
 
 
 class FoldedPeer(Peer):
-    """Log time passes while it waits for a message."""
+    """Log time passes while it waits for a message, and the acceptors of other peers keep running."""
 
-    def __init__(self, fold, translator, admit=lambda *_: False, **options) -> None:
+    def __init__(self, fold, translator, admit=lambda name, *_: Admission(name), **options) -> None:
         super().__init__(venue=translator.comp_id, **options)
         self.fold, self.reports, self._written = fold, [], b""
         self.conversation = Conversation(
             translator, next(IDS), admit, lambda *report: self.reports.append(report)
         )
         self.connection = FoldedConnection(fold, self.conversation)
+        self.running = RUNNING.setdefault(fold, weakref.WeakSet())
+        self.running.add(self)
+
+    def kill_acceptor(self) -> None:
+        self.running.remove(self)
 
     def time_s(self) -> float:
         return self.fold.time_ns / 1e9
@@ -113,6 +120,8 @@ class FoldedPeer(Peer):
                 written, self._written = self._written, b""
                 return written
             self.fold.advance(seconds=0.25)
+            for peer in self.running:
+                peer.write(b"")
         raise TimeoutError("the acceptor sends nothing")
 
 

@@ -1,0 +1,161 @@
+"""How a session's connection ends, and how its trading day does.
+
+The two sides reset their numbers by different clocks, so nobody can log on within a margin of the
+day's end. Such a Logon gets no answer, which leaves the member's numbers as they are. Meanwhile both
+sides reset, and what the member has not confirmed is queued for the next day.
+"""
+
+from datetime import UTC, datetime, timedelta
+from typing import ClassVar
+
+from leftfold import timer
+
+from .hours import MARGIN, Hours
+from .outbox import TEXT_MAX, Outbox, fields
+from .records import FixHangUp, Phase
+from .tags import LOGOUT, Tag
+
+LOGOUT_WAIT = timedelta(seconds=5)
+PROBE_AFTER, LAST_PROBES_AFTER = timedelta(seconds=30), timedelta(seconds=1)
+"""From a report to the TestRequest that confirms it: during the day, and within the margin."""
+EPOCH, MICROSECOND = datetime(1970, 1, 1, tzinfo=UTC), timedelta(microseconds=1)
+
+
+class Closing(Outbox):
+    """The base of `Session`."""
+
+    hours: ClassVar[Hours | None] = None
+    """The trading day, if there is one. A property can give each member its own."""
+
+    @property
+    def is_logged_on(self) -> bool:
+        """Whether the member has a connection, and has not been logged out."""
+        return self.fix.connection != 0 and self.fix.phase is not Phase.DISMISSED
+
+    def disconnected(self) -> None:
+        """Override this to act when the connection ends for any reason, such as to cancel orders."""
+
+    def day_ended(self) -> None:
+        """Override this to act once a trading day has ended and the numbers have restarted."""
+
+    @timer
+    def fix_probe(self) -> None:
+        """Find out what has arrived, so that the next day need not repeat it."""
+        self.fix.is_probing = False
+        if self.fix.connection and not self.fix.phase:
+            self._test()
+            self._plan_day()
+
+    @timer
+    def fix_close(self, ends_ns: int) -> None:
+        """The day is over, unless its hours have changed."""
+        if ends_ns != self.fix.ends_ns:
+            return
+        if self._hours() is None:
+            self.fix.ends_ns = 0
+        else:
+            self._close()
+
+    @timer
+    def fix_give_up(self, connection: int) -> None:
+        """The member has had time to answer our Logout."""
+        if self._is_current(connection):
+            self._tell_operator("It did not answer our Logout")
+            self._end("")
+        elif not self.fix.connection:
+            self._end_day_if_due()
+
+    def _is_current(self, connection: int) -> bool:
+        return connection == self.fix.connection != 0
+
+    # Logout
+
+    def _is_leaving(self) -> bool:
+        return self.fix.phase >= Phase.CLOSING
+
+    def _leave(self, reason: str, phase: Phase) -> None:
+        """Send a Logout, and wait for the answer."""
+        fix = self.fix
+        if not self._is_leaving():
+            self._send(LOGOUT, fields((Tag.TEXT, reason)))
+            self.context.set_timer(self._cls.fix_give_up(fix.connection), after=LOGOUT_WAIT)
+        fix.phase, fix.logout_reason, fix.latest = phase, reason[:TEXT_MAX], {}
+
+    def _drop(self, reason: str) -> None:
+        """Send a Logout, and close the connection at once."""
+        if self.fix.connection:
+            if not self._is_leaving():
+                self._send(LOGOUT, fields((Tag.TEXT, reason)))
+            self._end(reason)
+
+    def _end(self, reason: str) -> None:
+        was_logged_on = self.is_logged_on
+        self._hang_up(reason)
+        if was_logged_on:
+            self.disconnected()
+        self._end_day_if_due()
+
+    def _hang_up(self, reason: str) -> None:
+        fix = self.fix
+        self.context.emit(FixHangUp(fix.connection, fix.logout_reason or reason[:TEXT_MAX]), to=())
+        fix.connection, fix.challenger, fix.logout_reason, fix.latest, fix.test = 0, 0, "", {}, None
+        if self._is_leaving():
+            fix.phase = Phase.OPEN
+
+    # The trading day
+
+    def _hours(self) -> Hours | None:
+        """A subclass that is older than `Hours` may have a field of that name."""
+        hours = self.hours
+        return hours if isinstance(hours, Hours) else None
+
+    def _margin_ns(self) -> int:
+        hours = self._hours()
+        return duration_ns(hours.margin if hours else MARGIN)
+
+    def _is_closed(self) -> bool:
+        """Near the end of a day, a Logon does not show which day's numbers it has."""
+        hours, now, fix = self._hours(), self.context.now, self.fix
+        if self.context.time_ns < fix.closed_until_ns or fix.phase is Phase.CLOSING:
+            return True
+        if hours is None:
+            return False
+        day = hours.day(now)
+        return not day.first_logon <= now < day.end - hours.margin
+
+    def _plan_day(self) -> None:
+        fix, hours = self.fix, self._hours()
+        if hours is not None and not 0 < fix.ends_ns <= self.context.time_ns:
+            ends_ns = duration_ns(hours.day(self.context.now).end - EPOCH)
+            if ends_ns != fix.ends_ns:
+                fix.ends_ns = ends_ns
+                self.context.set_timer(self._cls.fix_close(ends_ns), at_ns=ends_ns)
+
+    def _watch(self) -> None:
+        """There is something that the member must confirm before the day ends."""
+        fix, now_ns = self.fix, self.context.time_ns
+        if fix.connection or not fix.ends_ns:
+            self._plan_day()
+        if fix.connection and fix.ends_ns and not fix.is_probing:
+            last_ns = max(fix.ends_ns - self._margin_ns(), now_ns + duration_ns(LAST_PROBES_AFTER))
+            fix.is_probing, at_ns = True, min(now_ns + duration_ns(PROBE_AFTER), last_ns)
+            self.context.set_timer(self._cls.fix_probe(), at_ns=at_ns)
+
+    def _close(self) -> None:
+        if not self.fix.connection:
+            self._end_day_if_due()
+        elif not self._is_leaving():
+            self._test()
+            self._leave("The trading day has ended", Phase.CLOSING)
+
+    def _end_day_if_due(self) -> None:
+        fix = self.fix
+        if 0 < fix.ends_ns <= self.context.time_ns:
+            fix.closed_until_ns, fix.ends_ns = fix.ends_ns + self._margin_ns(), 0
+            self._restart(carries=True)
+            self._tell_operator(f"Its day has ended. Messages for the next: {len(fix.queued)}")
+            self.day_ended()
+
+
+def duration_ns(duration: timedelta) -> int:
+    return duration // MICROSECOND * 1_000

@@ -1,0 +1,143 @@
+"""The sending half of a session: it numbers messages, keeps them for resending, and restarts the numbers.
+
+A message of the app is either queued or kept until `kept_max` later ones displace it. It counts as
+received once the member has answered a later TestRequest. A restart of the numbers queues the others
+again, or reports how many it has discarded.
+"""
+
+from datetime import timedelta
+from itertools import islice
+from typing import Any, ClassVar
+
+from leftfold import Actor, Table, timer
+
+from .messages import header_fields
+from .records import CLOCK_SKEW_MAX_S, NOBODY, FixHangUp, FixOutgoing, Kept, Phase, SessionState
+from .tags import REJECT, SEQUENCE_RESET, TEST_REQUEST, Tag
+from .values import SOH, printable
+
+TEXT_MAX = 512
+DELIVERY_MAX, DELIVERY_BYTES, DELIVERY_PAUSE = 500, 128 << 10, timedelta(milliseconds=50)
+"""Queued messages leave at this pace, which an acceptor's output buffer can follow."""
+TEST_ID = "TEST"
+
+
+class Outbox(Actor[str]):
+    """The lowest base of `Session`."""
+
+    fix: SessionState = SessionState()
+
+    kept_max: ClassVar[int]
+
+    @timer
+    def fix_deliver(self) -> None:
+        """Send the next queued messages."""
+        self._deliver()
+
+    def _post(self, type: str, body: str) -> None:
+        """Send a message that must arrive, or queue it."""
+        if self.fix.phase or self.fix.queued:
+            self._queue((type, body, self.context.time_ns))
+        else:
+            self._send(type, body, is_kept=True)
+
+    def _send(self, type: str, body: str, *, is_kept: bool = False) -> None:
+        fix, context = self.fix, self.context
+        number = fix.next_out
+        if fix.connection:
+            context.emit(FixOutgoing(fix.connection, number, type, body), to=())
+        elif not is_kept:
+            return
+        fix.next_out = number + 1
+        if is_kept:
+            fix.kept[number] = type, body, context.time_ns
+            while len(fix.kept) > self.kept_max:
+                fix.forgotten = next(iter(fix.kept))  # Millions of prices may lie between two.
+                del fix.kept[fix.forgotten]
+
+    def _queue(self, message: Kept) -> None:
+        fix = self.fix
+        fix.last_queued += 1
+        fix.queued[fix.last_queued] = message
+        while len(fix.queued) > self.kept_max:
+            del fix.queued[next(iter(fix.queued))]
+
+    def _deliver(self) -> None:
+        fix, size = self.fix, 0
+        if fix.phase or not fix.connection:
+            return
+        for key in list(islice(fix.queued, DELIVERY_MAX)):
+            type, body, _ = fix.queued.pop(key)
+            self._send(type, body, is_kept=True)
+            if (size := size + len(body)) > DELIVERY_BYTES:
+                break
+        if fix.queued:
+            self.context.set_timer(self._cls.fix_deliver(), after=DELIVERY_PAUSE)
+
+    def _fill_gap(self, first: int, end: int) -> None:
+        if first < end:
+            body, context = fields((Tag.NEW_SEQ_NO, end), (Tag.GAP_FILL_FLAG, "Y")), self.context
+            fill = FixOutgoing(self.fix.connection, first, SEQUENCE_RESET, body, context.time_ns)
+            context.emit(fill, to=())
+
+    def _test(self) -> None:
+        """The id differs from all that are unanswered, so an answer cannot confirm too much."""
+        fix = self.fix
+        fix.test = f"{TEST_ID}-{fix.next_out}" if fix.test else TEST_ID, fix.next_out
+        self._send(TEST_REQUEST, fields((Tag.TEST_REQ_ID, fix.test[0])))
+
+    def _kept_after(self, number: int) -> list[Kept]:
+        """Without Rejects, which mean nothing under other numbers."""
+        return [kept for own, kept in self.fix.kept.items() if own > number and kept[0] != REJECT]
+
+    def _queue_again(self, messages: list[Kept]) -> None:
+        """Put them at the front of the queue, and mark all of it as possible resends."""
+        messages, self.fix.queued = [*messages, *self.fix.queued.values()], Table()
+        for type, body, time_ns in messages:
+            self._queue((type, _as_possible_resend(body), time_ns))
+
+    def _restart(self, *, carries: bool) -> int:
+        """Start both sequences at 1. Returns how many messages the member may now never get."""
+        fix, missed = self.fix, self._kept_after(self.fix.confirmed)
+        discarded = 0 if carries else len(missed) + len(fix.queued)
+        if carries:
+            self._queue_again(missed)
+        else:
+            fix.queued = Table()
+        self._expect(1)
+        fix.next_out, fix.kept, fix.forgotten, fix.confirmed, fix.test = 1, Table(), 0, 0, None
+        fix.phase, fix.is_new_day = Phase.STARTING if carries else Phase.OPEN, carries
+        return discarded
+
+    def _expect(self, number: int) -> None:
+        """If that is a step back, the member may resend what has already run."""
+        fix = self.fix
+        if number < fix.next_in:
+            if fix.taken_us is None:
+                fix.taken_us = self._latest_sent_us()
+            fix.cutoff_us = fix.taken_us
+        fix.next_in = number
+
+    def _latest_sent_us(self) -> int:
+        """No message that has arrived can have a later SendingTime."""
+        return self.context.time_ns // 1_000 + CLOCK_SKEW_MAX_S * 1_000_000
+
+    def _tell_operator(self, sentence: str) -> None:
+        self.context.emit(FixHangUp(NOBODY, f"{self.key}: {sentence}"[:TEXT_MAX]), to=())
+
+    @property
+    def _cls(self) -> Any:
+        """For the messages of timers."""
+        return self.__class__
+
+
+def fields(*pairs: tuple[int, object]) -> str:
+    """Administrative fields, without those that have no value."""
+    present = ((tag, str(value)) for tag, value in pairs if value not in (None, ""))
+    return "".join(f"{tag}={printable(text[:TEXT_MAX])}{SOH}" for tag, text in present)
+
+
+def _as_possible_resend(body: str) -> str:
+    if (flag := header_fields(body).get(Tag.POSS_RESEND)) is not None:
+        body = f"{SOH}{body}".replace(f"{SOH}{Tag.POSS_RESEND}={flag}{SOH}", SOH, 1)[1:]
+    return fields((Tag.POSS_RESEND, "Y")) + body

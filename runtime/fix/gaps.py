@@ -1,0 +1,63 @@
+"""The gaps in a member's sequence: it holds the messages that came early, and says when to ask for the
+missing ones. One request is outstanding at a time, and covers everything from the first gap on."""
+
+from attrs import define, field
+
+from .requests import Request
+
+EARLY_MAX = 1_000
+"""Messages that are held behind a gap. The member resends the others with the missing ones."""
+RESEND_PATIENCE_S = 10.0
+"""A gap that has not shrunk for this long is requested again."""
+
+
+@define(eq=False)
+class Gaps:
+    """For one numbering of one connection."""
+
+    expected: int = 0
+    """The session's next number; 0 until the logon is accepted."""
+    early: dict[int, Request] = field(factory=dict[int, Request])
+    highest: int = 0
+    """The highest number that the member is known to have sent."""
+    advanced_s: float = 0.0
+    """When `expected` last rose, or the gap was last requested."""
+    requested_s: float = float("-inf")
+    attempts: int = 0
+    """How often the same number has been requested."""
+    _requested_from: int = 0
+    _covered: int = 0
+    """The highest number that the last request is known to cover."""
+
+    def hold(self, request: Request) -> None:
+        """Keep a message until its turn, if there is room."""
+        number = request.header.number
+        self.highest = max(self.highest, number)
+        if len(self.early) < EARLY_MAX or number == self.expected:
+            self.early[number] = request
+
+    def advanced(self, now_s: float) -> None:
+        """`expected` has changed."""
+        self.advanced_s = now_s
+        if self.early:
+            self.early = {n: each for n, each in self.early.items() if n >= self.expected}
+
+    def is_open(self) -> bool:
+        """Whether the next message is missing."""
+        return self.highest >= self.expected > 0 and self.expected not in self.early
+
+    def needs_request(self) -> bool:
+        """Whether there is a gap that no request covers."""
+        if self.expected == self._requested_from:  # The member has not begun to resend.
+            self._covered = self.highest
+        return self._covered < self.expected and self.is_open()
+
+    def is_overdue(self, now_s: float) -> bool:
+        """Whether the last request has brought nothing for too long."""
+        return now_s - self.advanced_s > RESEND_PATIENCE_S and self.is_open()
+
+    def requested(self, now_s: float) -> None:
+        """The member knows what is missing."""
+        self.attempts = self.attempts + 1 if self.expected == self._requested_from else 1
+        self._requested_from, self._covered = self.expected, self.highest
+        self.advanced_s = self.requested_s = now_s
