@@ -11,9 +11,10 @@ with the reason, and an operator decides where to resume.
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import islice
+from typing import TypeVar
 
 from attrs import define, field
 
@@ -24,10 +25,16 @@ from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .records import EventRecords, RawEvent, Record, events_of, position_text
-from .stream import BATCH_MAX, Sink, SinkMoved, SinkWarning, Unacceptable, keep_open
+from .stream import BATCH_MAX, HasLocks, Sink, SinkMoved, SinkWarning, Unacceptable, keep_open
+
+T = TypeVar("T")
 
 RENEW_S = 1.0
 """How often the hold is moved, and an idle sink is asked whether it still has its end."""
+RENEW_BYTES = 1 << 20
+"""The hold is also moved after this many bytes, which the replicas can then free."""
+SLOW_S = 3.0
+"""The operator is told when a sink takes longer than this to answer."""
 STOP_S = 2.0
 """How long a stopping exporter tries to move its hold."""
 
@@ -53,6 +60,7 @@ class Exporter:
     """The sink is complete up to here."""
     _end: SinkEnd | None = field(default=None, init=False)
     _hold_position: Position = field(default=BEFORE_ALL, init=False)
+    _unreleased_bytes: int = field(default=0, init=False)
     _is_synced: bool = field(default=False, init=False)
     """Whether `position` belongs to `_end`."""
 
@@ -75,9 +83,10 @@ class Exporter:
             has_written = await self._write_batch()
             outage.end()
             is_done = self.once and not has_written
-            if is_done or time.monotonic() >= renew_s or (was_empty and self._end is not None):
-                renew_s = time.monotonic() + RENEW_S
-                if not _is_same(await self.sink.end(), self._end):
+            is_due = time.monotonic() >= renew_s or self._unreleased_bytes >= RENEW_BYTES
+            if is_done or is_due or (was_empty and self._end is not None):
+                renew_s, self._unreleased_bytes = time.monotonic() + RENEW_S, 0
+                if not _is_same(await self._watched(self.sink.end()), self._end):
                     raise SinkMoved
                 if self.position != self._hold_position:
                     await self._move_hold()
@@ -105,7 +114,31 @@ class Exporter:
         if records:
             await self._append(records)
         self.position = position
+        self._unreleased_bytes += len(events.run)
         return bool(events.run)
+
+    async def _watched(self, request: Awaitable[T]) -> T:
+        """Await a request to the sink, and say so if that takes long."""
+        has_reported = False
+
+        async def report() -> None:
+            nonlocal has_reported
+            cause = await self.sink.cause_of_delay() if isinstance(self.sink, HasLocks) else ""
+            cause = cause or f"no answer within {SLOW_S:g} s"
+            self.cluster.report("warning", f"Waiting for {self.sink.location}: {cause}.")
+            has_reported = True
+
+        reports: list[asyncio.Task[None]] = []
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(SLOW_S, lambda: reports.append(loop.create_task(report())))
+        try:
+            answer = await request
+        finally:
+            for pending in (timer, *reports):
+                pending.cancel()
+        if has_reported:
+            self.cluster.report("info", f"{self.sink.location} has answered.")
+        return answer
 
     async def _read(self, after: Position) -> Events:
         """The ids are read after the events, so that they include those of a build that is new."""
@@ -117,7 +150,7 @@ class Exporter:
     async def _append(self, records: list[Record]) -> None:
         """If the sink rejects one of the records permanently, write all those before it."""
         try:
-            self._end = await self.sink.append(records, self._end)
+            self._end = await self._watched(self.sink.append(records, self._end))
         except SinkWarning as warning:
             self.cluster.report("warning", str(warning))
             await self._append(records)
@@ -140,7 +173,7 @@ class Exporter:
         self._is_synced = False
         overview = await self.cluster.query(ReadOverview())
         hold = overview.holds.get(self.hold_name)
-        self._end = await self.sink.end()
+        self._end = await self._watched(self.sink.end())
         is_new = hold is None and self._end is None and self.after == BEFORE_ALL
         self.position = max(self.after, await self._position_of(hold))
         await self._move_hold(accept_gap=is_new or self.accept_gap)
@@ -177,7 +210,7 @@ class Exporter:
             raise OperatorError(
                 f"{self.sink.location} ends with an event {position_text(end.position)} that this cluster "
                 "never emitted: it is another cluster's, or this one was restored to an earlier "
-                "time. Export to a new stream, or remove from this one what the cluster does not have."
+                "time. Keep it as it is, and export to a new stream or file."
             )
         return end.position
 

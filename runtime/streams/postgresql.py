@@ -4,12 +4,15 @@ A batch is one transaction, which takes a lock among exporters, checks the last 
 Readers never wait. PostgreSQL keeps no NUL in text or JSON, so each is written as U+FFFD.
 
 Earlier releases created the table without `audience`. That column is added when the first private
-event needs it, which is the one time that readers wait, for at most a second.
+event needs it, which is the one time that readers wait, for at most a second. While another session
+has the table open, the export waits instead: without the column, private events would look public.
 """
 
+import asyncio
 import base64
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, ClassVar, LiteralString
 from zlib import crc32
 
@@ -38,6 +41,12 @@ HAS_AUDIENCE = """
 SELECT FROM pg_attribute
 WHERE attrelid = to_regclass(%s) AND attname = 'audience' AND atttypid = 'text[]'::regtype"""
 ADD_AUDIENCE = "ALTER TABLE {} ADD COLUMN audience text[]"
+LOCK_HOLDERS = """
+SELECT DISTINCT pid, application_name FROM pg_locks JOIN pg_stat_activity USING (pid)
+WHERE granted AND pid NOT IN (pg_backend_pid(), %(own)s) AND (
+    pid = ANY(pg_blocking_pids(%(own)s))
+    OR relation = to_regclass(%(table)s) AND (%(readers)s OR mode = 'AccessExclusiveLock'))
+ORDER BY pid LIMIT 5"""
 LOGIN_REFUSED = re.compile(
     r'password authentication failed|no password supplied|(?:role|database) "[^"]*" does not exist'
 )
@@ -62,6 +71,8 @@ class Table:
         self.location = f"{self.name} at {url.location}"
         self._is_open = False
         self._may_add_audience = True
+        self._was_blocked = False
+        self._backend = 0
 
     async def open(self, *, writing: bool) -> None:
         timeout_ms = round(TIMEOUT_S * 1000)
@@ -81,7 +92,7 @@ class Table:
             if refusal := LOGIN_REFUSED.search(str(error)):
                 raise OperatorError(f"{self.location}: {refusal[0]}. Correct the URL.") from None
             raise
-        self._is_open = True
+        self._is_open, self._backend = True, self._connection.info.backend_pid
         # Under a stricter level, the check would not see what was committed while it waited.
         await self._connection.set_isolation_level(psycopg.IsolationLevel.READ_COMMITTED)
         try:
@@ -141,8 +152,13 @@ class Table:
                 has_column = bool((await connection.execute(HAS_AUDIENCE, (name,))).rowcount)
                 if has_column or not self._may_add_audience:
                     return has_column
+                if self._was_blocked and (readers := await self._lock_holders(connection, True)):
+                    raise self._blocked_by(readers)  # Each attempt would hold up new readers.
                 await connection.execute("SET LOCAL lock_timeout = '1s'")
                 await connection.execute(statement)
+        except psycopg.errors.LockNotAvailable:
+            self._was_blocked = True
+            raise self._blocked_by(await self._lock_holders(connection, True)) from None
         except psycopg.ProgrammingError as error:
             if error.sqlstate == UNDEFINED_TABLE:
                 raise
@@ -156,6 +172,31 @@ class Table:
             f"Added the column audience to {self.location}. It is NULL in the existing rows, even "
             "if their events were private."
         )
+
+    def _blocked_by(self, readers: str) -> ConnectionError:
+        statement = self._sql(ADD_AUDIENCE).as_string(self._connection)
+        return ConnectionError(
+            f"a private event needs the column audience, which cannot be added while the table is "
+            f"open in {readers or 'another session'}. The export goes on after that, or once you "
+            f"have run: {statement}"
+        )
+
+    async def cause_of_delay(self) -> str:
+        """See `HasLocks`. The exporter's own connection is busy, so this makes another."""
+        with suppress(psycopg.Error, TimeoutError):
+            async with asyncio.timeout(TIMEOUT_S):
+                connecting = psycopg.AsyncConnection.connect(self._address, prepare_threshold=None)
+                async with await connecting as connection:
+                    holders = await self._lock_holders(connection, False)
+            return holders and f"a lock is held by {holders}"
+        return ""
+
+    async def _lock_holders(self, connection: psycopg.AsyncConnection[Any], readers: bool) -> str:
+        """The sessions that block the exporter; with `readers`, all that use the table."""
+        table = self._table.as_string(connection)
+        arguments = {"own": self._backend, "table": table, "readers": readers}
+        rows = await (await connection.execute(LOCK_HOLDERS, arguments)).fetchall()
+        return ", ".join(f"process {pid}" + (name and f" ({name})") for pid, name in rows)
 
     async def _lock(self) -> None:
         await self._connection.execute(

@@ -9,7 +9,7 @@ import asyncio
 import importlib
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 from zlib import crc32
 
 from ...actors.limits import STREAM_NAME_BYTES_MAX
@@ -101,6 +101,15 @@ class Sink(Stream, Protocol):
         ...
 
 
+@runtime_checkable
+class HasLocks(Protocol):
+    """A sink in which others can block an exporter."""
+
+    async def cause_of_delay(self) -> str:
+        """Who blocks the request that is under way; empty if that is not known."""
+        ...
+
+
 class Source(Stream, Protocol):
     lost_end: str
     """After a `read` that found nothing: the last position, if messages up to it expired unread."""
@@ -166,14 +175,22 @@ async def keep_open(
     """Open the stream and call `work`, again after each failure of the stream, until it returns."""
     while True:
         try:
-            async with asyncio.timeout(TIMEOUT_S):
-                await stream.open(writing=writing)
+            await _open(stream, writing)
             return await work()
         except (OSError, SinkMoved, *stream.errors) as error:
             failure = error
         finally:
             await stream.close()
         await outage.wait(failure)
+
+
+async def _open(stream: Stream, writing: bool) -> None:
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            await stream.open(writing=writing)
+    except TimeoutError:
+        cause = await stream.cause_of_delay() if isinstance(stream, HasLocks) else ""
+        raise TimeoutError(cause or f"it cannot be opened within {TIMEOUT_S:g} s") from None
 
 
 def number_of(position: str) -> int:

@@ -275,6 +275,40 @@ def test_an_earlier_releases_table_gets_the_audience_once_it_needs_it(link):
     assert "NULL in the existing rows" in events.warnings.pop() and not events.warnings
 
 
+@on("postgresql")
+@pytest.mark.parametrize(
+    ("statement", "cause"),
+    [("SELECT FROM {}", "needs the column audience"), ("LOCK TABLE {}", "a lock is held by")],
+)
+def test_an_exporter_names_the_session_that_it_waits_for(link, monkeypatch, statement, cause):
+    psycopg = pytest.importorskip("psycopg")
+    monkeypatch.setattr(
+        "leftfold.runtime.streams.exporter.SLOW_S", 0.05 if "LOCK" in statement else 60
+    )
+    events = Announcements(link)
+    events.export(None)
+    link.server.call(f"ALTER TABLE {link.name} DROP COLUMN audience")
+    resume = Exporter._resume
+
+    with psycopg.connect(link.server.url, application_name="pg_dump") as other:
+
+        async def resume_and_lock(exporter):
+            await resume(exporter)
+            if not events.warnings:
+                other.execute(statement.format(link.name))
+
+        def report(level, text):
+            events.warnings.append(text)
+            if "pg_dump" in text:
+                other.rollback()
+
+        monkeypatch.setattr(Exporter, "_resume", resume_and_lock)
+        events.cluster.report = report
+        events.export(["ann"])
+        assert any(cause in text and "(pg_dump)" in text for text in events.warnings)
+    assert events.audiences() == [None, ["ann"]]
+
+
 @on(*BROKERS, "file")
 def test_two_importers_apply_each_message_once_and_bad_ones_block_nothing(link):
     bad = {
