@@ -2,15 +2,27 @@
  *
  * Dropping an event raises the floor. `put_event` writes an event to the outputs and keeps it here in one step, for
  * actors/machine/execution.c and for Python.
+ *
+ * The events are stored in small blocks. One large buffer would have to be copied as it grows, and could not use the
+ * holes that deleted actors leave: archiving them would then need more memory than it frees.
  */
 #include "objects.h"
 #include "operating_system.h"
 
 #define NO_HOLD UINT64_MAX
-enum { MARK_BYTES = 16 * 1024, PREFETCH_BYTES = 512 };
+enum { BLOCK_BYTES = 16 * 1024, PREFETCH_BYTES = 512 };
 
-struct mark {
+/* Holds at least one event that is still kept. An event that is larger than BLOCK_BYTES has a block to itself. */
+struct block {
     uint32_t length, unused; /* as in every slot of a fifo */
+    uint64_t offset;         /* of bytes[0] */
+    size_t used, capacity;
+    uint8_t *bytes;
+};
+
+/* The place of an event, or the end. */
+struct cursor {
+    size_t block;
     uint64_t offset;
 };
 
@@ -36,47 +48,88 @@ static PyObject *events_new(PyTypeObject *type, PyObject *arguments, PyObject *n
     return (PyObject *)events;
 }
 
-static uint64_t mark_offset(const struct retained_events *events, size_t number)
+static inline struct block *block_at(const struct retained_events *events, size_t number)
 {
-    struct mark mark;
-    memcpy(&mark, fifo_first(&events->marks) + number * sizeof mark, sizeof mark);
-    return mark.offset;
+    return (struct block *)(events->blocks.bytes + events->blocks.start) + number;
+}
+
+static inline size_t kept_bytes(const struct retained_events *events) { return events->end_offset - events->first_offset; }
+
+static inline struct cursor first_cursor(const struct retained_events *events)
+{
+    return (struct cursor){0, events->first_offset};
+}
+
+/* The event at the cursor, which moves on to the next; NULL at the end. */
+static inline const uint8_t *next_event(const struct retained_events *events, struct cursor *cursor)
+{
+    if (cursor->offset == events->end_offset)
+        return NULL;
+    const struct block *block = block_at(events, cursor->block);
+    const uint8_t *slot = block->bytes + (cursor->offset - block->offset);
+    cursor->offset += slot_padded(slot_length(slot));
+    cursor->block += cursor->offset == block->offset + block->used;
+    return slot;
 }
 
 static inline void drop_first(struct retained_events *events)
 {
+    struct cursor cursor = first_cursor(events);
+    const uint8_t *slot = next_event(events, &cursor);
     struct event oldest;
-    memcpy(&oldest, fifo_first(&events->kept), sizeof oldest);
+    memcpy(&oldest, slot, sizeof oldest);
+    __builtin_prefetch(slot + PREFETCH_BYTES); /* the oldest events left the CPU cache long ago */
     events->floor_index = oldest.index;
     events->floor_ordinal = oldest.ordinal;
     events->floor_number = oldest.number;
-    if (events->marks.count && mark_offset(events, 0) == events->first_offset)
-        fifo_drop_first(&events->marks);
-    events->first_offset += slot_padded(oldest.length);
-    fifo_drop_first(&events->kept);
+    events->first_offset = cursor.offset;
+    events->count--;
+    if (cursor.block) {
+        free(block_at(events, 0)->bytes);
+        fifo_drop_first(&events->blocks);
+        fifo_trim(&events->blocks);
+    }
 }
 
 /* Drop what is beyond the limits, and more than `kept_bytes_max` before the hold. */
 static void drop_oldest(struct retained_events *events)
 {
-    struct fifo *kept = &events->kept;
-    while ((kept->count > events->kept_max || fifo_bytes(kept) > events->kept_bytes_max) &&
+    while ((events->count > events->kept_max || kept_bytes(events) > events->kept_bytes_max) &&
            events->hold_offset - events->first_offset > events->kept_bytes_max)
         drop_first(events);
-    fifo_trim(kept);
-    __builtin_prefetch(fifo_first(kept) + PREFETCH_BYTES); /* the oldest events left the CPU cache long ago */
+}
+
+/* Begin a block with room for this many bytes. The one before it gives back what it has not used. */
+static struct block *add_block(struct retained_events *events, size_t size)
+{
+    struct block *last = events->blocks.count ? block_at(events, events->blocks.count - 1) : NULL;
+    uint8_t *shrunk = last && last->capacity - last->used > BLOCK_BYTES / 8 ? realloc(last->bytes, last->used) : NULL;
+    if (shrunk) {
+        last->bytes = shrunk;
+        last->capacity = last->used;
+    }
+    struct block block = {.length = sizeof block, .offset = events->end_offset};
+    block.capacity = size > BLOCK_BYTES ? size : BLOCK_BYTES;
+    if (!(block.bytes = malloc(block.capacity))) {
+        PyErr_NoMemory();
+        return NULL;
+    }
+    if (!fifo_append(&events->blocks, (const uint8_t *)&block, sizeof block)) {
+        free(block.bytes);
+        return NULL;
+    }
+    return block_at(events, events->blocks.count - 1);
 }
 
 static int keep(struct retained_events *events, const uint8_t *slot, size_t length)
 {
-    struct mark mark = {.length = sizeof mark, .offset = events->first_offset + fifo_bytes(&events->kept)};
-    if (!fifo_append(&events->kept, slot, length))
+    struct block *last = events->blocks.count ? block_at(events, events->blocks.count - 1) : NULL;
+    if ((!last || last->capacity - last->used < length) && !(last = add_block(events, length)))
         return 0;
-    if (mark.offset >= events->next_mark_offset) {
-        if (!fifo_append(&events->marks, (const uint8_t *)&mark, sizeof mark))
-            return 0;
-        events->next_mark_offset = mark.offset + MARK_BYTES;
-    }
+    memcpy(last->bytes + last->used, slot, length);
+    last->used += length;
+    events->end_offset += length;
+    events->count++;
     drop_oldest(events);
     return 1;
 }
@@ -159,7 +212,16 @@ static PyObject *events_keep(PyObject *self, PyObject *object)
 static PyObject *events_all(PyObject *self, PyObject *unused)
 {
     (void)unused;
-    return fifo_list(&as_events(self)->kept);
+    const struct retained_events *events = as_events(self);
+    struct cursor cursor = first_cursor(events);
+    PyObject *new_list = PyList_New((Py_ssize_t)events->count);
+    for (Py_ssize_t at = 0; new_list && at < (Py_ssize_t)events->count; at++) {
+        const uint8_t *slot = next_event(events, &cursor);
+        PyObject *new_slot = bytes_from(slot, slot_padded(slot_length(slot)));
+        if (!new_slot || PyList_SetItem(new_list, at, new_slot) < 0)
+            Py_CLEAR(new_list);
+    }
+    return new_list;
 }
 
 /* A subscriber's event filter. */
@@ -209,29 +271,29 @@ static int is_after(const uint8_t *slot, const struct position *position)
     return event.number > position->number;
 }
 
-/* The size of the kept events up to the position. A hold may keep millions, so the marks are searched
- * first. */
-static size_t bytes_up_to(const struct retained_events *events, const struct position *position)
+/* The first event after the position. A hold may keep millions, so the blocks are searched first. */
+static struct cursor cursor_after(const struct retained_events *events, const struct position *position)
 {
-    const struct fifo *kept = &events->kept;
-    size_t offset = 0;
-    for (size_t low = 0, high = events->marks.count; low < high;) {
-        size_t middle = low + (high - low) / 2, at = mark_offset(events, middle) - events->first_offset;
-        if (is_after(fifo_first(kept) + at, position)) {
+    struct cursor cursor = first_cursor(events);
+    for (size_t low = 1, high = events->blocks.count; low < high;) {
+        size_t middle = low + (high - low) / 2;
+        const struct block *block = block_at(events, middle);
+        if (is_after(block->bytes, position)) {
             high = middle;
         } else {
-            offset = at;
+            cursor = (struct cursor){middle, block->offset};
             low = middle + 1;
         }
     }
-    while (offset < fifo_bytes(kept) && !is_after(fifo_first(kept) + offset, position))
-        offset += slot_padded(slot_length(fifo_first(kept) + offset));
-    return offset;
+    const uint8_t *slot;
+    for (struct cursor next = cursor; (slot = next_event(events, &next)) && !is_after(slot, position);)
+        cursor = next;
+    return cursor;
 }
 
 static PyObject *events_after(PyObject *self, PyObject *arguments)
 {
-    const struct fifo *kept = &as_events(self)->kept;
+    const struct retained_events *events = as_events(self);
     unsigned long long bytes_max;
     struct position after;
     struct wanted wanted = {.owned_keys = Py_None};
@@ -241,12 +303,11 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
         return NULL;
     struct fifo run = {0};
     int partial = 0;
-    for (size_t offset = kept->start + bytes_up_to(as_events(self), &after); offset < kept->end && !partial;) {
-        const uint8_t *slot = kept->bytes + offset;
+    const uint8_t *slot;
+    for (struct cursor cursor = cursor_after(events, &after); !partial && (slot = next_event(events, &cursor));) {
         struct event event;
         memcpy(&event, slot, sizeof event);
         size_t length = slot_padded(event.length);
-        offset += length;
         if (!is_wanted(&wanted, &event, slot + EVENT_BYTES))
             continue;
         int withheld = is_withheld(wanted.owned_keys, &event, slot + EVENT_BYTES);
@@ -264,14 +325,15 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
 
 static PyObject *events_last_public(PyObject *self, PyObject *value)
 {
-    const struct fifo *kept = &as_events(self)->kept;
+    const struct retained_events *events = as_events(self);
     long actor_type = PyLong_AsLong(value);
     if (actor_type == -1 && PyErr_Occurred())
         return NULL;
     struct position last = {0};
     struct event event;
-    for (size_t offset = kept->start; offset < kept->end; offset += slot_padded(event.length)) {
-        memcpy(&event, kept->bytes + offset, sizeof event);
+    const uint8_t *slot;
+    for (struct cursor cursor = first_cursor(events); (slot = next_event(events, &cursor));) {
+        memcpy(&event, slot, sizeof event);
         if (event.actor_type == actor_type && !event.audience_length)
             last = (struct position){event.index, event.ordinal, event.number};
     }
@@ -289,7 +351,7 @@ static PyObject *events_hold(PyObject *self, PyObject *value)
     struct position position = {0};
     if (value != Py_None && !parse_position(value, &position))
         return NULL;
-    events->hold_offset = value == Py_None ? NO_HOLD : events->first_offset + bytes_up_to(events, &position);
+    events->hold_offset = value == Py_None ? NO_HOLD : cursor_after(events, &position).offset;
     drop_oldest(events);
     Py_RETURN_NONE;
 }
@@ -297,8 +359,9 @@ static PyObject *events_hold(PyObject *self, PyObject *value)
 static int64_t oldest_time_ns(const struct retained_events *events)
 {
     struct event oldest = {0};
-    if (events->kept.count)
-        memcpy(&oldest, fifo_first(&events->kept), sizeof oldest);
+    struct cursor cursor = first_cursor(events);
+    if (events->count)
+        memcpy(&oldest, next_event(events, &cursor), sizeof oldest);
     return oldest.time_ns;
 }
 
@@ -308,9 +371,8 @@ static PyObject *events_expire(PyObject *self, PyObject *value)
     int64_t time_ns = PyLong_AsLongLong(value);
     if (time_ns == -1 && PyErr_Occurred())
         return NULL;
-    while (events->kept.count && events->first_offset < events->hold_offset && oldest_time_ns(events) <= time_ns)
+    while (events->count && events->first_offset < events->hold_offset && oldest_time_ns(events) <= time_ns)
         drop_first(events);
-    fifo_trim(&events->kept);
     Py_RETURN_NONE;
 }
 
@@ -325,13 +387,13 @@ static PyObject *events_bytes_after(PyObject *self, PyObject *value)
     struct position position;
     if (!parse_position(value, &position))
         return NULL;
-    return PyLong_FromSize_t(fifo_bytes(&as_events(self)->kept) - bytes_up_to(as_events(self), &position));
+    return PyLong_FromSize_t(as_events(self)->end_offset - cursor_after(as_events(self), &position).offset);
 }
 
 static PyObject *events_size(PyObject *self, void *unused)
 {
     (void)unused;
-    return PyLong_FromSize_t(fifo_bytes(&as_events(self)->kept));
+    return PyLong_FromSize_t(kept_bytes(as_events(self)));
 }
 
 static PyObject *events_floor(PyObject *self, void *unused)
@@ -362,15 +424,19 @@ static int events_set_floor(PyObject *self, PyObject *value, void *unused)
 static PyObject *events_memory(PyObject *self, void *unused)
 {
     (void)unused;
-    return PyLong_FromSize_t(as_events(self)->kept.capacity);
+    size_t bytes = 0;
+    for (size_t at = 0; at < as_events(self)->blocks.count; at++)
+        bytes += block_at(as_events(self), at)->capacity;
+    return PyLong_FromSize_t(bytes);
 }
 
-static Py_ssize_t events_count(PyObject *self) { return (Py_ssize_t)as_events(self)->kept.count; }
+static Py_ssize_t events_count(PyObject *self) { return (Py_ssize_t)as_events(self)->count; }
 
 static void events_dealloc(PyObject *self)
 {
-    fifo_free(&as_events(self)->kept);
-    fifo_free(&as_events(self)->marks);
+    for (size_t at = 0; at < as_events(self)->blocks.count; at++)
+        free(block_at(as_events(self), at)->bytes);
+    fifo_free(&as_events(self)->blocks);
     end_instance(self);
 }
 

@@ -32,16 +32,14 @@ struct handler_times {
 
 struct retained_events {
     PyObject_HEAD
-    struct fifo kept;
-    uint64_t kept_max, kept_bytes_max;
+    struct fifo blocks;
+    uint64_t count, kept_max, kept_bytes_max;
     uint64_t floor_index; /* of the newest event that is no longer kept */
     uint32_t floor_ordinal, floor_number;
     /* Offsets count the bytes of all events that were ever kept here, so they stay valid when the oldest are
      * dropped. */
-    uint64_t first_offset;
+    uint64_t first_offset, end_offset;
     uint64_t hold_offset; /* of the first event after the hold; NO_HOLD without one */
-    struct fifo marks;    /* an index: the offset of one event in each MARK_BYTES */
-    uint64_t next_mark_offset;
 };
 
 /* Each is defined next to its spec. module.c sets them, once in a process, and no file depends on module.c. */

@@ -14,7 +14,7 @@ faster with a few large entries. After a slow sync it waits for the clients that
 
 from typing import TYPE_CHECKING
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from ...raft import Raft
 from ...shm import Consumer, Producer
@@ -136,7 +136,8 @@ class Ingress:
             reason, text = slots.REFUSED_MEMORY_FULL, self.memory.refusal
             refusal = Refusal.of(reason, text, self.send.slot_bytes_max)
         if refusal is not None:
-            count_max = (self.send.free() // 2) // refusal.slot_bytes
+            refusals_max = (self.send.free() // 2) // refusal.slot_bytes
+            count_max = min(count_max, refusals_max) if is_selective and count_max else refusals_max
             if not count_max:
                 self.send.has_room(2 * refusal.slot_bytes)
                 return None
@@ -146,7 +147,9 @@ class Ingress:
         if split.count and refusal is not None:
             taken, refused = Run(b"", 0), Run(split.body, split.count)
             if is_selective:
-                taken, refused = sort_out(split.body, self.upgrades.active)
+                build = self.upgrades.active
+                build = evolve(build, frees=()) if self.memory.waits_for_export else build
+                taken, refused = sort_out(split.body, build)
             if refused.count:
                 queries.refuse(refusal, refused.body, refused.count)
             split.body, split.count = taken.body, taken.count

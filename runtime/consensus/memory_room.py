@@ -3,27 +3,34 @@
 the leader hand over: the others hold the same state.
 
 The last tenth of the limit, up to RESERVE_BYTES_MAX, is a reserve for queries, timers and the
-commands that free memory. Memory is full when what is *in use* reaches the reserve. That is the
-kernel's figure less what logic has freed and can reuse (runtime/logic/reusable_memory.py). Freed
-memory may be of the wrong size, though, so memory is also full when the kernel's figure takes half of
-the reserve.
+commands that free memory; `Thresholds` divides it. There are two figures. The kernel's is what is
+*taken*. What is *in use* leaves out what logic has freed and can reuse
+(runtime/logic/reusable_memory.py), although such holes may be of the wrong size.
+
+The invariant: whatever is refused, there is room for the commands that free memory. They may emit the
+actors' data as events, so in an app that could do that, the room for retained events always counts as
+taken. Beyond that room, events wait for an exporter, and so do those commands once little is left.
 
 Memory is measured at each housekeeping. If the growth per command could use up the room
 between two of those, the leader is *paced*: it measures before each entry, and takes no more commands
-than will fit. Otherwise this costs a command nothing.
+than will fit. It is paced while memory is full, too. Otherwise this costs a command nothing.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from attrs import define, field
 
+from ...actors.limits import Limits
 from ...shm import Counters, Producer
 from ..protocol.memory_slots import ASK_MEMORY
 from ..replica.memory_use import GIB, MemoryGauge, Usage, usage_text
-from ..replica.running_command import PID, RunningCommand
+from ..replica.running_command import EVENT_BYTES, MAY_ARCHIVE, PID, RunningCommand
 
 RESERVE_SHARE, RESERVE_BYTES_MAX = 10, 2 * GIB
+EVENTS_KEPT_BYTES = Limits().events_kept_bytes_max
+OUTPUTS_KEPT_BYTES = 8 << 20
+"""What runtime/logic/recent_outputs.py keeps of the same events."""
 WARNING_SHARE = 0.8
 REFRESH_NS = 2_000_000_000
 ASK_SOON_NS, ASK_RARELY_NS = 400_000_000, 60_000_000_000
@@ -43,6 +50,35 @@ WARNINGS = {
     NEARLY_FULL: "Near the limit, commands will be refused.",
 }
 REMEDY = "Delete actors, or give every replica more memory."
+EXPORT_REMEDY = "Commands that free memory are refused too, until an exporter has caught up: see `leftfold streams`."
+
+
+class Thresholds(NamedTuple):
+    """The sizes at which a leader's decisions change, in bytes."""
+
+    full: int
+    """Commands are refused once this much is in use."""
+    margin: int
+    """A refusal ends only when the usage has fallen by this much, so that it does not flutter."""
+    taken_max: int
+    """Commands are also refused once this much is taken, since the holes evidently do not fit."""
+    step: int
+    """How much more may be taken each time that deleting ends a refusal, to try the new holes. It is
+    also how many bytes of events may always wait for an exporter."""
+    last_resort: int
+    """No such step goes beyond this. The rest is for commands that free memory."""
+
+    @classmethod
+    def of(cls, limit: int) -> "Thresholds":
+        """Those for a limit."""
+        reserve = min(limit // RESERVE_SHARE, RESERVE_BYTES_MAX)
+        return cls(
+            full=limit - reserve,
+            margin=reserve // 4,
+            taken_max=limit - reserve // 2,
+            step=reserve // 10,
+            last_resort=limit - reserve // 5,
+        )
 
 
 def level_of(in_use_bytes: int, logic_bytes: int, limit_bytes: float) -> int:
@@ -64,6 +100,8 @@ class MemoryRoom:
     report: Callable[[dict[str, Any]], None]
     refusal: str = field(default="", init=False)
     """Why commands are refused; empty while there is room."""
+    waits_for_export: bool = field(default=False, init=False)
+    """Whether the commands that free memory are refused as well."""
     is_paced: bool = field(default=False, init=False)
     commands_max: int = field(default=0, init=False)
     """While paced: how many commands may be unapplied."""
@@ -112,9 +150,14 @@ class MemoryRoom:
         """Take logic's answer, which the next poll uses."""
         self._reusable_bytes, self._pause_ns = reusable_bytes, ASK_TIME_SHARE * took_ns
 
-    @property
-    def _reserve_bytes(self) -> int:
-        return min(self.usage.limit_bytes // RESERVE_SHARE, RESERVE_BYTES_MAX)
+    def _event_figures(self) -> tuple[int, int]:
+        """The room that is set aside for more events, and the size of those beyond that room."""
+        assert self.running is not None
+        kept = self.running.words[EVENT_BYTES]
+        if not self.running.words[MAY_ARCHIVE]:
+            return 0, 0
+        set_aside = max(0, EVENTS_KEPT_BYTES - kept) + max(0, OUTPUTS_KEPT_BYTES - kept)
+        return set_aside, max(0, kept - EVENTS_KEPT_BYTES)
 
     def _note_growth(self, commands: int) -> None:
         self._grown_commands += commands
@@ -126,35 +169,44 @@ class MemoryRoom:
         self._peak_bytes = max(faded_bytes, self._grown_bytes / self._grown_commands)
 
     def _decide(self) -> None:
-        used, logic, limit, source = self.usage
-        reserve, reusable = self._reserve_bytes, min(self._reusable_bytes, logic)
-        in_use, usual_ceiling = used - reusable, limit - reserve // 2
-        if used < usual_ceiling and not self.refusal:
+        taken, logic, limit, source = self.usage
+        at, (set_aside, unexported) = Thresholds.of(limit), self._event_figures()
+        taken += set_aside
+        reusable = min(self._reusable_bytes, logic)
+        in_use, margin = taken - reusable, at.margin if self.refusal else 0
+        if taken < at.taken_max and not self.refusal:
             self._allowed_bytes = 0
         if self.refusal:
             self._full_at_bytes = max(self._full_at_bytes, in_use)
-            has_shrunk = in_use <= self._full_at_bytes - reserve // 4
-            if in_use < limit - reserve - reserve // 4 and (used < usual_ceiling or has_shrunk):
-                self._allowed_bytes = min(used + reserve // 10, limit - reserve // 5)
-        ceiling = max(usual_ceiling, min(self._allowed_bytes, limit - reserve // 5))
-        margin = reserve // 4 if self.refusal else 0
+            has_shrunk = in_use <= self._full_at_bytes - margin
+            if in_use < at.full - margin and (taken < at.taken_max or has_shrunk):
+                self._allowed_bytes = taken + at.step
+        ceiling = max(at.taken_max, min(self._allowed_bytes, at.last_resort))
         amounts = f"{usage_text(in_use, limit)} in use, by {source}"
-        if in_use >= limit - reserve - margin:
-            self._refuse(f"Memory is full: {amounts}. {REMEDY}", in_use)
-        elif used >= ceiling:
-            holes = f"{usage_text(used, limit)} taken, by {source}, with holes that do not fit"
-            self._refuse(f"Memory is full: {holes}. {REMEDY} A restart closes the holes.", in_use)
+        self.waits_for_export = unexported > at.step and taken >= at.taken_max
+        remedy = EXPORT_REMEDY if self.waits_for_export else REMEDY
+        if in_use >= at.full - margin:
+            self._refuse(f"Memory is full: {amounts}. {remedy}", in_use)
+        elif taken >= ceiling:
+            holes = f"{usage_text(taken, limit)} taken, by {source}, with holes that do not fit"
+            self._refuse(f"Memory is full: {holes}. {remedy} A restart closes the holes.", in_use)
         elif self.refusal:
             self.refusal = ""
             self.report({"warning": "There is room in memory again; commands are accepted."})
-        room, per_command = ceiling - used, 1 + int(self._peak_bytes)
-        self.is_paced = not self.refusal and room < min(BURST_BYTES, BURST_COMMANDS * per_command)
-        self.commands_max = max(1, room // (2 * per_command))
+        self._pace(at.step if self.refusal else ceiling - taken)
         self._publish(in_use, logic - reusable, amounts)
+
+    def _pace(self, room_bytes: int) -> None:
+        per_command = 1 + int(self._peak_bytes)
+        is_tight = room_bytes < min(BURST_BYTES, BURST_COMMANDS * per_command)
+        self.is_paced = is_tight or bool(self.refusal)
+        self.commands_max = max(1, room_bytes // (2 * per_command))
 
     def _refuse(self, reason: str, in_use_bytes: int) -> None:
         if not self.refusal:
             self._full_at_bytes, self._allowed_bytes = in_use_bytes, 0
+            # Archiving an actor may take far more than the commands that have filled it.
+            self._peak_bytes = max(self._peak_bytes, FIRST_GUESS_BYTES)
             self.report({"warning": f"{reason} Until then, the leader refuses most commands."})
         self.refusal = reason
 
@@ -176,7 +228,8 @@ class MemoryRoom:
             self._reusable_bytes = 0
             return
         asked_ns, asked_index = self._asked
-        is_urgent = used >= limit - 2 * self._reserve_bytes
+        reserve = limit - Thresholds.of(limit).full
+        is_urgent = used + self._event_figures()[0] >= limit - 2 * reserve
         if (
             self._pause_ns is not None
             and applied_index != asked_index

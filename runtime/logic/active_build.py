@@ -3,9 +3,17 @@
 import sys
 from typing import Any
 
+from ...actors.app import App
 from ...actors.machine.machine import Machine
+from ...actors.message import message_names
 from ...actors.protocol.build_record import BuildRecord
 from ..protocol.build_slots import ActiveBuild
+
+
+def may_archive(app: App) -> bool:
+    """Whether a command that frees memory may also emit events."""
+    frees = any(route.method.frees for route in app.commands.values())
+    return frees and any(actor.emits for actor in app.actor_types.values())
 
 
 def active_build_of(machine: Machine) -> ActiveBuild:
@@ -17,6 +25,7 @@ def active_build_of(machine: Machine) -> ActiveBuild:
     cache = sys.modules.get("leftfold.actors.cache")  # Other apps need not pay for its import.
     cache_id = next((id for id, route in routes if cache and route.message is cache.Execute), 0)
     commands: dict[bytes, Any] = cache.COMMANDS if cache and cache_id else {}
+    frees = {id: route.message for id, route in routes if route.method.frees}
     previous = BuildRecord.read(state.previous_build)
     return ActiveBuild(
         build.names,
@@ -26,7 +35,8 @@ def active_build_of(machine: Machine) -> ActiveBuild:
         machine.refused_name,
         refusal=machine.refused_build,
         has_sources=bool(build.sources),
-        frees=[id for id, route in routes if route.method.frees],
+        frees=frees,
+        frees_by_name={name: id for id, cls in frees.items() for name in message_names(cls)[:1]},
         cache_id=cache_id,
         cache_reads=" ".join(name.decode() for name, entry in commands.items() if entry.reads),
     )

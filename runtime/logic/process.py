@@ -60,9 +60,16 @@ from ..protocol.slots import pieces
 from ..replica.acknowledged import Acknowledged
 from ..replica.duty_cycle import Ends
 from ..replica.reporting import reporting
-from ..replica.running_command import APPLYING, IDLE, RUNNING, RunningCommand
+from ..replica.running_command import (
+    APPLYING,
+    EVENT_BYTES,
+    IDLE,
+    MAY_ARCHIVE,
+    RUNNING,
+    RunningCommand,
+)
 from . import culprits
-from .active_build import active_build_of
+from .active_build import active_build_of, may_archive
 from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .entry_io import EntryIO
@@ -233,6 +240,7 @@ class Logic:
             self.counters.counters["applied_index"].set(last_index)
             self.counters.counters["apply_used_bytes"].set(self.apply.used())
             machine = self.machine
+            self.running_command.words[EVENT_BYTES] = machine.state.events.kept.size_bytes
             if (forgetting := machine.state.forgetting).swept.index != self.swept:
                 self.swept = forgetting.swept.index
                 self.failure_reports.expire(forgetting.expired.index)
@@ -251,6 +259,7 @@ class Logic:
         kept: list[tuple[int, bytes]] = []
         self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None)
         self._collect(self._entry_io.finish(self.machine, self._write))
+        self.running_command.words[EVENT_BYTES] = self.machine.state.events.kept.size_bytes
         for index, run in kept:
             self.recent.keep(index, run)
 
@@ -414,6 +423,7 @@ class Logic:
             )
 
     def _active_build(self) -> ActiveBuild:
+        self.running_command.words[MAY_ARCHIVE] = may_archive(self.machine.app)
         return evolve(active_build_of(self.machine), since=self.build_since)
 
     def _send_digests(self) -> None:
@@ -541,7 +551,7 @@ class Logic:
         self.machine, self.build_since = machine, 0
         self.on_build(machine)
         if machine.state.build:
-            self._write(self.applied, pack_active_build(active_build_of(machine)))
+            self._write(self.applied, pack_active_build(self._active_build()))
         self.recent.restart(index)
         self.replay_digests.restart(index)
         self._report_verdict()

@@ -15,6 +15,7 @@ import os
 import re
 import resource
 from collections.abc import Callable, Iterator
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -66,17 +67,19 @@ def shared_bytes_of(pid: int | str) -> int:
 
 
 def cgroup_limits(membership: str, cgroups: Path) -> Iterator[int]:
-    """The memory limits of the cgroups that /proc/self/cgroup lists, and of their parents."""
+    """The memory limits of the cgroups that /proc/self/cgroup lists, and of their parents.
+    `memory.high` counts as one: above it, the kernel slows a process almost to a halt."""
     for line in membership.splitlines():
         _, controllers, path = line.split(":", 2)
         if not controllers:
-            root, name = cgroups, "memory.max"
+            root, names = cgroups, ("memory.max", "memory.high")
         elif "memory" in controllers.split(","):
-            root, name = cgroups / "memory", "memory.limit_in_bytes"
+            root, names = cgroups / "memory", ("memory.limit_in_bytes",)
         else:
             continue
         group = Path(path.lstrip("/"))
-        for level in (group, *group.parents):  # In a container, only the top one may exist.
+        # In a container, only the top level may exist.
+        for level, name in product((group, *group.parents), names):
             with contextlib.suppress(OSError, ValueError):  # It holds "max" if unlimited.
                 yield int((root / level / name).read_text())
 

@@ -19,8 +19,10 @@ from attrs import define
 
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status, reply_slot
 
-WORDS = 6
-INDEX, ORDINAL, MESSAGE, RUNNING, PID, OVERDUE = range(WORDS)
+WORDS = 8
+INDEX, ORDINAL, MESSAGE, RUNNING, PID, OVERDUE, EVENT_BYTES, MAY_ARCHIVE = range(WORDS)
+"""The last two are for consensus/memory_room.py: the size of the retained events, and whether the app
+both emits events and has commands that free memory."""
 QUERY_BYTES_MAX = 64 * 1024
 SIZE_BYTES = WORDS * 8 + QUERY_BYTES_MAX
 

@@ -2,18 +2,22 @@
 are deleted."""
 
 import json
+import os
 import resource
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import pytest
 import redis
+from apps import archives
 from apps.albums import Photo
 from fix_desk import Member
 from fix_engines.acceptors import acceptor
 from fix_engines.peers import SocketPeer
+from paths import APPS
 from processes.cluster import STEADY, Cluster
 from processes.command import leftfold
+from processes.command import start as start_command
 from processes.replica import DEADLINE_S, RunningReplica, read_metric, refusal, replica, wait_until
 from processes.web_server import plain_browser, web_server
 from test_http_api import request
@@ -110,9 +114,9 @@ def test_a_replica_under_ulimit_fills_up_and_has_a_way_out(tmp_path, command):
 
 
 @contextmanager
-def limited_cluster(directory, kind):
+def limited_cluster(directory, kind, app=APP):
     options = {"memory_bytes_max": OPTION_BYTES} if kind == "option" else {}
-    running = Cluster(directory, APP, **STEADY, **options)
+    running = Cluster(directory, app, **STEADY, **options)
     try:
         running.start_all()
         for member in running.replicas.values() if kind == "ulimit" else ():
@@ -162,6 +166,51 @@ def test_three_replicas_fill_up_refuse_restart_and_continue(tmp_path, kind, endi
         running.agree()
         died = [event for member in running.replicas.values() for event in member.events("died")]
         assert len(died) == (9 if kind == "ulimit" else 0), running.output()
+
+
+def archive(client, keys):
+    """With many in flight. A command may be refused, but only until the exporter has caught up."""
+    left = list(keys)
+
+    def try_all():
+        outcomes = client.ask_many((key, archives.Photo.archive()) for key in left)
+        assert {type(outcome) for outcome in outcomes} <= {type(None), MemoryFull}
+        left[:] = [key for key, outcome in zip(left, outcomes, strict=True) if outcome is not None]
+        return not left
+
+    wait_until(try_all, "all are archived")
+
+
+@pytest.mark.long
+def test_three_full_replicas_archive_half_of_their_actors_and_take_commands_again(tmp_path):
+    command, file = archives.Photo.store(50_000), tmp_path / "archive.jsonl"
+    with (
+        limited_cluster(tmp_path, "ulimit", "archives:app") as running,
+        BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client,
+    ):
+        addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
+        export = "export", "archives:app", "--to", file, "--connect", addresses
+        assert not leftfold(*export, "--once", cwd=APPS).returncode  # This creates the hold.
+        stored = fill(client, command)
+        half = stored[::2]
+        outcomes = client.ask_many((key, archives.Photo.archive()) for key in half)
+        refused = [key for key, outcome in zip(half, outcomes, strict=True) if outcome is not None]
+        assert 0 < len(refused) < len(half), "nothing is exported yet"
+        assert "until an exporter has caught up" in str(outcomes[-1])
+
+        with open(os.devnull, "r+") as null, ExitStack() as stack:
+            exporter = start_command(export, [null] * 3, APPS)
+            stack.callback(exporter.wait)
+            stack.callback(exporter.kill)
+            archive(client, refused)
+            wait_until(lambda: is_accepted(client, 50_000, command), "commands are accepted again")
+            assert len(fill(client, command, 60_000)) > len(stored) // 4
+        assert not leftfold(*export, "--once", cwd=APPS).returncode
+        with file.open() as lines:
+            assert sorted(json.loads(line)["key"] for line in lines) == half
+        running.agree()
+        died = [event for member in running.replicas.values() for event in member.events("died")]
+        assert len(died) == 3, running.output()
 
 
 def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(tmp_path):

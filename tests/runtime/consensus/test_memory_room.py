@@ -19,6 +19,7 @@ from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol.build_slots import ActiveBuild
 from leftfold.runtime.replica.config import MIB
 from leftfold.runtime.replica.memory_use import MemoryGauge, Usage, cgroup_limits
+from leftfold.runtime.replica.running_command import EVENT_BYTES, MAY_ARCHIVE, PID
 
 
 class Replica:
@@ -26,10 +27,11 @@ class Replica:
 
     def __init__(self, limit=1_000):
         self.limit, self.now_ns, self.commands, self.reports, self.asked = limit, 0, 0, [], []
+        self.words = {PID: 1, EVENT_BYTES: 0, MAY_ARCHIVE: 0}
         counters = defaultdict(lambda: SimpleNamespace(set=lambda _: None))
         self.room = MemoryRoom(
             SimpleNamespace(refresh=lambda _: None, read=lambda _: self.usage),
-            SimpleNamespace(words=defaultdict(lambda: 1)),
+            SimpleNamespace(words=self.words),
             SimpleNamespace(write=lambda slot: not self.asked.append(slot)),
             SimpleNamespace(counters=counters),
             lambda report: self.reports.append(report["warning"]),
@@ -82,6 +84,20 @@ def test_holes_that_new_objects_do_not_fit_never_let_memory_run_out():
     assert used == 980
 
 
+def test_an_app_that_can_archive_keeps_room_for_the_events():
+    replica = Replica()
+    replica.words[MAY_ARCHIVE] = 1
+    assert not replica.refuses(875) and replica.refuses(876)
+    assert replica.room.is_paced and replica.room.commands_max < 50
+
+    replica.words[EVENT_BYTES] = 60 * MIB
+    assert replica.refuses(940) and not replica.room.waits_for_export, "there is still room"
+    assert replica.refuses(950) and replica.room.waits_for_export
+    assert "until an exporter has caught up" in replica.room.refusal
+    replica.words[EVENT_BYTES] = 20 * MIB
+    assert replica.refuses(950) and not replica.room.waits_for_export, "the holes take new events"
+
+
 def test_raising_the_limit_lifts_the_refusal():
     replica = Replica()
     assert replica.refuses(990)
@@ -115,6 +131,7 @@ def test_freed_objects_of_every_size_count_as_reusable():
     ("membership", "files"),
     [
         ("0::/a/b", {"a/b/memory.max": "max", "a/memory.max": "7\n", "c/memory.max": "1"}),
+        ("0::/a", {"a/memory.max": "max", "a/memory.high": "7\n"}),
         ("4:memory:/docker/x\n3:cpu:/", {"memory/memory.limit_in_bytes": "7\n"}),
     ],
 )
