@@ -85,6 +85,7 @@ class App:
         functions: Iterable[Callable[..., object]] = (),
         outputs_per_command_max: int | None = None,
         timers_max: int | None = None,
+        corrections: bool = True,
     ) -> None:
         """Check the actor types and build their routes. Besides `actors` and `name`, it accepts:
 
@@ -96,6 +97,7 @@ class App:
           build is computed from the sources.
         - `outputs_per_command_max`, `timers_max`: higher limits for the sends, events and timers of
           one command, and for all pending timers and effects.
+        - `corrections`: False forbids `leftfold set`, and operators' calls of internal commands.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(
@@ -111,6 +113,7 @@ class App:
         """By field of `Limits`."""
         self.name = name
         self.build = build
+        self.corrections = corrections
         self._contents = Contents(actors, functions, self.namespace)
         if not self._contents.actors:
             raise DefinitionError(f"App {name!r} has no actors")

@@ -79,6 +79,8 @@ TASKS = {
     },
     "Data": {
         "state": "Print the state of one actor as JSON: now, or at any position in the log.",
+        "call": "Send a command or a query to an actor, or list the methods of its class.",
+        "set": "Correct a field of an actor, in one logged transaction.",
         "sql": "Query actors, commands and events with SQL: now, or at any position in the log.",
         "snapshot": "Take a snapshot of a running replica now, and wait until it is written.",
         "backup": "Back up a running or stopped replica to a directory, a tar file or S3.",

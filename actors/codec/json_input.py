@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, NoReturn, TypeVar, cast
 import msgspec
 from msgspec import inspect
 
+from ..table import Table, dict_hint, table_hint
 from .coercion import coerced
 from .containers import is_collection
 from .field_types import FIELD_TYPES, constants
@@ -64,10 +65,18 @@ def _refuse_untyped_float(text: str) -> NoReturn:
     raise msgspec.ValidationError("it is read in the exact way")
 
 
-def from_plain(data: object, cls: type[T], *, strict: bool = True) -> T:
+class _Reading(NamedTuple):
+    strict: bool
+    has_hex_bytes: bool
+
+
+def from_plain(
+    data: object, cls: type[T], *, strict: bool = True, has_hex_bytes: bool = False
+) -> T:
     """The message in parsed JSON. Unless `strict`, a scalar that fits none of its types is coerced,
-    so numbers and the like may be strings. Raises msgspec's errors."""
-    return _convert(_translated(data, _type_info(cls), strict), cls)
+    so numbers and the like may be strings. With `has_hex_bytes`, bytes are written as in the format
+    STATE. Raises msgspec's errors."""
+    return _convert(_translated(data, _type_info(cls), _Reading(strict, has_hex_bytes)), cls)
 
 
 def from_bare_text(text: str, info: inspect.Type) -> object:
@@ -81,6 +90,8 @@ def from_bare_text(text: str, info: inspect.Type) -> object:
 def _decode_custom(hint: Any, value: object) -> object:
     if is_collection(hint):
         return hint.build(_convert(value, hint.plain))
+    if plain := dict_hint(hint):
+        return Table(_convert(value, plain))
     return decode_member(hint, value, _convert)
 
 
@@ -92,6 +103,8 @@ def _convert(value: object, hint: Any) -> Any:
 def alternatives(info: inspect.Type) -> list[inspect.Type]:
     """The members of a union, or else just the type."""
     info = expanded(info)
+    if hint := table_hint(info):
+        return [_type_info(hint)]
     if isinstance(info, inspect.Metadata):
         return alternatives(info.type)
     if isinstance(info, inspect.UnionType):
@@ -113,15 +126,23 @@ def _find(members: list[inspect.Type], kind: type[T] | tuple[type[T], ...]) -> T
     return next((member for member in members if isinstance(member, kind)), None)
 
 
-def _translated(data: Any, info: inspect.Type, strict: bool, *, is_key: bool = False) -> Any:
+def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = False) -> Any:
     """What msgspec accepts for this data. Data that does not fit is left for it to refuse."""
     members = alternatives(info)
     if type(data) is list:
-        return _from_array(cast(list[Any], data), members, strict, is_key)
+        return _from_array(cast(list[Any], data), members, how, is_key)
     if type(data) is dict:
-        return _from_object(cast(dict[str, Any], data), members, strict, is_key)
-    scalar = _from_scalar(data, members)
-    return scalar if strict else coerced(scalar, members)
+        return _from_object(cast(dict[str, Any], data), members, how, is_key)
+    return _finished(_from_scalar(data, members), members, how)
+
+
+def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> object:
+    if how.has_hex_bytes and type(scalar) is str and _find(members, inspect.BytesType):
+        try:
+            return bytes.fromhex(scalar)
+        except ValueError:
+            raise msgspec.ValidationError("Expected bytes in hexadecimal") from None
+    return scalar if how.strict else coerced(scalar, members)
 
 
 def _from_scalar(data: object, members: list[inspect.Type]) -> object:
@@ -180,18 +201,18 @@ def _record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassT
 
 
 def _from_array(
-    items: list[Any], members: list[inspect.Type], strict: bool, is_key: bool
+    items: list[Any], members: list[inspect.Type], how: _Reading, is_key: bool
 ) -> object:
     if types := _item_types(members):
         typed = zip(items, types, strict=False)
-        return tuple(_translated(item, info, strict, is_key=is_key) for item, info in typed)
+        return tuple(_translated(item, info, how, is_key=is_key) for item, info in typed)
     mapping = _find(members, inspect.DictType)
     if mapping is None or not all(map(_is_pair, items)):
         return items
     pairs = [
         (
-            _translated(key, mapping.key_type, strict, is_key=True),
-            _translated(item, mapping.value_type, strict),
+            _translated(key, mapping.key_type, how, is_key=True),
+            _translated(item, mapping.value_type, how),
         )
         for key, item in items
     ]
@@ -206,27 +227,27 @@ def _is_pair(item: Any) -> bool:
 
 
 def _from_object(
-    fields: dict[str, Any], members: list[inspect.Type], strict: bool, is_key: bool
+    fields: dict[str, Any], members: list[inspect.Type], how: _Reading, is_key: bool
 ) -> object:
     if mapping := _find(members, inspect.DictType):
         keys = alternatives(mapping.key_type)
-        pairs = ((_from_name(name, keys), item) for name, item in fields.items())
+        pairs = ((_from_name(name, keys, how), item) for name, item in fields.items())
         return {
-            key if strict else coerced(key, keys): _translated(item, mapping.value_type, strict)
+            _finished(key, keys, how): _translated(item, mapping.value_type, how)
             for key, item in pairs
         }
     record = _record_type(fields, members)
     if record is None:
         return fields
     translated = fields | {
-        field.name: _translated(fields[field.name], field.type, strict)
+        field.name: _translated(fields[field.name], field.type, how)
         for field in record.fields
         if field.name in fields
     }
     return _convert(translated, record.cls) if is_key else translated
 
 
-def _from_name(name: str, members: list[inspect.Type]) -> object:
+def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     """A dict's key. As in msgspec, it is a number if it can be, unless it can be a `str`."""
     if _find(members, inspect.StrType):
         return name
@@ -239,7 +260,8 @@ def _from_name(name: str, members: list[inspect.Type]) -> object:
     if _find(members, inspect.FloatType):
         with suppress(msgspec.ValidationError):
             return _number_of_name(name, float)
-    if _find(members, _TEXTS):
+    may_be_base64 = _find(members, inspect.BytesType) and not how.has_hex_bytes
+    if _find(members, _TEXTS) and (name not in BOOLEAN_KEYS or may_be_base64):
         return name
     if name in BOOLEAN_KEYS:
         literal = _find(members, inspect.LiteralType)

@@ -169,6 +169,7 @@ class Executor(ABC):
             (actor_type, id): targets.of({id: route})[id]
             for (actor_type, id), route in app.results.items()
         }
+        self._corrections = targets.for_corrections(app)
         self.timers = state.timers.by_id
         self.timers_max = limits.timers_max if rules.timers_refused else sys.maxsize
         self.holds: dict[str, Hold] | None = None
@@ -246,20 +247,29 @@ class Executor(ABC):
         return self._text(Status.FORBIDDEN, "an `allow` function needs cluster version 6")
 
     def run_imported(
-        self, command: EncodedCommand, cause: object, *, is_trusted: bool = True
+        self,
+        command: EncodedCommand,
+        cause: object,
+        *,
+        is_trusted: bool = True,
+        is_operator: bool = False,
     ) -> Answer:
-        """Run a command from a stream or a web server, within the request that delivered it."""
-        answer = self._run_imported(command, cause, is_trusted)
+        """Run a command from a stream, a web server or an operator, within the request that
+        delivered it. An operator's may be internal."""
+        targets = self._sends if is_operator else self._imports
+        answer = self._run_imported(command, cause, is_trusted, targets)
         self.witness.command(self.context.position, command, cause, answer)
         return answer
 
-    def _run_imported(self, command: EncodedCommand, cause: object, is_trusted: bool) -> Answer:
+    def _run_imported(
+        self, command: EncodedCommand, cause: object, is_trusted: bool, targets: dict[int, Target]
+    ) -> Answer:
         if self.context.position in self._skips:
             return Status.SKIPPED, 0, SKIPPED_TEXT
         id = self._position[2] = command.message_id
         self.context._cause = cause
         try:
-            target = self._imports.get(id)
+            target = targets.get(id)
             if target is not None:
                 self.note_actor(target.route, command.key)
             is_checked = not is_trusted and id in self.guarded

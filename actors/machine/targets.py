@@ -5,20 +5,25 @@ execution.py and execution.c run them.
 
 from collections.abc import Callable
 from functools import partial
+from types import NoneType
 from typing import Any, NamedTuple
 
 import msgspec
 
 from .. import _native
+from ..actor import Method
 from ..app import App
 from ..codec.message_codec import codec_for, state_codec, table_paths
 from ..errors import Rejected
 from ..fields.constraints import checker
 from ..fields.hooks import Source, decoding_from
 from ..machine_state.state import State
+from ..message import message_versions
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import HANDLER_WORDS
 from ..schema.routes import ActorType, Decode, Route, known_fields_only
+from ..system_messages.operator_requests import Correct
+from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from .legacy import nested_values
 
@@ -56,6 +61,20 @@ class Target(NamedTuple):
         }
 
 
+CORRECTION = "set"
+"""What tools call a correction, in place of a message's name."""
+
+
+def correction_route(actor: ActorType) -> Route:
+    """Stands in for a handler in an operator's correction. Its message is a function that writes."""
+
+    def write(instance: object, write_all: Callable[[object], None]) -> None:
+        write_all(instance)
+
+    method = Method("handler", True, Correct, write, False, f"{actor.name}.<{CORRECTION}>")
+    return Route(Correct, SYSTEM, actor, method, bytes, {NoneType: 0}, message_versions(Correct))
+
+
 class Targets:
     """Makes the targets of an App's routes."""
 
@@ -70,6 +89,7 @@ class Targets:
         self._actors = state.actors
         self._rules = rules
         self._rows = _rows(app, metrics)
+        self._last_row = 0 if metrics is None else len(metrics) // HANDLER_WORDS - 1
         self._states = {
             id: state_codec(actor.cls) if rules.fields_checked and not rules.transactions else None
             for id, actor in app.actor_types.items()
@@ -96,6 +116,23 @@ class Targets:
                 self._states[route.actor.id],
             )
         return targets
+
+    def for_corrections(self, app: App) -> dict[int, Target]:
+        """By actor type."""
+        routes = {id: correction_route(actor) for id, actor in app.actor_types.items()}
+        return {
+            id: Target(
+                bytes,
+                self._actors.setdefault(id, Table()),
+                route.call,
+                route.replies,
+                route.actor,
+                route,
+                self._last_row,
+                None,
+            )
+            for id, route in routes.items()
+        }
 
     def _call(self, route: Route) -> Callable[[Any, Any, Any], Any]:
         """Timers and results were checked when they were made, and are stored data since."""

@@ -42,7 +42,7 @@ from ..table import Table
 from ..transaction import shapes
 from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
-from .execution import CODES, FATAL, Answer, Executor
+from .execution import CODES, FATAL, SKIPPED_TEXT, Answer, Executor
 from .failures import Failure, frames_of_the_app, stack_of
 from .targets import Target
 from .transaction_context import TransactionContext
@@ -87,6 +87,7 @@ class TransactionExecutor(Executor):
         actors = list(app.actor_types.values())
         called = [*self._sends.values(), *self._all_queries.values()]
         self._routes = [*called, *self._timers.values(), *self._results.values()]
+        self._routes += self._corrections.values()
         self._timer_codecs = {id: codec_for(route.message) for id, route in app.timers.items()}
         self._numbers = {target.route: number for number, target in enumerate(self._routes)}
         self._timer_routes = {id: self._numbers[each.route] for id, each in self._timers.items()}
@@ -257,6 +258,14 @@ class TransactionExecutor(Executor):
         timer = due[ordinal]
         self.park(timer, self._end_without_reply(error, self._timers[timer.message_id], timer.key))
         return ordinal + 1
+
+    def correct(self, actor: ActorType, key: bytes, write: Callable[[object], None]) -> Answer:
+        """Have a function write to an actor, as if it were the handler of a command."""
+        if self.context.position in self._skips:
+            return Status.SKIPPED, 0, SKIPPED_TEXT
+        target = self._corrections[actor.id]
+        self.note_actor(target.route, key)
+        return self._execute(target, key, write)
 
     def migrate(self, routes: Sequence[Route], judge: Judge | None = None) -> str:
         """Run these migrations as one transaction. Returns why it was rolled back, if it was.

@@ -4,6 +4,7 @@ import attrs
 
 from ..machine_state.jobs import Job
 from ..message import Command
+from .operator_requests import Attribution
 from .system_requests import Count, Done, system_message
 
 
@@ -69,8 +70,10 @@ class DiscardJob(Command[Done]):
 
 @system_message(84, since=8)
 class StartJob(Command[JobRow]):
-    """Send a command that clients may send to every actor of its class."""
+    """Send a command to every actor of its class."""
 
     message_id: int
     version: int
     body: bytes
+    attribution: Attribution | None = None
+    """With it, the command may be internal."""

@@ -19,6 +19,7 @@ key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process resumes an earlier process's session
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages
+callers.py              calls for a caller other than the session's
 failover.py             what to do after a rejection or a disconnect; no I/O
 reconnect.py            which address to try next, and after what pause
 liveness.py             whether the replica still responds

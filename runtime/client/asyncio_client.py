@@ -146,14 +146,29 @@ class Client(ClusterClient):
 
     @overload
     async def ask(
-        self, key: Key, command: Command[Reply], *, deadline_s: float | None = None
+        self,
+        key: Key,
+        command: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
     ) -> Reply: ...
     @overload
-    async def ask(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
-    async def ask(self, key: Any, command: Any = None, *, deadline_s: float | None = None) -> Any:
+    async def ask(
+        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+    ) -> Reply: ...
+    async def ask(
+        self,
+        key: Any,
+        command: Any = None,
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
+    ) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply:
-        `cents = await client.ask("alice", Account.deposit(100))`."""
-        request = self._submit(key, command, False, deadline_s)
+        `cents = await client.ask("alice", Account.deposit(100))`. With `caller`, it is sent for
+        that user; so are the other calls."""
+        request = self._submit(key, command, False, deadline_s, caller)
         del key, command  # Freeing them is cheaper now, while they are in the CPU cache.
         try:  # As `_wait`, without the cost of a second coroutine.
             await request
@@ -167,6 +182,7 @@ class Client(ClusterClient):
         pairs: Iterable[Item[Reply]] | AsyncIterable[Item[Reply]],
         *,
         deadline_s: float | None = None,
+        caller: str | None = None,
     ) -> Replies[Reply]:
         """Send many commands, pipelined. The replies come in order; an exception is a failure.
 
@@ -187,19 +203,33 @@ class Client(ClusterClient):
 
             return send_all(batch, pairs, watch)
 
-        batch = self._batch()
+        batch = self._batch(caller)
         return Replies(batch, start)
 
     @overload
     async def query(
-        self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
+        self,
+        key: Key,
+        query: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
     ) -> Reply: ...
     @overload
-    async def query(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
-    async def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
+    async def query(
+        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+    ) -> Reply: ...
+    async def query(
+        self,
+        key: Any,
+        query: Any = None,
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
+    ) -> Any:
         """Run a linearizable query, which sees every command acknowledged before it:
         `cents = await client.query("alice", Account.balance())`."""
-        request = self._submit(key, query, True, deadline_s)
+        request = self._submit(key, query, True, deadline_s, caller)
         del key, query
         try:  # See `ask`.
             await request
@@ -209,24 +239,36 @@ class Client(ClusterClient):
         return request.outcome() if request.is_ready else self._outcome(request)
 
     async def query_with_position(
-        self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
+        self,
+        key: Key,
+        query: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
     ) -> tuple[Reply, Position]:
         """Like `query`, but also return the log position of the answer.
 
         `subscribe(after=position)` yields exactly the events that the answer does not reflect.
         """
-        request = self._submit(key, query, True, deadline_s)
+        request = self._submit(key, query, True, deadline_s, caller)
         return await self._wait(request), position_of(request)
 
     def _submit(
-        self, key: Key, message: Command[Any], is_query: bool, deadline_s: float | None
+        self,
+        key: Key,
+        message: Command[Any],
+        is_query: bool,
+        deadline_s: float | None,
+        caller: str | None = None,
     ) -> Request:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._running_loop()
         request = (  # The common case of `_request`, without the cost of two calls.
-            not self._is_observed and encode_request(self._codec.routes, key, message, is_query)
-        ) or self._request(key, message, is_query)
+            not self._is_observed
+            and caller is None
+            and encode_request(self._codec.routes, key, message, is_query)
+        ) or self._request(key, message, is_query, True, caller)
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
         self.session.submit_timed(request, loop, due_s)
         if due_s < self._deadlines.due_s or not self._flushing:

@@ -148,40 +148,61 @@ class BlockingClient(ClusterClient):
 
     # Asking
 
-    def at(self, actor: ActorType[K, A], key: K) -> A:
+    def at(self, actor: ActorType[K, A], key: K, *, caller: str | None = None) -> A:
         """Return a proxy for a plain actor, which sends each method call to the cluster:
         `client.at(Account, "alice").deposit(100)`."""
-        return proxy(actor, key, self.ask, self.query)
+        if caller is None:
+            return proxy(actor, key, self.ask, self.query)
+        ask, query = cast(Any, (self.ask, self.query))
+        return proxy(actor, key, partial(ask, caller=caller), partial(query, caller=caller))
 
     @overload
     def ask(
-        self, key: Key, command: Command[Reply], *, deadline_s: float | None = None
+        self,
+        key: Key,
+        command: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
     ) -> Reply: ...
     @overload
-    def ask(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
-    def ask(self, key: Any, command: Any = None, *, deadline_s: float | None = None) -> Any:
+    def ask(
+        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+    ) -> Reply: ...
+    def ask(
+        self,
+        key: Any,
+        command: Any = None,
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
+    ) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply:
-        `cents = client.ask("alice", Account.deposit(100))`."""
-        return self._outcome(self._call(key, command, False, deadline_s))
+        `cents = client.ask("alice", Account.deposit(100))`. With `caller`, it is sent for that
+        user; so are the other calls."""
+        return self._outcome(self._call(key, command, False, deadline_s, caller))
 
     def ask_many(
         self,
         pairs: Iterable[Item[Reply]],
         *,
         deadline_s: float | None = None,
+        caller: str | None = None,
     ) -> list[Reply | Exception]:
         """Send many commands, pipelined. Return their replies in order, or exceptions for failures:
         `replies = client.ask_many((name, Account.deposit(1)) for name in names)`. If an
         exception ends the call, see `outcomes_of`."""
         turns, deadline = self._one_thread(), self._deadline(deadline_s)
         return turns.run(
-            lambda: self._ask_many(pairs, deadline),
+            lambda: self._ask_many(pairs, deadline, caller),
             deadline,
             lambda: [Disconnected(NOT_SENT) for _ in pairs],
         )
 
-    def _ask_many(self, pairs: Iterable[Item[Any]], deadline: float) -> list[Any]:
-        batch, has_more, in_time = self._batch(), True, True
+    def _ask_many(
+        self, pairs: Iterable[Item[Any]], deadline: float, caller: str | None
+    ) -> list[Any]:
+        batch, has_more, in_time = self._batch(caller), True, True
         try:
             with batch.traced():
                 unread = iter(pairs)
@@ -201,31 +222,55 @@ class BlockingClient(ClusterClient):
 
     @overload
     def query(
-        self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
+        self,
+        key: Key,
+        query: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
     ) -> Reply: ...
     @overload
-    def query(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
-    def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
+    def query(
+        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+    ) -> Reply: ...
+    def query(
+        self,
+        key: Any,
+        query: Any = None,
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
+    ) -> Any:
         """Run a linearizable query, which sees every command acknowledged before it:
         `cents = client.query("alice", Account.balance())`."""
-        return self._outcome(self._call(key, query, True, deadline_s))
+        return self._outcome(self._call(key, query, True, deadline_s, caller))
 
     def query_with_position(
-        self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
+        self,
+        key: Key,
+        query: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
     ) -> tuple[Reply, Position]:
         """Like `query`, but also return the log position of the answer.
 
         `events(after=position)` yields exactly the events that the answer does not reflect.
         """
-        request = self._call(key, query, True, deadline_s)
+        request = self._call(key, query, True, deadline_s, caller)
         return self._outcome(request), position_of(request)
 
     def _call(
-        self, key: Key, message: Command[Any], is_query: bool, deadline_s: float | None
+        self,
+        key: Key,
+        message: Command[Any],
+        is_query: bool,
+        deadline_s: float | None,
+        caller: str | None = None,
     ) -> Request:
         """Send a request, and wait until it is settled or overdue."""
         turns, deadline = self._one_thread(), self._deadline(deadline_s)
-        request = self._request(key, message, is_query)
+        request = self._request(key, message, is_query, True, caller)
 
         def join() -> None:
             """Let whichever thread uses the connection next send this request too."""

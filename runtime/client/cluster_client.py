@@ -13,15 +13,14 @@ from typing import Any, Self
 
 from attrs import define, field
 
-from ...actors.access import check_caller
 from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from ...actors.schema.routes import key_and_message
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import CALLER_BYTES_MAX
 from . import reconnect as addresses
 from . import tracing
 from .batch import Batch
+from .callers import encoded_caller, request_for
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
 from .credentials import Credentials
 from .errors import ClientError, Disconnected, DiskFull, TimedOut, Unknown, WrongCluster
@@ -83,7 +82,7 @@ class ClusterClient:
     token: str = field(default="", kw_only=True, repr=False)
     """The token, if the replicas require one."""
     caller: str = field(default="", kw_only=True)
-    """The caller's identity, which handlers see as `context.caller`."""
+    """The caller's identity, which handlers see as `context.caller`. A call may name another."""
     history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
     """A file in which to record all calls as JSON lines, for a consistency checker."""
     _recorder: Recorder | None = field(default=None, init=False)
@@ -104,10 +103,7 @@ class ClusterClient:
         self._tls = Credentials(self.authority, self.token).context()
         self._codec.ids = self.session.ids
         self.session.on_new_ids = self._codec.drop_routes_without_ids
-        check_caller(self.caller)
-        self.session.caller = self.caller.encode()
-        if len(self.session.caller) > CALLER_BYTES_MAX:
-            raise ValueError(f"the name of a caller has at most {CALLER_BYTES_MAX} bytes")
+        self.session.caller = encoded_caller(self.caller)
 
     @classmethod
     def connect(
@@ -217,19 +213,29 @@ class ClusterClient:
 
     # A call and its outcome
 
-    def _request(self, key: Key, message: Any, is_query: bool, is_single: bool = True) -> Request:
+    def _request(
+        self,
+        key: Key,
+        message: Any,
+        is_query: bool,
+        is_single: bool = True,
+        caller: str | None = None,
+    ) -> Request:
         if message is None:
             key, message = key_and_message(key, message)
-        request = self._codec.request(key, message, is_query)
+        if caller is None or caller == self.caller:
+            request = self._codec.request(key, message, is_query)
+        else:
+            request = request_for(caller, key, message, is_query)
         if self._recorder is not None:
             request.recording = self._recorder.invoke(key, message)
         if self._is_traced and is_single:
             tracing.trace_call(request, message)
         return request
 
-    def _batch(self) -> Batch:
-        routes = self._codec.routes if self._recorder is None else {}
-        encode = partial(self._request, is_single=False)
+    def _batch(self, caller: str | None) -> Batch:
+        routes = self._codec.routes if self._recorder is None and caller is None else {}
+        encode = partial(self._request, is_single=False, caller=caller)
         return Batch(self.session, encode, self._outcome, self._withdraw, routes, self._is_traced)
 
     def _outcome(self, request: Request) -> Any:

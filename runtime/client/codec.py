@@ -110,6 +110,12 @@ class Call:
     rejection: ClassVar = Rejected
     """request.c calls it with the reason of a rejection that has no details."""
 
+    def request(self, is_query: bool) -> Request:
+        """A request with exactly these bytes."""
+        request = Request(self.message_id, self.key, self.body, None, self.version, "", is_query)
+        request.call = self
+        return request
+
     def result(self, reply: "frames.Reply | frames.Answer") -> Any:
         """Return the reply object, or raise the error that the reply reports."""
         if reply.status == Status.UNKNOWN_MESSAGE:

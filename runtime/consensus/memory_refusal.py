@@ -1,10 +1,10 @@
 """Which commands a leader still takes while memory is full (memory_room.py), so that there is a way
 out.
 
-It takes the app's commands that are marked `frees=True`, the cache's deleting commands, and
-leftfold's own requests: sessions, effects' results, exporters' positions, and the empty commands with
-which clients use up the number of a refused one or fetch its stored reply. It refuses the rest,
-imports included.
+It takes the app's commands that are marked `frees=True`, unless an exporter has to catch up first;
+the cache's deleting commands; and leftfold's own requests: sessions, effects' results, exporters'
+positions, operators' changes, and the empty commands with which clients use up the number of a refused
+one or fetch its stored reply. It refuses the rest, imports included.
 
 This looks at each command in Python, but only while memory is full.
 """
@@ -16,12 +16,13 @@ from attrs import frozen
 
 from ...actors.machine.requests.system import inner_command
 from ...actors.protocol.slot_layout import COMMAND, SlotType
-from ...actors.system_messages import system_requests, web_requests
+from ...actors.system_messages import operator_requests, system_requests, web_requests
 from ..protocol import slots
 from ..protocol.build_slots import ActiveBuild
 
-CARRIERS = (system_requests.ImportMessage, system_requests.RetryDeadLetter, web_requests.RunOnce)
-"""The system requests that run a command of the app."""
+IMPORTS = (system_requests.ImportMessage, system_requests.RetryDeadLetter)
+FOR_CLIENTS = (web_requests.RunOnce, operator_requests.AskAs)
+"""The system requests that count as the command in them."""
 DELETING = frozenset(
     b"DEL UNLINK GETDEL HDEL FLUSHDB FLUSHALL EXPIRE PEXPIRE EXPIREAT PEXPIREAT".split()
 )
@@ -64,9 +65,9 @@ def _is_taken(slot: memoryview, build: ActiveBuild) -> bool:
     body = slot[COMMAND.size + key_bytes :]
     if id == system_requests.SYSTEM:
         request = system_requests.REQUESTS.get(version)
-        if request is not web_requests.RunOnce:
-            return request not in CARRIERS
-        inner = inner_command(id, version, bytes(body))
+        if request not in FOR_CLIENTS:
+            return request not in IMPORTS
+        inner = inner_command(id, version, bytes(body), build.frees_by_name)
         is_empty = inner is not None and not (inner.message_id or inner.body)
         return is_empty or (inner is not None and inner.message_id in build.frees)
     if id == build.cache_id:

@@ -15,6 +15,7 @@ from attrs import define, field
 
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType
+from ...actors.system_messages import job_requests, operator_requests
 from ...actors.system_messages import system_requests as requests
 from .._native import ffi, lib
 from ..errors import OperatorError
@@ -42,6 +43,9 @@ NEEDS = {
     "operator": lib.RIGHT_OPERATE,
 }
 """The right that a system request needs, by the role that its class names."""
+ATTRIBUTED = operator_requests.CallAsOperator, operator_requests.Correct, job_requests.StartJob
+STRING_HEADS = {0xD9: 2, 0xDA: 3, 0xDB: 5}
+"""The length of a msgpack string's header, by its first byte, unless it is that byte alone."""
 CONTROLS = {
     value: name.removeprefix("CONTROL_").lower()
     for name, value in vars(slots).items()
@@ -158,7 +162,18 @@ def describe(frame: bytes) -> str:
     if not number:
         return f"inspect {body.decode(errors='replace')} {key.decode(errors='replace')}"
     cls = requests.REQUESTS.get(number)
+    if cls in ATTRIBUTED:
+        action, by, reason = (_text_in(body, name) for name in ("action", "by", "reason"))
+        return f"{action or cls.__name__} by {by}: {reason}"
     if cls is not None and number not in requests.ROLES:
         with contextlib.suppress(msgspec.MsgspecError, ValueError):  # It is cut off, or malformed.
             return repr(msgspec.msgpack.decode(body, type=cls))
     return f"system request {number}" if cls is None else cls.__name__
+
+
+def _text_in(start: bytes, name: str) -> str:
+    """The first string field of this name, as far as the start of a request holds it."""
+    value = start.partition(msgspec.msgpack.encode(name))[2] or b"\0"
+    head_bytes = STRING_HEADS.get(value[0], 1)
+    length = int.from_bytes(value[1:head_bytes]) if head_bytes > 1 else value[0] & 0x1F
+    return value[head_bytes:][:length].decode(errors="replace")

@@ -36,7 +36,7 @@ SHOW_NO_VALUES = {
     "quarantined": "no generated app diverges",
     "streams": "it shows positions",
 }
-USED_BY_HISTORIES = ("run", "snapshot", "backup", "restore", "work", "import", "fix")
+USED_BY_HISTORIES = ("run", "snapshot", "backup", "restore", "work", "import", "fix", "call")
 
 
 @cache

@@ -165,7 +165,9 @@ def test_the_commands_that_are_not_typed_here_have_valid_options():
 
 
 @pytest.mark.campaign
-@follows("README", "inspection", "sql", "upgrades", "troubleshooting", "compatibility")
+@follows(
+    "README", "inspection", "sql", "upgrades", "troubleshooting", "corrections", "compatibility"
+)
 def test_the_bank_and_its_history(reader: Reader):
     reader.follow(until="leftfold log")
     # A client does not wait for the entry that closes its session.

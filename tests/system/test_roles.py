@@ -27,8 +27,10 @@ EVERYBODY, WRITERS = set(ROLES), set(ROLES) - {"read"}
 GATEWAYS, WORKERS, OPERATORS = {"gateway", "operator"}, {"worker", "operator"}, {"operator"}
 WORK = {1, 2, 3, 4, 8, 9, 11, 15, 42, 43, 66}
 """The numbers of the system requests that workers, exporters and importers send."""
-WEB = {32, 33, 34, 35, 37, 39, 45}
-"""The numbers of those that web servers send."""
+WEB = {32, 33, 34, 35, 37, 39, 45, 100, 101}
+"""The numbers of those that web servers send, and clients that name a caller."""
+PRIVATE = {107}
+"""The numbers of the queries that show an actor's fields."""
 HARMLESS = {0, 40, 41}
 """The numbers of the commands that only use up a request number."""
 
@@ -100,6 +102,7 @@ def test_a_role_is_refused_exactly_what_it_must_not_do(port, role):
     }
     for request, number in enumerate([0, *requests.REQUESTS, 255, 65_535], 2):
         special = WORKERS if number in WORK else GATEWAYS if number in WEB else None
+        special = OPERATORS if number in PRIVATE else special
         roles = special or (EVERYBODY if number in HARMLESS else OPERATORS)
         frame = frames.command(0, session, request, 1, b"", b"", number)
         cases[f"system command {number}"] = frame, roles

@@ -16,6 +16,7 @@ kill.py  pause.py                            inject faults into a local cluster
 status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does
 log.py  trace.py  state.py  replay.py  diff.py        inspect a log
 console.py                                   the same in a browser
+call.py  set.py                              send a command, and correct a value
 sql.py                                       reports over state and log
 snapshot.py  backup.py  restore.py  schema.py         preserve data
 bench.py  doctor.py                          measure and check this machine

@@ -237,6 +237,11 @@ class Reproduction:
         if step.via == Via.JOB:
             self._refuse("A test cannot begin in the middle of a job.")
             return ""
+        if step.via == Via.OPERATOR and (
+            step.is_correction or not step.route or step.route.method.internal
+        ):
+            self._refuse("A test cannot begin with what only an operator may do.")
+            return ""
         if step.via not in (Via.EFFECT, Via.TIMER, Via.SCHEDULE):
             return self._command(step)
         assert self._timer is not None

@@ -18,14 +18,17 @@ from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.unions import TAG
 from ...actors.machine.quarantines import QuarantineRecord
+from ...actors.machine.requests import places
 from ...actors.machine.requests.system import DECODERS, inner_command
+from ...actors.machine.targets import CORRECTION
 from ...actors.machine_state.jobs import read_batch
 from ...actors.machine_state.pending_effects import Outcome
-from ...actors.message import message_names, message_version
+from ...actors.message import message_names
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.plain_text import str_of
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
 from ...actors.schema.routes import ActorType
+from ...actors.system_messages.operator_requests import AskAs, Attribution, CallAsOperator, Correct
 from ...actors.system_messages.system_requests import SYSTEM, FinishEffect, ImportMessage
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
@@ -126,11 +129,12 @@ def describe(
     inner = inner_command(message_id, version, body, {} if app is None else app.ids)
     if inner and inner.message_id:
         line = describe(inner.message_id, inner.key, inner.body, app, inner.version)
-        is_import = version == message_version(ImportMessage)
-        return line | {"imported" if is_import else "idempotent": True}
+        return line | _arrival(DECODERS[version or 0](body))
     if message_id == SYSTEM and version in DECODERS:
         with suppress(ValueError):
             request = DECODERS[version](body)
+            if isinstance(request, Correct):
+                return _correction(request, app)
             name, fields = type(request).__name__, to_plain(request)
             line = {"message": name, "actor": "leftfold", "key": "", "fields": fields}
             if isinstance(request, FinishEffect) and app is not None:
@@ -152,6 +156,38 @@ def describe(
         "key": to_plain(decoded_key, STATE),
         "fields": fields,
     }
+
+
+def _arrival(wrapper: object) -> Line:
+    """What the system request around a command says about it."""
+    if isinstance(wrapper, AskAs):
+        return {"caller": wrapper.caller}
+    if isinstance(wrapper, CallAsOperator):
+        caller = {"caller": wrapper.caller} if wrapper.caller else {}
+        return caller | {"operator": who_and_why(wrapper.attribution)}
+    return {"imported" if isinstance(wrapper, ImportMessage) else "idempotent": True}
+
+
+def who_and_why(attribution: Attribution) -> Line:
+    """The operator behind a call or a correction."""
+    return {"by": attribution.by, "reason": attribution.reason}
+
+
+def corrected_values(request: Correct) -> Line:
+    """The new values by their places. None also stands for a removal."""
+    return {
+        places.path_text(change.path): change.value and places.plain(change.value)
+        for change in request.changes
+    }
+
+
+def _correction(request: Correct, app: App | None) -> Line:
+    actor, key = request.attribution.action.removeprefix("set "), request.key.hex()
+    if app is not None and request.type_id in app.actor_types:
+        with suppress(ValueError):
+            key = to_plain(app.decode_key(request.type_id, request.key), STATE)
+    line = {"message": CORRECTION, "actor": actor, "key": key, "fields": corrected_values(request)}
+    return line | {"operator": who_and_why(request.attribution)}
 
 
 def _result(outcome: Outcome, app: App) -> Line:

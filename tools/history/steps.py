@@ -14,13 +14,15 @@ import msgspec
 from attrs import define, field
 
 from ...actors import App, _native
+from ...actors.codec.integers import decode_untyped, encode
 from ...actors.codec.json_values import to_plain
 from ...actors.codec.unions import TAG
 from ...actors.effect import GaveUp
 from ...actors.errors import Rejected
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.witness import Position, Witness
-from ...actors.machine.requests.system import DECODERS
+from ...actors.machine.requests.system import DECODERS, WRAPPERS
+from ...actors.machine.targets import CORRECTION, correction_route
 from ...actors.machine_state.pending_effects import EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.machine_state.wills import OnBehalf
@@ -30,6 +32,7 @@ from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, EntryKind, SlotType, Status
 from ...actors.rejections import describe_rejection, encode_rejection
 from ...actors.schema.routes import Route, decode_key
+from ...actors.system_messages.operator_requests import AskAs, CallAsOperator, Correct
 from ...actors.system_messages.system_requests import (
     REQUESTS,
     SYSTEM,
@@ -41,7 +44,7 @@ from ...actors.system_messages.system_requests import (
 from ...actors.system_messages.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ...runtime.protocol.slots import EntryHeader
 from .batches import Commands, Other, StepBatch
-from .decoding import Line, actor_name, fields_of
+from .decoding import Line, actor_name, corrected_values, fields_of, who_and_why
 from .outputs import ANSWERED
 
 OK, DUPLICATE = "OK", "DUPLICATE"
@@ -50,7 +53,6 @@ KEY_REFUSALS = {
     KEY_REUSED: ("KEY_REUSED", "its idempotency key was used for another request"),
     NO_KEYS_LEFT: ("NO_KEYS_LEFT", "its caller has used too many idempotency keys"),
 }
-WRAPPERS = RunOnce, ImportMessage, RetryDeadLetter
 CALLERS_SLACK = 4_096
 """The callers of expired sessions are forgotten once there are this many."""
 
@@ -69,6 +71,7 @@ class Via(StrEnum):
     RETURNED_POST = auto()
     MIGRATION = auto()
     JOB = auto()
+    OPERATOR = auto()
     INTERNAL = auto()
     """A request that leftfold's own programs sent to the machine, and that reached no handler."""
 
@@ -94,7 +97,8 @@ class Step:
     reply: tuple[int, bytes, int] | None = None
     """The message id, the body and the version of a successful command's reply."""
     result: Any = None
-    """What an effect's or a returned post's method was given, ready for JSON."""
+    """What an effect's or a returned post's method was given, or who an operator was and why they
+    acted; ready for JSON."""
     ordinal: int = 0
     caller: str | None = None
     session: bytes | None = None
@@ -117,11 +121,18 @@ class Step:
                 pass
         return self.key.hex()
 
+    @property
+    def is_correction(self) -> bool:
+        """Whether `leftfold set` made it. Its body is then a map of places and their new values."""
+        return self.via == Via.OPERATOR and self.name == CORRECTION and not self.message_id
+
     def fields(self, app: App) -> Line | None:
         """Its message as plain values, after upcasting; None if it cannot be decoded."""
         with suppress(Exception):  # A validator may raise anything. The status has the reason.
             if self.via == Via.INTERNAL:
                 return to_plain(DECODERS[self.version](self.body))
+            if self.is_correction:
+                return decode_untyped(self.body)
             if self.route is not None:
                 return fields_of(app.decode(self.message_id, self.body, self.version))
         return None
@@ -292,9 +303,10 @@ class Steps(Witness):
                 step.status = DUPLICATE
                 step.reason = f"a retry, answered with the reply of {first_index}.{first}"
             if id == SYSTEM:
-                step = self._unwrapped(step, ordinal)
+                step = self._unwrapped(step, ordinal, callers.get(session))
+            else:
+                step.caller = callers.get(session)
             step.ordinal, step.session, step.request = ordinal, session, request
-            step.caller = callers.get(session)
             yield step
 
     def _conclude(
@@ -308,15 +320,19 @@ class Steps(Witness):
         else:
             step.reason, step.rejection = reason_in(reply[1]), describe_rejection(reply[1])
 
-    def _unwrapped(self, outer: Step, ordinal: int) -> Step:
+    def _unwrapped(self, outer: Step, ordinal: int, caller: str | None) -> Step:
         """The application's step within a system request, or else the request itself."""
         cls, request = REQUESTS.get(outer.version), None
         if cls is Denied:  # The gateway has replaced the command, so the log does not name it.
-            return Step(Via.CLIENT, status=outer.status, reason=outer.reason)
-        if cls in WRAPPERS:
+            return Step(Via.CLIENT, status=outer.status, reason=outer.reason, caller=caller)
+        if cls in WRAPPERS or cls is Correct:
             with suppress(ValueError, RecursionError):
                 request = DECODERS[outer.version](outer.body)
         step = self._seen.get(ordinal)
+        if isinstance(request, Correct):
+            return self._correction(request, outer)
+        if isinstance(request, AskAs | CallAsOperator):
+            return self._on_behalf(request, outer)
         if isinstance(request, RunOnce):
             step = step or self._not_run(request, outer)
             step.via = Via.IDEMPOTENCY_KEY
@@ -326,7 +342,30 @@ class Steps(Witness):
                 step.via = Via.IMPORT if request.post is None else Via.POST
         if step is None and cls is not None:
             outer.via, outer.name = Via.INTERNAL, cls.__name__
-        return step or outer
+        step = step or outer
+        step.caller = caller
+        return step
+
+    def _on_behalf(self, request: AskAs | CallAsOperator, outer: Step) -> Step:
+        """The request has the outcome of its command."""
+        command = by_id(request.command, self.machine.state.ids)
+        step = _command(self.machine.app, Via.CLIENT, command)
+        step.status, step.reason, step.rejection = outer.status, outer.reason, outer.rejection
+        step.reply, step.caller = outer.reply, request.caller or None
+        if isinstance(request, CallAsOperator):
+            step.via, step.result = Via.OPERATOR, who_and_why(request.attribution)
+        return step
+
+    def _correction(self, request: Correct, outer: Step) -> Step:
+        actor = self.machine.app.actor_types.get(request.type_id)
+        step = Step(Via.OPERATOR, actor and correction_route(actor), CORRECTION, key=request.key)
+        step.body, step.result = encode(corrected_values(request)), who_and_why(request.attribution)
+        step.status, step.reason, step.reply = (
+            outer.status,
+            outer.reason,
+            outer.reply and (0, b"", 0),
+        )
+        return step
 
     def _not_run(self, request: RunOnce, outer: Step) -> Step:
         """A command with an idempotency key that was refused, or answered with a stored reply."""

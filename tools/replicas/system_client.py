@@ -5,7 +5,7 @@ Unlike a worker's client, this one waits only briefly before it reports an error
 
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -22,6 +22,8 @@ from ...runtime.streams.records import position_text
 from . import local_cluster
 from .find_leader import running_directory
 
+C = TypeVar("C", bound=BlockingClient)
+
 DEFAULT_ADDRESS = "127.0.0.1:7700"
 
 
@@ -34,13 +36,11 @@ def default_addresses() -> str:
 
 
 @contextmanager
-def system_client(addresses: str) -> Generator[BlockingClient]:
+def system_client(addresses: str, cls: type[C] = BlockingClient) -> Generator[C]:
     """A client whose errors are OperatorError."""
     credentials = Credentials.from_environment()
     try:
-        client = BlockingClient.connect(
-            addresses, authority=credentials.authority, token=credentials.token
-        )
+        client = cls.connect(addresses, authority=credentials.authority, token=credentials.token)
     except ValueError as error:
         raise OperatorError(f"--connect: {error}.") from None
     try:

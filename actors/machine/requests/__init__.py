@@ -8,5 +8,8 @@ pages.py          pages of an operator's lists
 parked_timers.py  lists, retries and discards timers and results that have failed
 jobs.py           lists, starts, cancels and retries jobs
 quarantined_actors.py  lists and releases quarantined actors
+operator_commands.py  corrections, calls of internal commands, and calls that name their caller
+terminal_queries.py   encodes what an operator has typed, and shows the replies
+places.py         follows a path into an actor, for those two
 inspection.py     one actor as plain values, for people
 """

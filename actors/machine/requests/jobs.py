@@ -14,6 +14,7 @@ from ...system_messages import job_requests as requests
 from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..jobs.pacing import awaited_hold
+from .operator_commands import FORBIDDEN_BY_THE_APP, check_action
 
 ROWS_MAX = 16
 
@@ -40,9 +41,15 @@ class JobRequests:
 
     def start(self, request: requests.StartJob) -> requests.JobRow:
         """The message is checked as a client's would be."""
-        state, target = self.state, self.executor.commands.get(request.message_id)
+        state, executor = self.state, self.executor
+        targets = executor._sends if request.attribution else executor.commands  # pyright: ignore[reportPrivateUsage]
+        target = targets.get(request.message_id)
         if target is None or target.actor.is_keyless or target.route.method.creates:
             raise Rejected("a job needs a command that clients may send to actors that exist")
+        if request.attribution:
+            check_action(request.attribution, f"job {target.route.method.name}")
+        if target.route.method.internal and not self.app.corrections:
+            raise Rejected(FORBIDDEN_BY_THE_APP)
         self._check_room()
         call = StoredCall(target.actor.id, request.message_id, request.version, request.body)
         call = self._readable(call)

@@ -6,7 +6,7 @@ changes nothing. Holds and keys are here; effects.py and imports.py have the res
 
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any
+from typing import Any, cast
 
 import attrs
 import msgspec
@@ -22,20 +22,30 @@ from ...protocol.assigned_ids import ACTOR, Claim, assign
 from ...protocol.failure import shortened
 from ...protocol.slot_layout import Status
 from ...schema.routes import encode_body
-from ...system_messages import job_requests, web_requests
+from ...system_messages import job_requests, operator_requests, web_requests
 from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
 from ..execution import Answer, Executor
 from .effects import Effects
 from .imports import Imports, check_name
 from .jobs import JobRequests
+from .operator_commands import OperatorCommands
 from .parked_timers import ParkedTimers
 from .quarantined_actors import QuarantinedActors
+from .terminal_queries import TerminalQueries
 from .web_requests import WebRequests
 
 DECODERS: dict[int, Callable[[bytes], Any]] = {
     number: msgspec.msgpack.Decoder(cls).decode for number, cls in requests.REQUESTS.items()
 }
+WRAPPERS = (
+    requests.ImportMessage,
+    requests.RetryDeadLetter,
+    web_requests.RunOnce,
+    operator_requests.AskAs,
+    operator_requests.CallAsOperator,
+)
+"""The requests that hold a command of the application."""
 
 
 @frozen
@@ -65,6 +75,8 @@ def answer(
         return Status.REJECTED, 0, shortened(rejected.reason).encode()
     if isinstance(reply, Refusal):
         return reply.status, 0, reply.body
+    if type(reply) is tuple:  # The answer of the application's message within it.
+        return cast(Answer, reply)
     return Status.OK, SYSTEM, encode_body(reply)
 
 
@@ -83,18 +95,15 @@ def _decoder(number: int, version: int) -> Callable[[bytes], Any]:
 def inner_command(
     id: int, version: int | None, body: bytes, ids: Mapping[str, int] = {}
 ) -> EncodedCommand | None:
-    """The application's command within a request of an importer, or one with an idempotency key,
-    for tools that display the log. A plain method comes by name, and gets its id from `ids`."""
-    wrappers = requests.ImportMessage, requests.RetryDeadLetter, web_requests.RunOnce
-    if id != SYSTEM or not version or requests.REQUESTS.get(version) not in wrappers:
+    """The application's command within one of the WRAPPERS, for tools that display the log. A plain
+    method may come by name, and gets its id from `ids`."""
+    if id != SYSTEM or not version or requests.REQUESTS.get(version) not in WRAPPERS:
         return None
     try:
-        request: requests.ImportMessage | requests.RetryDeadLetter | web_requests.RunOnce = (
-            DECODERS[version](body)
-        )
+        request = DECODERS[version](body)
     except (ValueError, RecursionError):
         return None
-    if isinstance(request, web_requests.RunOnce) or request.post is None:
+    if getattr(request, "post", None) is None:
         return request.command and by_id(request.command, ids)
     return by_id(request.post.command, ids) if request.post.failure is None else None
 
@@ -189,14 +198,7 @@ class Keys:
 
 
 Methods = dict[
-    type,
-    tuple[
-        type[
-            Effects | JobRequests | ParkedTimers | QuarantinedActors | Imports | Keys | WebRequests
-        ]
-        | None,
-        Callable[[Any, Any], object],
-    ],
+    type, tuple[Callable[[App, State, Executor], object] | None, Callable[[Any, Any], object]]
 ]
 """By request: the class and the method that answer it, or None and a function of the state. The
 instance lives for one request: a long-lived one and the executor would refer to each other, and a
@@ -230,6 +232,9 @@ COMMANDS: Methods = {
     web_requests.RunOnce: (WebRequests, WebRequests.run_once),
     web_requests.SetWill: (WebRequests, WebRequests.set_will),
     web_requests.KeepPresent: (WebRequests, WebRequests.keep_present),
+    operator_requests.AskAs: (OperatorCommands, OperatorCommands.ask_as),
+    operator_requests.CallAsOperator: (OperatorCommands, OperatorCommands.call),
+    operator_requests.Correct: (OperatorCommands, OperatorCommands.correct),
 }
 QUERIES: Methods = {
     web_requests.TrackQuery: (WebRequests, WebRequests.track_query),
@@ -238,6 +243,11 @@ QUERIES: Methods = {
     web_requests.FindActor: (WebRequests, WebRequests.find_actor),
     web_requests.FindKeys: (WebRequests, WebRequests.find_keys),
     web_requests.ReadCreations: (WebRequests, WebRequests.read_creations),
+    operator_requests.QueryAs: (OperatorCommands, OperatorCommands.query_as),
+    operator_requests.PrepareCall: (TerminalQueries, TerminalQueries.prepare_call),
+    operator_requests.ShowReply: (TerminalQueries, TerminalQueries.show_reply),
+    operator_requests.ListMethods: (TerminalQueries, TerminalQueries.methods),
+    operator_requests.PrepareCorrection: (TerminalQueries, TerminalQueries.prepare_correction),
     requests.ReadyEffects: (Effects, Effects.ready),
     requests.ListEffects: (Effects, Effects.rows),
     requests.ListParked: (ParkedTimers, ParkedTimers.rows),

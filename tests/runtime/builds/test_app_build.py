@@ -116,7 +116,7 @@ def test_the_names_of_a_build_accumulate_across_log_entries() -> None:
 
 
 SHIPPED_CODE = {
-    "ledger": "4ad1c1c5870a0bb9",
+    "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "590bbec48e90037e",

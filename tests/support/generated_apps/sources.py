@@ -8,22 +8,26 @@ import re
 import time
 from collections.abc import Callable
 
+import operating
 from attrs import frozen
 from fix_engines.peers import SocketPeer
 
 from leftfold import BlockingClient
+from leftfold.actors.system_messages.operator_requests import PrepareCall
 from leftfold.runtime.fix.wire import frame
 from leftfold.testing import FixMember
 
 from .cases import CONFIDANT
 from .findings import expect
 from .fix_orders import FIX, call_number, fix_can_carry, fix_field
-from .programs import Program
+from .formats import STATE, parse_json
+from .programs import Program, leftfold
+from .readers.corrections import argument, can_be_typed
 from .replicas import READY
 from .routes import ROUTES, command_type
 from .values import source as source_of
 from .web_clients import USER, actor_expression, key_text, may_be_refused
-from .worlds import answer_of, attempt
+from .worlds import Answer, answer_of, attempt
 
 IMPORTED = "imported.jsonl"
 LEAVER = "cy"
@@ -72,6 +76,32 @@ def _ask_many(world, call):
     requests = [request if len(request) == 2 else request[0]]
     (reply,) = world.in_asyncio(lambda client: client.ask_many(requests))
     return answer_of(reply)
+
+
+@source("blocking client for a caller", "client", USER)
+def _for_a_caller(world, call):
+    return attempt(world.blocking.ask, *world.request(call), caller=USER)
+
+
+def _fits_a_command_line(call, field):
+    is_short = len(source_of(call.value)) < 20_000
+    return is_short and "\0" not in f"{call.key}{call.value}" and can_be_typed(field.type)
+
+
+@source("leftfold call", "client", USER, ("in-process", "replicas"), _fits_a_command_line)
+def _call(world, call):
+    type_, message = world.model.message(call)
+    address = world.model.actors[call.actor].name, key_text(call.key)
+    words = [*([] if ROUTES[call.route].is_function else address), web_name(type_)]
+    pairs = zip(dict(type_.fields), type_.children(message), strict=True)
+    words += [f"{name}={argument(world, *child)}" for name, child in pairs]
+    if world.case.mode == "in-process":
+        world.scenario.ask_system(PrepareCall(words))  # A refusal here is not the handler's.
+        answer = attempt(operating.call_text, world.scenario, *words, caller=USER)
+        return Answer("OK", parse_json(answer.reply), STATE) if answer.status == "OK" else answer
+    options = "--connect", world.address, "--caller", USER
+    done = leftfold("call", *options, "--", *words, codes=(0, 1))
+    return Answer("OK", parse_json(done.stdout), STATE) if done.stdout else None
 
 
 def web_name(type_):

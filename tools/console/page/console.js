@@ -17,6 +17,7 @@ let overview = { steps: 0, types: [] };
 const ARRIVALS = {
   idempotency_key: "with an idempotency key", on_leave: "on leaving", import: "imported", post: "posted",
   timer: "timer", schedule: "schedule", effect: "effect result", returned_post: "returned post", job: "job",
+  operator: "by an operator",
 };
 const now = () => Math.min(state.at ?? Infinity, overview.steps);
 
@@ -217,7 +218,7 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
     h("p.dim", {}, `${["timer", "effect"].includes(detail.kind) ? ARRIVALS[detail.via] : detail.kind} ${detail.position}`,
       detail.kind === "command" && ARRIVALS[detail.via] && ` (${ARRIVALS[detail.via]})`, detail.key && [" to ", actorLink(detail)],
       detail.caller && ` from ${detail.caller}`, ` at ${time(detail.time_ms)}`),
-    detail.result && h("p", {}, "It was given ", h("code", {}, detail.result)),
+    detail.result && h("p", {}, detail.via === "operator" ? "Who and why: " : "It was given ", h("code", {}, detail.result)),
     h("p", {}, badge(detail.status), " ", h("code", {}, detail.outcome)),
     h("div.actions", {},
       h("button", { id: "copy", onclick: (event) => copyTest(step, event.target, test) }, "Copy as pytest"),

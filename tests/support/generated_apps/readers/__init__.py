@@ -7,17 +7,19 @@ sql.py          `leftfold sql`, in each format
 console.py      the console's API
 operations.py   status, parked, effects, dead-letters, schema
 memory.py       `frees=True` and `--forget-after`
+corrections.py  `leftfold set`
 exports.py      each sink of `leftfold export`
 web.py          HTTP, server-sent events, the JavaScript client and its TypeScript types
 """
 
-from . import clients, console, exports, history, memory, operations, sql, web
+from . import clients, console, corrections, exports, history, memory, operations, sql, web
 from .registry import READERS
 
 __all__ = [
     "READERS",
     "clients",
     "console",
+    "corrections",
     "exports",
     "history",
     "memory",

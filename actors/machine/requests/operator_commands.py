@@ -1,0 +1,124 @@
+"""Runs an operator's calls and corrections, and the calls for which a client names a caller.
+
+Each is one transaction with the checks of any command, and its answer is the reply.
+terminal_queries.py prepares them.
+"""
+# pyright: reportPrivateUsage=false
+
+from typing import Any, cast
+
+from attrs import define
+
+from ...app import App
+from ...errors import Rejected
+from ...machine_state.state import State
+from ...machine_state.wills import OnBehalf
+from ...post import EncodedCommand, by_id
+from ...protocol.slot_layout import Status
+from ...schema.routes import Route, encode_body
+from ...system_messages import operator_requests as requests
+from ...system_messages.system_requests import SYSTEM, Done
+from ..execution import OK, Answer, Executor
+from ..transaction_executor import TransactionExecutor
+from . import places
+from .places import MISSING, Place
+
+FORBIDDEN_BY_THE_APP = "this app forbids corrections and calls of internal commands"
+
+
+def check_action(attribution: requests.Attribution, action: str) -> None:
+    """The audit log shows what the attribution says, so that must be true."""
+    if attribution.action != action:
+        raise Rejected(f"the audit log would not show that this is `{action}`")
+
+
+@define(eq=False)
+class OperatorCommands:
+    """An instance lives for one request."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def ask_as(self, request: requests.AskAs) -> Answer:
+        """Only what a client may send, and only if its guard admits the caller."""
+        command = by_id(request.command, self.state.ids)
+        target = self.executor.commands.get(command.message_id)
+        return _refusal(target and target.route, command) or self.executor.run_imported(
+            command, self._cause(request.caller), is_trusted=False
+        )
+
+    def query_as(self, request: requests.QueryAs) -> Answer:
+        """The same for a query."""
+        query = by_id(request.command, self.state.ids)
+        return _refusal(self.app.queries.get(query.message_id), query) or self.executor.run_query(
+            query.message_id, query.version, query.key, query.body, request.caller
+        )
+
+    def call(self, request: requests.CallAsOperator) -> Answer:
+        """A guard applies to an operator too. A migration runs only with its upgrade."""
+        command = request.command
+        route = self.app.commands.get(command.message_id)
+        if route in self.app.migrations.values():
+            route = None
+        if refusal := _refusal(route, command):
+            return refusal
+        assert route is not None
+        check_action(request.attribution, f"call {route.method.name}")
+        if route.method.internal and not self.app.corrections:
+            return Status.FORBIDDEN, 0, FORBIDDEN_BY_THE_APP.encode()
+        cause = self._cause(request.caller)
+        return self.executor.run_imported(command, cause, is_trusted=False, is_operator=True)
+
+    def correct(self, request: requests.Correct) -> Answer:
+        """All places are compared and all values decoded before the first is written."""
+        if not self.app.corrections:
+            return Status.FORBIDDEN, 0, FORBIDDEN_BY_THE_APP.encode()
+        actor = self.app.actor_types.get(request.type_id)
+        if actor is None or actor.is_keyless or request.key not in self.state.actors[actor.id]:
+            return Status.NO_SUCH_ACTOR, 0, b"this actor does not exist"
+        check_action(request.attribution, f"set {actor.name}")
+        executor = cast(TransactionExecutor, self.executor)
+        if refusal := executor.refusal_for(actor, request.key):
+            return refusal
+        instance = self.state.actors[actor.id][request.key]
+        writes = [executor._with_stack(_checked, instance, each) for each in request.changes]
+
+        def write_all(holder: Any) -> None:
+            for path, value in writes:
+                inner = holder
+                for place in path[:-1]:  # The hooks of the objects on the way run again.
+                    inner = places.read(inner, place.label)
+                places.write(inner, path[-1].label, value)
+
+        answer = executor.correct(actor, request.key, write_all)
+        return (OK, SYSTEM, encode_body(Done(True))) if answer[0] == OK else answer
+
+    def _cause(self, caller: str) -> OnBehalf:
+        """Its effects get keys of their own, as those of any new command do."""
+        context = self.executor.context
+        return OnBehalf(caller, b"%d.%d" % context.position, context.time_ns, 0)
+
+
+def _refusal(route: Route | None, command: EncodedCommand) -> Answer | None:
+    if route is None:
+        return Status.UNKNOWN_MESSAGE, 0, b"no actor takes this message from a client"
+    kind = route.actor.key.__name__
+    if kind != command.key_type:
+        return Status.BAD_REQUEST, 0, f"the keys of {route.actor.name} are {kind}".encode()
+    return None
+
+
+def _checked(instance: object, change: requests.Change) -> tuple[list[Place], Any]:
+    """The places along a change's path, and its value. Raises Rejected."""
+    try:
+        path = places.follow(instance, change.path)
+        if places.digest_of(path[-1].value) != change.expected:
+            raise places.NoSuchPlace
+        return path, MISSING if change.value is None else path[-1].decode(change.value)
+    except MemoryError:
+        raise
+    except places.NoSuchPlace:
+        raise Rejected("the value has changed in the meantime, so nothing was set") from None
+    except Exception:  # noqa: BLE001 (a validator may raise anything)
+        raise Rejected("a value does not have the type of its place") from None

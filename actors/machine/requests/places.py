@@ -1,0 +1,180 @@
+"""Places in an actor: a field, or an item or a field inside it, with the type that it is declared with.
+
+A path holds the name of each field and the encoding of each key or index (operator_requests.py).
+Following one runs no code of the application, except to decode a key.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from hashlib import blake2b
+from typing import Annotated, Any, Literal, NamedTuple, Union, cast, get_args, get_origin
+
+import msgspec
+from msgspec import inspect
+
+from ...codec.containers import NamedTupleType
+from ...codec.field_types import BY_INFO, class_of_values, scalar_class
+from ...codec.integers import decode_untyped, decoder, encode
+from ...codec.json_input import alternatives
+from ...codec.json_values import STATE, to_plain
+from ...codec.records import is_frozen, is_record
+from ...codec.unions import DATES
+from ...fields.hooks import Source, decoding_from
+from ...schema.schema import LIMITS
+from ...system_messages.operator_requests import Step
+from ...table import Table, table_hint
+
+MISSING: Any = object()
+"""The value of a key that its dict lacks."""
+
+
+class NoSuchPlace(LookupError):
+    """The path leads nowhere. The message says what the last value has instead."""
+
+
+class Place(NamedTuple):
+    """One field of an object, or one item of a container."""
+
+    holder: Any
+    label: Any
+    """The field's name, the key or the index."""
+    type: inspect.Type
+
+    @property
+    def value(self) -> Any:
+        """What is there now, or MISSING."""
+        return read(self.holder, self.label)
+
+    @property
+    def is_writable(self) -> bool:
+        """If not, its holder has to be replaced as a whole."""
+        cls = self.holder.__class__
+        return not is_frozen(cls) if is_record(cls) else not issubclass(cls, tuple)
+
+    def decode(self, encoded: bytes) -> Any:
+        """A value for it, with the fields that hooks compute."""
+        decode = decoder(cast(Any, list)[hint_of(self.type)])
+        (value,) = decoding_from(Source.CLIENT, decode, encoded)
+        return value
+
+
+def read(holder: Any, label: Any) -> Any:
+    """A field or an item, or MISSING. A defaultdict stays as it is."""
+    if is_record(holder.__class__):
+        return getattr(holder, label)
+    return (
+        holder.get(label, MISSING) if issubclass(holder.__class__, dict | Table) else holder[label]
+    )
+
+
+def write(holder: Any, label: Any, value: Any) -> None:
+    """Set a field or an item; MISSING removes the item."""
+    if is_record(holder.__class__):
+        setattr(holder, label, value)
+    elif value is MISSING:
+        del holder[label]
+    else:
+        holder[label] = value
+
+
+def digest_of(value: object) -> bytes:
+    """Equal on all replicas, as the snapshot of the value is."""
+    return b"" if value is MISSING else blake2b(encode([value]), digest_size=16).digest()
+
+
+def follow(actor: object, path: Sequence[Step]) -> list[Place]:
+    """The place at each step of a path. Raises NoSuchPlace, or what decoding a key raises."""
+    value, info = actor, inspect.type_info(type(actor))
+    places: list[Place] = []
+    for step in path:
+        places.append(place := step_into(value, member_for(value, info), step))
+        value, info = place.value, place.type
+    return places
+
+
+def member_for(value: object, info: inspect.Type) -> inspect.Type:
+    """The alternative of a union that this value belongs to, if the value has parts."""
+    for member in alternatives(info):
+        if isinstance(member, inspect.DictType) and isinstance(value, dict | Table):
+            return member
+        has_parts = inspect.DataclassType | inspect.ListType | inspect.VarTupleType
+        if isinstance(member, has_parts | inspect.TupleType):
+            cls = class_of_values(member)
+            if isinstance(value, get_origin(cls) or cls):
+                return member
+    raise NoSuchPlace("does not exist" if value is MISSING else "can only be set as a whole")
+
+
+def field_types(member: inspect.Type) -> dict[str, inspect.Type] | None:
+    """By name, if the type has named fields."""
+    has_fields = isinstance(member, inspect.DataclassType | NamedTupleType)
+    return {field.name: field.type for field in member.fields} if has_fields else None
+
+
+def step_into(value: Any, member: inspect.Type, step: Step) -> Place:
+    """One part of a value of this type."""
+    if (fields := field_types(member)) is not None:
+        if not isinstance(step, str) or step not in fields:
+            raise NoSuchPlace(f"has no such field; it has {', '.join(fields) or 'none'}")
+        is_tuple = isinstance(member, NamedTupleType)
+        return Place(value, [*fields].index(step) if is_tuple else step, fields[step])
+    if isinstance(step, str):
+        raise NoSuchPlace("has no fields")
+    if isinstance(member, inspect.DictType):
+        return Place(value, Place(value, None, member.key_type).decode(*step), member.value_type)
+    (index,) = msgspec.msgpack.decode(step[0], type=tuple[int])
+    if not 0 <= index < len(value):
+        raise NoSuchPlace(f"has {len(value)} items")
+    is_fixed = isinstance(member, inspect.TupleType)
+    return Place(
+        value, index, member.item_types[index] if is_fixed else cast(Any, member).item_type
+    )
+
+
+def path_text(path: Sequence[Step]) -> str:
+    """As an operator writes it: `holds["h1"].cents`."""
+    return "".join(map(_step_text, path)).removeprefix(".")
+
+
+def _step_text(step: Step) -> str:
+    return (
+        f".{step}" if isinstance(step, str) else f"[{msgspec.json.encode(plain(*step)).decode()}]"
+    )
+
+
+def plain(encoded: bytes) -> Any:
+    """An encoded key or value, for people. It needs no type."""
+    with suppress(Exception):  # It may be any bytes.
+        return to_plain(decode_untyped(encoded)[0], STATE)
+    return encoded.hex()
+
+
+def hint_of(info: inspect.Type) -> Any:
+    """The annotation that msgspec describes in this way."""
+    if table := table_hint(info):
+        return cast(Any, Table)[get_args(table)]
+    if isinstance(info, inspect.Metadata):
+        return hint_of(info.type)
+    if isinstance(info, inspect.UnionType):
+        return cast(Any, Union)[tuple(map(hint_of, info.types))]
+    if isinstance(info, inspect.LiteralType):
+        return cast(Any, Literal)[info.values]
+    if isinstance(info, inspect.CustomType) and info.cls in DATES:
+        return hint_of(DATES[info.cls])
+    if collection := getattr(info, "collection", None):
+        return collection
+    if hasattr(info, "cls"):
+        return cast(Any, info).cls
+    hint = scalar_class(info) or cast(Any, BY_INFO[type(info)].cls)[_arguments(info)]
+    limits = {name: getattr(info, name, None) for name in (*LIMITS, "tz")}
+    limits = {name: limit for name, limit in limits.items() if limit is not None}
+    return Annotated[hint, msgspec.Meta(**limits)] if limits else hint
+
+
+def _arguments(info: inspect.Type) -> tuple[Any, ...]:
+    if isinstance(info, inspect.DictType):
+        return hint_of(info.key_type), hint_of(info.value_type)
+    if isinstance(info, inspect.TupleType):
+        return tuple(map(hint_of, info.item_types))
+    item = hint_of(cast(inspect.CollectionType, info).item_type)
+    return (item, ...) if isinstance(info, inspect.VarTupleType) else (item,)

@@ -1,0 +1,402 @@
+"""Turns what an operator has typed into commands and corrections, by the active build's types.
+
+These are queries, so nothing here is replicated, and a release may read or word things otherwise.
+Values are JSON as `leftfold state` prints it, and a string needs no quotes.
+"""
+
+import difflib
+import json
+import re
+from collections.abc import Collection, Iterator, Sized
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import Any, cast
+
+import msgspec
+from attrs import define
+from msgspec import inspect
+
+from ...app import App
+from ...codec.integers import encode
+from ...codec.json_input import alternatives, decode_exactly, from_plain, unknown_field
+from ...codec.json_values import STATE, to_plain
+from ...codec.records import is_record
+from ...errors import Rejected
+from ...machine_state.state import State
+from ...message import is_boxed
+from ...post import EncodedCommand
+from ...protocol.failure import describe_error
+from ...schema.routes import NO_KEY, ActorType, Route, encode_key
+from ...schema.schema import Description, text_of
+from ...system_messages import operator_requests as requests
+from ...system_messages.operator_requests import Step
+from ..execution import Executor
+from . import places
+from .operator_commands import FORBIDDEN_BY_THE_APP
+from .places import MISSING, NoSuchPlace, Place
+
+ROWS_MAX, TEXT_MAX = 32, 400
+"""This many methods, with texts of this length, fit in one answer."""
+SHOWN_MAX = 2_000
+"""The most characters, and items, of a value that a preview shows."""
+NAMED = re.compile(r"([^\W\d]\w*)=(.*)", re.DOTALL)
+BARE_LABEL = re.compile(r"\.([^.\[=]+)|\[([^\]\"\[{]*)\]")
+
+
+@define(eq=False)
+class TerminalQueries:
+    """An instance lives for one request."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def prepare_call(self, request: requests.PrepareCall) -> requests.PreparedCall:
+        """Without a method, the answer names the class whose methods to list."""
+        first, *rest = request.words or [""]
+        functions = {
+            _short_name(route): route for route in self._routes() if route.actor.is_keyless
+        }
+        if first in functions and first not in self._actors():
+            return _prepared(functions[first], NO_KEY, rest)
+        if not first:
+            return requests.PreparedCall(None, "")
+        actor = self._actor(first, functions)
+        if len(rest) <= request.has_key:
+            return requests.PreparedCall(None, actor.name)
+        key = _key_of(actor, rest.pop(0)) if request.has_key else NO_KEY
+        routes = {_short_name(route): route for route in self._routes() if route.actor is actor}
+        by_class = {route.message.__name__: route for route in routes.values()}
+        route = routes.get(rest[0]) or by_class.get(rest[0])
+        if route is None:
+            raise Rejected(
+                f"{actor.name} has no command or query {rest[0]}{_hint(rest[0], routes)}"
+            )
+        return _prepared(route, key, rest[1:])
+
+    def show_reply(self, request: requests.ShowReply) -> requests.Json:
+        """A reply as JSON."""
+        try:
+            reply = self.app.decode(request.message_id, request.body, request.version)
+        except Exception as error:  # noqa: BLE001 (a validator may raise anything)
+            raise Rejected(describe_error(error)) from None
+        return requests.Json(_json(reply))
+
+    def methods(self, request: requests.ListMethods) -> requests.MethodRows:
+        """A page of them."""
+        routes = [route for route in self._routes() if request.actor in ("", route.actor.name)]
+        page = routes[request.skip : request.skip + ROWS_MAX]
+        return requests.MethodRows([*map(_method_row, page)], len(routes))
+
+    def prepare_correction(
+        self, request: requests.PrepareCorrection
+    ) -> requests.PreparedCorrection:
+        """The changes, with the values that they replace."""
+        if not self.app.corrections:
+            raise Rejected(FORBIDDEN_BY_THE_APP)
+        actor = self._actor(request.actor, ())
+        key = _key_of(actor, request.key)
+        instance = self.state.actors[actor.id].get(key)
+        if instance is None:
+            raise Rejected(f"there is no {actor.name} {request.key}")
+        edits = _Edits(instance, actor.name, {}, [], [])
+        for assignment in request.assignments:
+            edits.assign(assignment)
+        for removal in request.removals:
+            edits.remove(removal)
+        return requests.PreparedCorrection(actor.id, key, edits.in_order(), edits.rows)
+
+    def _routes(self) -> list[Route]:
+        routes = [*self.app.commands.values(), *self.app.queries.values()]
+        migrations = {*self.app.migrations.values()}
+        return sorted(
+            (
+                route
+                for route in routes
+                if route not in migrations
+                if not (route.method.internal and route.method.kind == "query")
+            ),
+            key=lambda route: (route.actor.is_keyless, route.actor.name, _short_name(route)),
+        )
+
+    def _actors(self) -> dict[str, ActorType]:
+        return {
+            actor.name: actor for actor in self.app.actor_types.values() if not actor.is_keyless
+        }
+
+    def _actor(self, name: str, functions: Collection[str]) -> ActorType:
+        actors = self._actors()
+        if name not in actors:
+            kind = "class or function" if functions else "class"
+            raise Rejected(f"the app has no {kind} {name}{_hint(name, [*actors, *functions])}")
+        return actors[name]
+
+
+def _hint(name: str, known: Collection[str]) -> str:
+    if close := difflib.get_close_matches(name, known, 1):
+        return f": did you mean {close[0]}?"
+    return f"; it has {', '.join(islice(known, ROWS_MAX)) or 'none'}"
+
+
+def _short_name(route: Route) -> str:
+    return route.method.name.rpartition(".")[2]
+
+
+def _key_of(actor: ActorType, text: str) -> bytes:
+    try:
+        key = encode_key(actor.key, bytes.fromhex(text) if actor.key is bytes else actor.key(text))
+        actor.decode_key(key)
+    except (ValueError, OverflowError) as error:
+        kind = "bytes in hexadecimal" if actor.key is bytes else actor.key.__name__
+        problem = error if actor.has_text_keys else f"its keys are {kind}"
+        raise Rejected(f"{text!r} is not a key of {actor.name}: {problem}") from None
+    return key
+
+
+# Values
+
+
+def _json(value: object) -> str:
+    return msgspec.json.encode(to_plain(value, STATE)).decode()
+
+
+def _type_text(info: inspect.Type) -> str:
+    return text_of(Description().type(info))
+
+
+def _readings(text: str, info: inspect.Type) -> Iterator[tuple[object, bool]]:
+    """What the text may mean, the likeliest first, and whether to take that strictly."""
+    if not all(isinstance(member, inspect.StrType) for member in alternatives(info)):
+        with suppress(msgspec.DecodeError):
+            yield decode_exactly(text), True
+        if text.startswith(("[", "{")) and not any(
+            isinstance(member, inspect.StrType) for member in alternatives(info)
+        ):
+            decode_exactly(text)  # Its error says where the JSON is malformed.
+            return
+    yield text, False
+
+
+def _value_of(text: str, info: inspect.Type, name: str) -> Any:
+    """Raises Rejected, with the error of the likeliest reading."""
+    hint, errors = cast(Any, list)[places.hint_of(info)], list[str]()
+    try:
+        for plain, is_strict in _readings(text, info):
+            try:
+                (value,) = from_plain([plain], hint, strict=is_strict, has_hex_bytes=True)
+            except Exception as error:  # noqa: BLE001 (a validator may raise anything)
+                errors.append(str(error).replace(" - at `$[0]`", "").replace("`$[0]", f"`{name}"))
+                continue
+            if unknown := unknown_field([plain], hint):
+                raise Rejected(
+                    f"{name} has no field {unknown.name}{_hint(unknown.name, unknown.known)}"
+                )
+            return value
+    except (msgspec.DecodeError, RecursionError) as error:
+        errors.append(str(error))
+    raise Rejected(f"{name} takes {_type_text(info)}: {errors[0]}")
+
+
+# Calls
+
+
+def _fields(cls: type) -> dict[str, inspect.Field]:
+    info = inspect.type_info(cls)
+    assert isinstance(info, inspect.DataclassType)
+    return {field.name: field for field in info.fields}
+
+
+def _prepared(route: Route, key: bytes, arguments: list[str]) -> requests.PreparedCall:
+    """An argument without a name takes the place of the next parameter."""
+    fields, method = _fields(route.message), route.method
+    values: dict[str, Any] = {}
+    for argument in arguments:
+        named = NAMED.fullmatch(argument)
+        unfilled = (name for name in fields if name not in values)
+        name, text = named.groups() if named else (next(unfilled, ""), argument)
+        if not name:
+            raise Rejected(f"{argument!r} is one argument too many for {_usage(route)}")
+        if name not in fields:
+            raise Rejected(f"{method.name} has no parameter {name}{_hint(name, fields)}")
+        if name in values:
+            raise Rejected(f"{name} is given twice")
+        values[name] = _value_of(text, fields[name].type, name)
+    if missing := [name for name, field in fields.items() if field.required and name not in values]:
+        raise Rejected(f"{_usage(route)} needs {', '.join(missing)}")
+    # The map of the given fields is how the message is encoded, and the others keep their defaults.
+    key_type: Any = route.actor.key.__name__
+    body = encode(values)
+    command = EncodedCommand(key_type, key, route.message_id, route.versions.current, body)
+    return requests.PreparedCall(command, method.name, method.kind == "query", method.internal)
+
+
+def _parameters(route: Route) -> str:
+    return ", ".join(
+        f"{name}: {_type_text(field.type)}{_default_text(field)}"
+        for name, field in _fields(route.message).items()
+    )
+
+
+def _default_text(field: inspect.Field) -> str:
+    if field.required:
+        return ""
+    return " = ..." if field.default is msgspec.NODEFAULT else f" = {_json(field.default)}"
+
+
+def _usage(route: Route) -> str:
+    return f"{route.method.name}({_parameters(route)})"
+
+
+def _method_row(route: Route) -> requests.MethodRow:
+    method = route.method
+    replies = " | ".join(
+        _type_text(_fields(cls)["value"].type) if is_boxed(cls) else cls.__name__
+        for cls in route.replies
+    )
+    kind = "query" if method.kind == "query" else "internal" if method.internal else "command"
+    return requests.MethodRow(
+        "" if route.actor.is_keyless else route.actor.name,
+        _short_name(route),
+        kind,
+        f"({_parameters(route)}) -> {replies.replace('NoneType', 'None')}"[:TEXT_MAX],
+        (method.function.__doc__ or "").strip().partition("\n")[0][:TEXT_MAX],
+    )
+
+
+# Corrections
+
+
+def _split(text: str) -> tuple[list[str], str | None]:
+    """The labels of a path such as `holds["h1"].cents` or `holds.h1.cents`, and what follows `=`."""
+    rest, labels = f".{text}", list[str]()
+    while rest and rest[0] != "=":
+        if bare := BARE_LABEL.match(rest):
+            label, rest = bare[1] or bare[2], rest[bare.end() :]
+        else:
+            end = 0
+            with suppress(ValueError, RecursionError):
+                end = json.JSONDecoder().raw_decode(rest, 1)[1]
+            if rest[0] != "[" or rest[end : end + 1] != "]":
+                raise Rejected(f'{text!r} does not begin with a place, such as holds["h1"].cents')
+            label, rest = rest[1:end], rest[end + 1 :]
+        labels.append(label)
+    return labels, rest[1:] if rest else None
+
+
+def _step_for(label: str, member: inspect.Type) -> Step:
+    if (fields := places.field_types(member)) is not None:
+        is_position = label.isdecimal() and isinstance(member, inspect.TupleType)
+        return [*fields][int(label)] if is_position and int(label) < len(fields) else label
+    info = member.key_type if isinstance(member, inspect.DictType) else inspect.IntType()
+    if label.startswith('"') and all(isinstance(m, inspect.StrType) for m in alternatives(info)):
+        label = json.loads(label)
+    name = "its key" if isinstance(member, inspect.DictType) else "an index"
+    return (encode([_value_of(label, info, name)]),)
+
+
+def _shown(value: object) -> str | None:
+    if value is MISSING:
+        return None
+    if isinstance(value, Sized) and not isinstance(value, str | bytes) and len(value) > SHOWN_MAX:
+        return f"({len(value)} items)"
+    text = _json(value)
+    return text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..."
+
+
+def _spliced(encoded: bytes, labels: list[Any], value: bytes) -> bytes:
+    """The encoding of a record or a tuple, with another value at a place inside it."""
+    if not labels:
+        return value
+    kind = dict[str, msgspec.Raw] if isinstance(labels[0], str) else list[msgspec.Raw]
+    parts: Any = msgspec.msgpack.decode(encoded, type=kind)
+    parts[labels[0]] = msgspec.Raw(_spliced(bytes(parts[labels[0]]), labels[1:], value))
+    return msgspec.msgpack.encode(parts)
+
+
+@define
+class _Edits:
+    """Collects the changes of one correction."""
+
+    instance: object
+    name: str
+    changes: dict[tuple[Step, ...], requests.Change]
+    rows: list[requests.ChangeRow]
+    paths: list[list[Step]]
+
+    def assign(self, text: str) -> None:
+        """A place inside an immutable value changes that whole value."""
+        labels, value_text = _split(text)
+        if value_text is None:
+            raise Rejected(f"{text!r} has no value: write {text}=VALUE")
+        path, found = self._find(labels)
+        value = _value_of(value_text, found[-1].type, places.path_text(path))
+        self._note(path, found[-1], value)
+        depth = max((at for at, place in enumerate(found) if place.is_writable), default=0) + 1
+        outer, whole = found[depth - 1], tuple(path[:depth])
+        before = self.changes[whole].value if whole in self.changes else None
+        if depth < len(path):
+            inside = [0, *(place.label for place in found[depth:])]
+            encoded = _spliced(before or encode([outer.value]), inside, encode([value])[1:])
+        else:
+            encoded = encode([value])
+        try:
+            outer.decode(encoded)
+        except Exception as error:  # noqa: BLE001 (a validator may raise anything)
+            raise Rejected(f"{places.path_text(whole)}: {describe_error(error)}") from None
+        self.changes[whole] = requests.Change([*whole], places.digest_of(outer.value), encoded)
+
+    def remove(self, text: str) -> None:
+        """Only an item of a dict or a list can be removed."""
+        labels, value_text = _split(text)
+        path, found = self._find(labels)
+        place = found[-1]
+        if value_text is not None or is_record(place.holder.__class__) or not place.is_writable:
+            raise Rejected(f"{text} is not an item of a dict or a list, so it cannot be removed")
+        if place.value is MISSING:
+            raise Rejected(f"{places.path_text(path)} does not exist")
+        self._note(path, place, MISSING)
+        self.changes[tuple(path)] = requests.Change(path, places.digest_of(place.value), None)
+
+    def in_order(self) -> list[requests.Change]:
+        """Removals come last, the innermost and those with the highest index first, since each
+        shifts the items after it."""
+        removal_order = partial(_removal_order, self.instance)
+        changes = self.changes.values()
+        for path in self.changes:
+            if outer := next(
+                (path[:at] for at in range(len(path)) if path[:at] in self.changes), ()
+            ):
+                raise Rejected(
+                    f"{places.path_text(outer)} is replaced as a whole: set it in two steps"
+                )
+        removals = sorted((each for each in changes if each.value is None), key=removal_order)
+        return [*(each for each in changes if each.value is not None), *reversed(removals)]
+
+    def _note(self, path: list[Step], place: Place, value: object) -> None:
+        text = places.path_text(path)
+        for other in self.paths:
+            if other[: len(path)] == path[: len(other)]:
+                raise Rejected(f"{places.path_text(other)} and {text} overlap: change one of them")
+        self.paths.append(path)
+        self.rows.append(requests.ChangeRow(text, _shown(place.value), _shown(value)))
+
+    def _find(self, labels: list[str]) -> tuple[list[Step], list[Place]]:
+        path, found = list[Step](), list[Place]()
+        value, info = self.instance, inspect.type_info(type(self.instance))
+        for label in labels:
+            try:
+                member = places.member_for(value, info)
+                step = _step_for(label, member)
+                found.append(place := places.step_into(value, member, step))
+            except NoSuchPlace as error:
+                holder = places.path_text(path) or self.name
+                raise Rejected(f"cannot reach {label}: {holder} {error}") from None
+            path.append(step)
+            value, info = place.value, place.type
+        return path, found
+
+
+def _removal_order(instance: object, change: requests.Change) -> tuple[int, int]:
+    label = places.follow(instance, change.path)[-1].label
+    return len(change.path), label if type(label) is int else 0

@@ -1,0 +1,169 @@
+"""The system requests of `leftfold call` and `leftfold set`, and of clients that name a caller.
+
+system_requests.py says how such requests travel. Only the queries here deal in text. They turn what an
+operator has typed into encoded values, so the log holds no text that a later release must read alike.
+"""
+
+from typing import Annotated
+
+import attrs
+from msgspec import Meta
+
+from ..message import Command
+from ..post import EncodedCommand, Uint16
+from .system_requests import Count, Done, system_message
+
+NAME_MAX, REASON_MAX = 64, 200
+Caller = Annotated[str, Meta(max_length=256)]
+Step = str | tuple[bytes]
+"""One step of a path: the name of a field, or an encoded key or index."""
+
+
+# Calls for a caller other than the session's. The reply is that of the application's message.
+
+
+@system_message(100, since=8, role="gateway")
+class AskAs(Command[None]):
+    """Run a command as if a session of this caller had sent it."""
+
+    caller: Caller
+    command: EncodedCommand
+
+
+@system_message(101, since=8, role="gateway")
+class QueryAs(Command[None]):
+    """A query: the same for one of the application's queries."""
+
+    caller: Caller
+    command: EncodedCommand
+
+
+# An operator's changes
+
+
+@attrs.frozen
+class Attribution:
+    """Who does what, and why. It is encoded first, since the audit log gets only a request's start."""
+
+    action: str
+    """Such as `set Account`, `call Account.refund` or `job Account.refund`. It is checked."""
+    by: Annotated[str, Meta(max_length=NAME_MAX)]
+    reason: Annotated[str, Meta(max_length=REASON_MAX)]
+
+
+@system_message(102, since=8)
+class CallAsOperator(Command[None]):
+    """Run a command, which may be internal. The reply is that of the command."""
+
+    attribution: Attribution
+    caller: Caller
+    command: EncodedCommand
+
+
+@attrs.frozen
+class Change:
+    """A new value for one place in an actor."""
+
+    path: list[Step]
+    expected: bytes
+    """A digest of the value that it must still have; empty for a key that must be missing."""
+    value: bytes | None
+    """Encoded as a list of one item. None removes the place."""
+
+
+@system_message(103, since=8)
+class Correct(Command[Done]):
+    """Make all of these changes in one transaction, or none."""
+
+    attribution: Attribution
+    changes: list[Change]
+    key: bytes
+    type_id: Uint16
+
+
+# From text, and back
+
+
+@system_message()
+class PreparedCall:
+    command: EncodedCommand | None
+    """None if the words name no method: then `method` is the class, if they name one."""
+    method: str
+    is_query: bool = False
+    is_internal: bool = False
+
+
+@system_message(104, since=8)
+class PrepareCall(Command[PreparedCall]):
+    """A query: encode `CLASS KEY METHOD ARGUMENT...` or `FUNCTION ARGUMENT...`."""
+
+    words: list[str]
+    has_key: bool = True
+    """False for a job."""
+
+
+@system_message()
+class Json:
+    text: str
+
+
+@system_message(105, since=8)
+class ShowReply(Command[Json]):
+    """A query: decode one of the application's replies."""
+
+    message_id: Uint16
+    version: Uint16
+    body: bytes
+
+
+@attrs.frozen
+class MethodRow:
+    """A command or a query as an operator sees it."""
+
+    actor: str
+    """Empty for a function."""
+    name: str
+    kind: str
+    signature: str
+    summary: str
+
+
+@system_message()
+class MethodRows:
+    rows: list[MethodRow]
+    total: int
+
+
+@system_message(106, since=8)
+class ListMethods(Command[MethodRows]):
+    """A query: a page of the methods of one class, or of all."""
+
+    actor: str
+    skip: Count = 0
+
+
+@attrs.frozen
+class ChangeRow:
+    """A change as an operator sees it. The values are JSON, or None where there is no value."""
+
+    place: str
+    before: str | None
+    after: str | None
+
+
+@system_message()
+class PreparedCorrection:
+    type_id: int
+    key: bytes
+    changes: list[Change]
+    rows: list[ChangeRow]
+
+
+@system_message(107, since=8, role="operator")
+class PrepareCorrection(Command[PreparedCorrection]):
+    """A query: encode assignments such as `holds["h1"].cents=5`, and removals of such places."""
+
+    actor: str
+    key: str
+    assignments: list[str]
+    removals: list[str]

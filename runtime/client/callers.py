@@ -1,0 +1,51 @@
+"""Calls for a caller other than the session's, so that one client can serve many users.
+
+Such a call travels inside a system request (operator_requests.py), which needs a token that may name
+callers. The replica checks it as it would in that caller's own session, and replies in the same way.
+"""
+
+from typing import Any
+
+from attrs import frozen
+
+from ...actors.access import check_caller
+from ...actors.fields.text_keys import Key, key_as_sent
+from ...actors.message import Command, message_version
+from ...actors.post import KEY_TYPES, EncodedCommand, by_name
+from ...actors.protocol.slot_layout import Status
+from ...actors.schema.routes import encode_body
+from ...actors.system_messages.operator_requests import AskAs, QueryAs
+from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
+from ..protocol import client_frames as frames
+from ..protocol.client_frames import CALLER_BYTES_MAX
+from .codec import Call, call
+from .errors import failure_of
+from .request import Request
+
+
+def encoded_caller(caller: str) -> bytes:
+    """Raises TypeError or ValueError unless this can name a caller."""
+    check_caller(caller)
+    if len(encoded := caller.encode()) > CALLER_BYTES_MAX:
+        raise ValueError(f"the name of a caller has at most {CALLER_BYTES_MAX} bytes")
+    return encoded
+
+
+@frozen
+class _CallFor(Call):
+    def result(self, reply: frames.Reply | frames.Answer) -> Any:
+        if reply.status == Status.UNKNOWN_MESSAGE and b"system request" in reply.body:
+            raise failure_of(reply, "; `caller=` in a call needs cluster version 8")
+        return Call.result(self, reply)
+
+
+def request_for(caller: str, key: Key, message: Command[Any], is_query: bool) -> Request:
+    """Encode a message. Whatever is wrong with it is raised here, before it gets a number."""
+    encoded_caller(caller)
+    cls, inner = type(message), call(key, message)
+    sent = key_as_sent(cls, key)
+    kind: Any = next(name for name, base in KEY_TYPES.items() if isinstance(sent, base))
+    command = EncodedCommand(kind, inner.key, inner.message_id, inner.version, inner.body)
+    wrapper = QueryAs if is_query else AskAs
+    body = encode_body(wrapper(caller, by_name(command, cls)))
+    return _CallFor(SYSTEM, NO_KEY, body, cls, message_version(wrapper)).request(is_query)

@@ -1,0 +1,52 @@
+"""What `leftfold call` and `leftfold set` do, against a `Folded`."""
+
+import json
+
+from leftfold.actors.message import message_version
+from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, SlotType, pack_command, padded
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages import operator_requests as requests
+from leftfold.actors.testing import SESSION, slots_of
+
+
+def send(fold, wrapper):
+    """The reply of the app's message within a system request, as JSON. Raises as `Folded` does."""
+    is_query = isinstance(wrapper, requests.QueryAs)
+    fold._ensure_session("")
+    fold._requests[""] += not is_query
+    kind, version = SlotType.QUERY if is_query else SlotType.COMMAND, message_version(type(wrapper))
+    head = 0, SESSION, fold._requests[""], 1, b""
+    slot = padded(pack_command(*head, encode_body(wrapper), version, kind))
+    if is_query:
+        reply = fold.machine.query(slot, fold.machine.state.index)
+    else:
+        reply = slots_of(fold.apply(EntryKind.COMMANDS, slot))[-1]
+    fold._reply(reply)
+    length, _, id, *_, version = REPLY.unpack_from(reply)
+    return fold.ask_system(requests.ShowReply(id, version, reply[REPLY.size : length])).text
+
+
+def call_text(fold, *words, caller="", reason=""):
+    prepared = fold.ask_system(requests.PrepareCall([*words]))
+    if reason:
+        why = requests.Attribution(f"call {prepared.method}", "ann@desk", reason)
+        return send(fold, requests.CallAsOperator(why, caller, prepared.command))
+    wrapper = requests.QueryAs if prepared.is_query else requests.AskAs
+    return send(fold, wrapper(caller, prepared.command))
+
+
+def call(fold, *words, **options):
+    return json.loads(call_text(fold, *words, **options))
+
+
+def prepare(fold, actor, key, *assignments, remove=()):
+    """The rows that the operator sees, and the command that makes the change."""
+    prepared = fold.ask_system(requests.PrepareCorrection(actor, key, [*assignments], [*remove]))
+    why = requests.Attribution(f"set {actor}", "ann@desk", "refund 4711")
+    return prepared.rows, requests.Correct(why, prepared.changes, prepared.key, prepared.type_id)
+
+
+def correct(fold, *arguments, **options):
+    rows, command = prepare(fold, *arguments, **options)
+    fold.ask_system(command)
+    return [(row.place, row.before, row.after) for row in rows]

@@ -1,0 +1,113 @@
+"""`leftfold call`: sends one command or query, whose types the cluster supplies."""
+
+import json as json_module
+from itertools import groupby
+from typing import Annotated
+
+import attrs
+from cyclopts import Parameter
+
+from ...actors.protocol.plain_text import one_line
+from ...actors.system_messages.job_requests import StartJob
+from ...actors.system_messages.operator_requests import (
+    CallAsOperator,
+    ListMethods,
+    MethodRow,
+    PrepareCall,
+    PreparedCall,
+    ShowReply,
+)
+from ...actors.system_messages.system_requests import NO_KEY
+from ...runtime.errors import OperatorError
+from ..replicas.operator_client import OperatorClient, attribution, operator_client
+from ..replicas.system_client import default_addresses
+
+
+def call(
+    *words: Annotated[str, Parameter(name="CLASS KEY METHOD NAME=VALUE")],
+    connect: str | None = None,
+    caller: str = "",
+    each: bool = False,
+    reason: str = "",
+    json: bool = False,
+) -> None:
+    """Send a command or a query to an actor, and print its reply as JSON.
+
+    `leftfold call Account alice deposit cents=100` calls a method, and `leftfold call transfer
+    cents=5` a function. Without a method, it lists those of the class, or of the whole app.
+    Values are JSON as `leftfold state` prints it; a string needs no quotes.
+
+    An internal command and `--each` need an operator's token and `--reason`.
+
+    Parameters
+    ----------
+    words
+        The actor's class and key, the method, and its arguments, by name or in order.
+    connect
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
+    caller
+        Call for this user, whom `allow=` checks and handlers see as `context.caller`.
+    each
+        Start a job that sends the command to every actor of the class; leave out the key.
+    reason
+        Why you run this command. The log and the audit file keep it, with your login name.
+    json
+        Print the list of methods as JSON, and a reply on one line.
+    """
+    with operator_client(connect or default_addresses()) as client:
+        prepared = client.query(NO_KEY, PrepareCall([*words], has_key=not each))
+        if prepared.command is None:
+            _list(_methods(client, prepared.method), json)
+        elif each:
+            id = _start_job(client, prepared, caller, reason)
+            print(
+                json_module.dumps({"job": id})
+                if json
+                else f"Started job {id}: see `leftfold jobs`."
+            )
+        else:
+            client.print_reply(_send(client, prepared, caller, reason), is_compact=json)
+
+
+def _start_job(client: OperatorClient, prepared: PreparedCall, caller: str, reason: str) -> int:
+    command = prepared.command
+    assert command is not None
+    if prepared.is_query or caller:
+        raise OperatorError("--each takes a command, and no --caller.")
+    if not reason:
+        raise OperatorError("Say why you start this job, with --reason.")
+    why = attribution(f"job {prepared.method}", reason)
+    request = StartJob(command.message_id, command.version, command.body, why)
+    return client.ask(NO_KEY, request).progress.id
+
+
+def _send(client: OperatorClient, prepared: PreparedCall, caller: str, reason: str) -> ShowReply:
+    assert prepared.command is not None
+    if prepared.is_internal and not reason:
+        raise OperatorError(f"{prepared.method} is internal: say why you call it, with --reason.")
+    if reason and not prepared.is_query:
+        why = attribution(f"call {prepared.method}", reason)
+        return client.send_wrapped(CallAsOperator(why, caller, prepared.command))
+    return client.send_encoded(prepared.command, prepared.is_query, caller)
+
+
+def _methods(client: OperatorClient, actor: str) -> list[MethodRow]:
+    rows: list[MethodRow] = []
+    while True:
+        page = client.query(NO_KEY, ListMethods(actor, len(rows)))
+        rows += page.rows
+        if len(rows) >= page.total:
+            return rows
+
+
+def _list(rows: list[MethodRow], as_json: bool) -> None:
+    if as_json:
+        print(json_module.dumps([*map(attrs.asdict, rows)], indent=2))
+        return
+    for actor, methods in groupby(rows, lambda row: row.actor):
+        print(one_line(actor) or "Functions")
+        for row in methods:
+            print(f"  {row.kind:<8}  {one_line(row.name + row.signature)}")
+            if row.summary:
+                print(f"{'':<14}{one_line(row.summary)}")

@@ -1,0 +1,81 @@
+"""`leftfold set`: corrects values in one actor, in one logged transaction."""
+
+import json as json_module
+import sys
+from typing import Annotated
+
+import attrs
+from cyclopts import Parameter
+
+from ...actors.protocol.plain_text import one_line
+from ...actors.system_messages.operator_requests import ChangeRow, Correct, PrepareCorrection
+from ...actors.system_messages.system_requests import NO_KEY
+from ...runtime.errors import OperatorError
+from ..replicas.operator_client import attribution, operator_client
+from ..replicas.system_client import default_addresses
+
+
+def set(
+    actor: str,
+    key: str,
+    /,
+    *assignments: Annotated[str, Parameter(name="PLACE=VALUE")],
+    reason: str,
+    remove: tuple[str, ...] = (),
+    yes: Annotated[bool, Parameter(name=["--yes", "-y"])] = False,
+    connect: str | None = None,
+    json: bool = False,
+) -> None:
+    """Correct a field of an actor, or a value inside one.
+
+    `leftfold set Account alice cents=500 --reason "refund 4711"` shows the change and asks first.
+    It does nothing if the value changes in the meantime. Types, constraints and unique indexes are
+    checked as for a command, but no handler runs, so no event is emitted and no other actor is
+    adjusted. It needs an operator's token, and `App(corrections=False)` forbids it.
+
+    Parameters
+    ----------
+    actor
+        The actor's class.
+    key
+        The actor's key. Write a key of type bytes in hexadecimal.
+    assignments
+        A place, such as `cents`, `items[0].price` or `holds["h1"]`, and its new value. Values are
+        JSON as `leftfold state` prints it; a string needs no quotes.
+    reason
+        Why. The log and the audit file keep it, with your login name.
+    remove
+        Remove this item of a dict or a list. It may be repeated.
+    yes
+        Do not ask.
+    connect
+        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
+        or those of `leftfold up` if only that runs in this directory.
+    json
+        Print one JSON object.
+    """
+    if not assignments and not remove:
+        raise OperatorError("Name something to change, as in cents=500 or --remove 'holds[h1]'.")
+    why = attribution(f"set {actor}", reason)
+    with operator_client(connect or default_addresses()) as client:
+        prepared = client.query(NO_KEY, PrepareCorrection(actor, key, [*assignments], [*remove]))
+        if not (json and yes):
+            lines = [f"{actor} {key}", *map(_line, prepared.rows)]
+            print(*map(one_line, lines), sep="\n", file=sys.stderr if json else sys.stdout)
+        if not yes:
+            _confirm()
+        client.ask(NO_KEY, Correct(why, prepared.changes, prepared.key, prepared.type_id))
+    changes = [*map(attrs.asdict, prepared.rows)]
+    print(json_module.dumps({"actor": actor, "key": key, "changes": changes}) if json else "Set.")
+
+
+def _line(row: ChangeRow) -> str:
+    return f"  {row.place}: {row.before or '(absent)'} -> {row.after or '(removed)'}"
+
+
+def _confirm() -> None:
+    sys.stdout.flush()
+    print("Make this change? [y/N] ", end="", file=sys.stderr, flush=True)
+    answer = sys.stdin.readline()
+    if answer.strip().lower() not in ("y", "yes"):
+        raise OperatorError("Nothing was changed." + " To confirm, pass --yes." * (not answer))

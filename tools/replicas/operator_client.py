@@ -1,0 +1,117 @@
+"""The client of `leftfold call` and `leftfold set`, which sends commands whose classes it lacks."""
+
+import getpass
+import socket
+import sys
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+import msgspec
+from attrs import frozen
+
+from ...actors.errors import Rejected
+from ...actors.message import Command
+from ...actors.post import EncodedCommand
+from ...actors.protocol.plain_text import json_for_terminals
+from ...actors.protocol.rejection import reason_in
+from ...actors.protocol.slot_layout import Status
+from ...actors.rejections import describe_rejection
+from ...actors.system_messages.operator_requests import (
+    NAME_MAX,
+    REASON_MAX,
+    AskAs,
+    Attribution,
+    QueryAs,
+    ShowReply,
+)
+from ...actors.system_messages.system_requests import NO_KEY
+from ...runtime.client import BlockingClient, ClientError, UnknownMessage
+from ...runtime.client.codec import Call, call
+from ...runtime.client.errors import failure_of
+from ...runtime.client.request import Request
+from ...runtime.errors import OperatorError
+from ...runtime.protocol import client_frames as frames
+from .system_client import system_client
+
+
+@frozen
+class _Undecoded(Call):
+    """A call whose reply is left for the cluster to decode."""
+
+    def result(self, reply: frames.Reply | frames.Answer) -> ShowReply:
+        if reply.status == Status.REJECTED:
+            typed = describe_rejection(reply.body)
+            details = (
+                typed and f" [{typed['name']} {msgspec.json.encode(typed['fields']).decode()}]"
+            )
+            raise Rejected(f"{reason_in(reply.body)}{details or ''}")
+        if reply.status:
+            raise failure_of(reply)
+        return ShowReply(reply.message_id, reply.version, reply.body)
+
+
+class OperatorClient(BlockingClient):
+    """Also takes commands that the cluster has encoded."""
+
+    def send_encoded(self, command: EncodedCommand, is_query: bool, caller: str) -> ShowReply:
+        """Send it as any client would."""
+        if caller:
+            wrapper = (QueryAs if is_query else AskAs)(caller, command)
+            return self.send_wrapped(wrapper, is_query=is_query)
+        sent: Any = _Undecoded(
+            command.message_id, command.key, command.body, object, command.version
+        )
+        return self._outcome(self._call(NO_KEY, sent, is_query, None))
+
+    def send_wrapped(self, request: Command[None], *, is_query: bool = False) -> ShowReply:
+        """Send a system request that is answered with the reply of the command in it."""
+        encoded = call(NO_KEY, request)
+        sent: Any = _Undecoded(encoded.message_id, NO_KEY, encoded.body, object, encoded.version)
+        return self._outcome(self._call(NO_KEY, sent, is_query, None))
+
+    def _request(
+        self, key: Any, message: Any, is_query: bool, *others: Any, **named: Any
+    ) -> Request:
+        if isinstance(message, _Undecoded):
+            return message.request(is_query)
+        return super()._request(key, message, is_query, *others, **named)
+
+    def print_reply(self, reply: ShowReply, *, is_compact: bool) -> None:
+        """A failure to show it must not look like a failure of the call."""
+        try:
+            text = self.query(NO_KEY, reply).text.encode() if reply.message_id else b"null"
+        except (ClientError, Rejected) as error:
+            print(
+                f"The call has succeeded, but its reply cannot be shown: {error}", file=sys.stderr
+            )
+            return
+        text = text if is_compact else msgspec.json.format(text, indent=2)
+        print(json_for_terminals(text).decode())
+
+
+@contextmanager
+def operator_client(addresses: str) -> Generator[OperatorClient]:
+    """A client whose errors are OperatorError."""
+    with system_client(addresses, OperatorClient) as client:
+        try:
+            yield client
+        except UnknownMessage as error:
+            if "there is no system request" not in str(error):
+                raise
+            raise OperatorError(
+                "This needs cluster version 8: restart all replicas with this release first."
+            ) from None
+        except Rejected as rejected:
+            ending = "" if rejected.reason.endswith((".", "?", "]")) else "."
+            raise OperatorError(f"Rejected: {rejected.reason}{ending}") from None
+
+
+def attribution(action: str, reason: str) -> Attribution:
+    """With this user's login and host. Only the audit file knows whose token was used."""
+    if not reason.strip() or len(reason) > REASON_MAX:
+        raise OperatorError(f"--reason takes 1 to {REASON_MAX} characters.")
+    user = "unknown"
+    with suppress(KeyError, OSError):  # A container's user may have no name.
+        user = getpass.getuser()
+    return Attribution(action, f"{user}@{socket.gethostname()}"[:NAME_MAX], reason)
