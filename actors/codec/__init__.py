@@ -6,6 +6,7 @@ message_base.c     the base of all message classes, with fast construction; mess
 typed_values.c     the part of that for decimals, enums, dates, UUIDs and nested records
 msgpack_reader.h   reads msgpack from C
 msgpack_writer.h   writes msgpack from C
+key_runs.h         packs the keys of a job
 integers.py        integers of any size
 object_keys.py     the same, beside a dict whose keys are objects
 records.py         attrs classes and dataclasses alike

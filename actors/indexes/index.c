@@ -9,6 +9,7 @@
  * index in a queue, and they are applied a few commits later, or before the index is next read.
  */
 #include "plain.h"
+#include "key_runs.h"
 #include "sorted_entries.h"
 #include "tracked.h"
 
@@ -140,21 +141,29 @@ static inline int entry_of(const struct index *self, PyObject *value, const uint
     return (self->rank == Py_None ? join_entry : entry_of_tuple)(self, value, key, key_length, entry);
 }
 
-static PyObject *key_of_entry(const struct index *self, const struct entry *entry)
+/* `buffer` is used for a short one. */
+static const uint8_t *key_in_entry(const struct index *self, const struct entry *entry, uint8_t buffer[ENTRY_INLINE_BYTES], size_t *length)
 {
-    uint8_t buffer[ENTRY_INLINE_BYTES], word[8];
-    size_t length, value_length;
-    const uint8_t *key = entry_bytes(entry, buffer, &length, &value_length);
+    size_t value_length;
+    const uint8_t *key = entry_bytes(entry, buffer, length, &value_length);
     key += value_length;
-    length -= value_length;
+    *length -= value_length;
     if (self->rank != Py_None) {
         uint16_t stored_length;
-        length -= sizeof stored_length;
-        memcpy(&stored_length, key + length, sizeof stored_length);
-        return bytes_from(key + length - stored_length, stored_length);
+        const uint8_t *end = key + *length - sizeof stored_length;
+        memcpy(&stored_length, end, sizeof stored_length);
+        return end - (*length = stored_length);
     }
-    if (self->has_int_keys && length == sizeof word)
-        flip_key(self, (uint8_t *)(key = memcpy(word, key, sizeof word)), length, 1);
+    if (self->has_int_keys && *length == sizeof(int64_t))
+        flip_key(self, (uint8_t *)(key = memmove(buffer, key, sizeof(int64_t))), sizeof(int64_t), 1);
+    return key;
+}
+
+static PyObject *key_of_entry(const struct index *self, const struct entry *entry)
+{
+    uint8_t buffer[ENTRY_INLINE_BYTES];
+    size_t length;
+    const uint8_t *key = key_in_entry(self, entry, buffer, &length);
     return bytes_from(key, length);
 }
 
@@ -688,6 +697,31 @@ static PyObject *index_keys(PyObject *object, PyObject *arguments)
     return keys_between((struct index *)object, start, start_length, end, end_length, is_backward, count);
 }
 
+static PyObject *index_key_runs(PyObject *object, PyObject *arguments)
+{
+    struct index *self = (struct index *)object;
+    const char *start, *end;
+    Py_ssize_t start_length, end_length;
+    unsigned short run_keys;
+    struct entry low, high;
+    if (!PyArg_ParseTuple(arguments, "y#y#H", &start, &start_length, &end, &end_length, &run_keys))
+        return NULL;
+    struct key_runs runs = {0};
+    if (open_range(self, start, start_length, end, end_length, &low, &high))
+        runs = begin_key_runs(run_keys);
+    const struct entry *entry;
+    for (struct cursor cursor = find_cursor(&self->tree, &low);
+         runs.new_list && (entry = entry_at(&self->tree, cursor)) && compare_entries(entry, &high) < 0; step_forward(&self->tree, &cursor)) {
+        uint8_t buffer[ENTRY_INLINE_BYTES];
+        size_t length;
+        const uint8_t *key = key_in_entry(self, entry, buffer, &length);
+        add_to_key_runs(&runs, key, length);
+    }
+    free_entry(&low);
+    free_entry(&high);
+    return end_key_runs(&runs);
+}
+
 static PyObject *index_keys_of(PyObject *object, PyObject *arguments)
 {
     struct index *self = (struct index *)object;
@@ -767,6 +801,7 @@ static void index_end(PyObject *object)
 static PyMethodDef methods[] = {
     {"fill", index_fill, METH_O, "(actors by key): index them; the pairs of keys that break its uniqueness."},
     {"keys", index_keys, METH_VARARGS, "(start, end, is_backward, count): the keys of the entries from start to before end."},
+    {"key_runs", index_key_runs, METH_VARARGS, "(start, end, keys in a run): all of those keys, packed (key_runs.h)."},
     {"keys_of", index_keys_of, METH_VARARGS, "(value, count): the keys with this value; None unless it is a short str or an int."},
     {"count", index_count, METH_VARARGS, "(start, end, enough): how many entries lie between, up to `enough`."},
     {NULL, NULL, 0, NULL},

@@ -8,12 +8,14 @@ The leader chooses both (machine/jobs/pacing.py), so how fast a job runs is in t
 of the state. machine/jobs/ starts and runs them.
 """
 
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Iterator
 from struct import Struct
+from typing import Any
 
 import msgspec
 from attrs import Factory, define, frozen
+
+from ..table import Table
 
 RUN_KEYS = 1_024
 """Keys are stored in runs of up to this many, each a msgpack array."""
@@ -33,11 +35,9 @@ encode_keys = msgspec.msgpack.Encoder().encode
 decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
-def runs_of(keys: Iterable[bytes]) -> Iterator[bytes]:
-    """These keys as they are stored."""
-    rest = iter(keys)
-    while run := [*islice(rest, RUN_KEYS)]:
-        yield encode_keys(run)
+def runs_of(actors: Table[bytes, Any]) -> list[bytes]:
+    """The keys of a table, as they are stored."""
+    return actors._key_runs(RUN_KEYS)  # pyright: ignore[reportPrivateUsage]
 
 
 def encode_batch(batch: Batch) -> bytes:

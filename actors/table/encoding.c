@@ -4,7 +4,7 @@
  * only values of exactly the declared types that nobody else can change, so what it writes needs no round trip as
  * proof. A run with anything else is left to snapshot/writer.py.
  */
-#include "msgpack_writer.h"
+#include "key_runs.h"
 #include "rows.h"
 
 enum { OBJECTS_AHEAD = 16 };
@@ -95,4 +95,20 @@ PyObject *table_encode(PyObject *self, PyObject *arguments)
         done && !count ? Py_BuildValue("y#y#", keys, key_at - keys, values, value_at - values) : Py_NewRef(Py_None);
     free(keys);
     return new_pair;
+}
+
+PyObject *table_key_runs(PyObject *self, PyObject *arguments)
+{
+    const struct hash_table *items = items_of(self);
+    unsigned short run_keys;
+    if (!PyArg_ParseTuple(arguments, "H", &run_keys))
+        return NULL;
+    struct key_runs runs = begin_key_runs(run_keys);
+    for (uint32_t position = items->first; runs.new_list && position < items->end; position++) {
+        size_t length;
+        const uint8_t *key = key_bytes(&items->records[position].key, &length);
+        if (items->records[position].value)
+            add_to_key_runs(&runs, key, length);
+    }
+    return end_key_runs(&runs);
 }

@@ -52,6 +52,7 @@ int log_table_clear(PyObject *table);
 
 /* encoding.c */
 PyObject *table_encode(PyObject *table, PyObject *arguments);
+PyObject *table_key_runs(PyObject *table, PyObject *arguments);
 
 extern PyTypeObject *table_type, *table_iterator_type;
 extern PyType_Spec table_spec, table_iterator_spec;

@@ -39,6 +39,7 @@ def test_each_bet_is_paid_once_through_faults_snapshots_and_an_upgrade(seed, mon
             leader.start()
         second = cluster.upgrade(SOURCE.replace("2 * self.cents", "3 * self.cents"))
         assert progress(cluster.leader())[0].left, "the faults came too late"
+        monkeypatch.undo()
 
         cluster.run_until(lambda: not cluster[1].machine.state.jobs.running, within_s=300)
         cluster.converge()

@@ -23,6 +23,7 @@ live_queries.py a click's latency, with idle live queries and on another release
 fix.py          orders over FIX, against QuickFIX
 everyday.py     Decimals, timers, effects, lookups and new actors, next to a deposit
 pages.py        a page of a lookup among a million actors
+jobs.py         a job that pays a million bets, against one loop
 threads.py      threads that share a blocking client
 clicks.py       from a click to the other players, against Colyseus and Socket.IO
 

@@ -18,7 +18,7 @@ BATCH_BYTES = 1 << 20
 """The time that a batch should take, and the size of its events."""
 BATCH_JOBS_MAX = 32
 FIRST_STEPS = 16
-"""A command's pace starts here, and at most doubles with each batch."""
+"""A command's pace starts here, and each batch at most doubles or halves it."""
 HOLD_SHARE = 4
 """Jobs wait while 1/N of a hold's limit is used. That leaves the rest to clients' commands."""
 
@@ -70,7 +70,7 @@ class Pacer:
         share = sum(steps[id] / pace for id, pace in paces.items())
         holds = (hold.bytes_max // HOLD_SHARE for hold in state.streams.holds.values())
         load = max(took_ns / BATCH_NS, output_bytes / max(1, min([BATCH_BYTES, *holds])), 1e-9)
-        # A small batch says little about a full one, so it can only slow the pace down.
-        factor = min(share / load, 2 if share > 0.5 else 1)
+        # A small batch says little about a full one, and a slow one may only have lost its core.
+        factor = min(max(share / load, 0.5), 2 if share > 0.5 else 1)
         for id, pace in paces.items():
             self._paces[id] = min(max(1, factor * pace), BATCH_STEPS_MAX)

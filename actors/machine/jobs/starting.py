@@ -3,6 +3,7 @@
 # pyright: reportPrivateUsage=false
 
 import sys
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from ... import _native
@@ -10,10 +11,11 @@ from ...errors import ContextMisuse, LimitExceeded, Rejected
 from ...indexes.lookups import Lookup
 from ...limit_warnings import JOBS_REMEDY, near_limit
 from ...limits import JOBS_MAX
-from ...machine_state.jobs import StoredCall, StoredJob, runs_of
+from ...machine_state.jobs import RUN_KEYS, StoredCall, StoredJob, runs_of
 from ...message import as_inherited
 from ...protocol.failure import Undecodable
 from ...schema.routes import NO_KEY, Route
+from ...table import Table
 
 if TYPE_CHECKING:
     from ..transaction_context import TransactionContext
@@ -86,12 +88,10 @@ def _matching(lookup: Lookup, filters: dict[str, Any]) -> tuple[int, list[bytes]
     actor, conditions = lookup.actor, lookup._conditions(filters)
     if not conditions:
         instances = lookup.state.actors[actor.id]
-        return len(instances), [*runs_of(instances)]
+        return len(instances), runs_of(instances)
     if path := next((path for path in lookup._paths(conditions) if path.is_exact), None):
-        keys = list[bytes]()
-        for within in path.ranges:
-            keys += path.index.keys(within.start, within.end, False, sys.maxsize)
-        return len(keys), [*runs_of(keys)]
+        parts = (path.index.key_runs(start, end, RUN_KEYS) for _, start, end in path.ranges)
+        return path.count(sys.maxsize), [*chain.from_iterable(parts)]
     try:
         found = lookup.find(filters, None, None, None)
     except LimitExceeded:
@@ -99,4 +99,4 @@ def _matching(lookup: Lookup, filters: dict[str, Any]) -> tuple[int, list[bytes]
             f"for_each would examine more than {lookup.scan_max:,} actors of {actor.name}: declare "
             "an index of exactly these fields, or leave a condition out and test it in the command"
         ) from None
-    return len(found), [*runs_of(actor.encode_key(each.key) for each in found)]
+    return len(found), runs_of(Table((actor.encode_key(each.key), None) for each in found))

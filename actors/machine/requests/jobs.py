@@ -54,7 +54,7 @@ class JobRequests:
         call = StoredCall(target.actor.id, request.message_id, request.version, request.body)
         call = self._readable(call)
         id, keys = state.timers.reserve(self.executor.context.position), target.instances
-        job = StoredJob(id, state.time_ns, call, None, b"", len(keys), [*runs_of(keys)])
+        job = StoredJob(id, state.time_ns, call, None, b"", len(keys), runs_of(keys))
         state.jobs.running[id] = job
         return self._row(job, {})
 

@@ -1,8 +1,8 @@
 """Decides whether a build may take over the state: a stored value disappears only where the author's
 code or the operator has said so.
 
-A build is refused if it drops a field in which an actor, a pending timer or a pending effect holds
-something other than the default. An upcaster is consent, and so is a migration that reads the field;
+A build is refused if it drops a field in which an actor, a pending timer or effect, or a job
+holds something other than the default. An upcaster is consent, and so is a migration that reads the field;
 for a rollback, only the operator's flag is. A build is also refused if an upcaster relies on a
 migration that has not run, or if a migration that has run returns under another name.
 
@@ -107,7 +107,9 @@ class Handover:
         if fault := next(filter(None, self._faults()), None):
             raise BuildRefused(fault)
         timers = () if self.pending else self._timer_losses(())
-        self._refuse([*self._actor_losses(counts), *self._effect_losses(), *timers])
+        self._refuse(
+            [*self._actor_losses(counts), *self._effect_losses(), *self._job_losses(), *timers]
+        )
 
     def judge_timers(self, outputs: Iterable[Output]) -> None:
         """Raises BuildRefused for the timers that the migrations with these outputs have left."""
@@ -259,6 +261,16 @@ class Handover:
             if "boxed" not in (was := self._schemas[0]["messages"][str(id)]):
                 remedy += f", or give {was['name']} version={was['version'] + 1} and an @upcast"
             yield Loss(_holding(lost, count, "pending effect"), remedy)
+
+    def _job_losses(self) -> Iterator[Loss]:
+        """If the method of a running job is gone, the conversion refuses the build."""
+        jobs = self.state.jobs.running.values()
+        calls = [call for job in jobs for call in (job.command, job.then) if call is not None]
+        for id, losses in self._losses("messages", {call.message_id for call in calls}).items():
+            held = losses.count(self.old.decode(id, c.body) for c in calls if c.message_id == id)
+            for lost in sorted(held):
+                remedy = "keep it until `leftfold jobs` shows that they have ended"
+                yield Loss(_holding(lost, held[lost], "running job"), remedy)
 
     def _refuse(self, losses: list[Loss]) -> None:
         problems = [loss.problem for loss in losses]

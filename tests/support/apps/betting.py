@@ -79,6 +79,11 @@ class Market(Actor[str]):
         self.endings.append((job.done, job.rejected, job.failed, job.deleted, job.left))
 
     @query
+    def paid_once(self, first: int, count: int) -> bool:
+        keys = filter(Bet.exists, range(first, first + count))
+        return all(Bet.at(key).payments == 1 for key in keys)
+
+    @query
     def ended(self) -> list[tuple[int, int, int, int, int]]:
         return self.endings
 

@@ -13,5 +13,6 @@ everyday_app.py  the app of the benchmark of everyday handlers
 everyday_worker.py  its process for one release    bare_objects.py  an app without leftfold
 fx_app.py, world_app.py, math_app.py  its apps that also run on bare objects
 app_loads.py     the calls to those three
+bets_app.py      the app of the benchmark of jobs
 fix_app.py       the app of the FIX benchmark
 """

@@ -2,6 +2,7 @@
 
 import random
 from datetime import timedelta
+from uuid import UUID
 
 import pytest
 from apps.betting import Bet, Market, Paid, app
@@ -163,6 +164,7 @@ def test_a_quarantined_actor_and_a_skipped_visit_count_as_failed(fold):
 @pytest.mark.parametrize("seed", range(5))
 def test_c_and_python_agree_through_snapshots_at_any_step(seed, monkeypatch):
     monkeypatch.setattr(stored, "RUN_KEYS", 7)
+    monkeypatch.setattr(starting, "RUN_KEYS", 7)
     rng, fold = random.Random(seed), Folded(app, strict=True)
     for first in range(0, 100, 5):
         pick = rng.choice(["home", "home", "away", "void", "broken"])
@@ -443,6 +445,79 @@ def test_a_migration_starts_a_job_that_continues_through_upgrades():
     fold.upgrade(users(4)[1])
     assert fold.ask_system(ListJobs()).rows[0].progress.done == 5
     fold.check_replay()
+
+
+KEYS = {
+    int: [-(2**63), -1, 0, 255, 2**63 - 1],
+    str: ["", "é", *(f"{number:x<1024}" for number in range(200))],
+    bytes: [b"", b"\0", b"\xff" * 30],
+    UUID: [UUID(int=number**30) for number in range(5)],
+    tuple[str, int]: [("ann", 9), ("ann", 10), ("bob", -1)],
+}
+
+
+@pytest.mark.parametrize("kind", KEYS)
+@pytest.mark.parametrize("filters", [{}, {"size__in": [1, 0, 1]}, {"size__lt": 5}, {"visits": 0}])
+def test_every_type_of_key_is_visited_as_find_returns_it(kind, filters):
+    class Item(Actor[kind]):
+        size: int = index(default=0, ordered=True)
+        visits: int = 0
+
+        @command
+        def resize(self, size: int) -> None:
+            self.size = size
+
+        @command
+        def visit(self) -> None:
+            self.visits += 1
+
+        @command
+        def visit_all(self) -> int:
+            self.context.for_each(Item.visit(), **filters)
+            return len(Item.find(**filters))
+
+    fold, keys = Folded(App(actors=[Item]), strict=False), KEYS[kind]
+    for number, key in enumerate(keys):
+        fold.at(Item, key).resize(number % 2)
+
+    assert fold.at(Item, keys[0]).visit_all() == fold.jobs[0].total == len(keys)
+    fold.advance()
+    assert [fold.actor(Item, key).visits for key in keys] == [1] * len(keys)
+
+
+def test_a_lookup_without_an_exact_index_has_the_usual_limit(cells):
+    cells.machine.context._scan_max = 3
+    with pytest.raises(CommandFailed, match="for_each would examine more than 3 actors of Cell"):
+        cells.at(Cell, 0).start("scan")
+
+
+def test_a_build_that_drops_an_argument_of_a_running_job_is_refused():
+    def build(has_note):
+        class Page(Actor[int]):
+            if has_note:
+
+                @command(internal=True)
+                def mark(self, note: str = "") -> None: ...
+
+            else:
+
+                @command(internal=True)
+                def mark(self) -> None: ...
+
+            @command
+            def mark_all(self) -> None:
+                self.context.for_each(Page.mark("urgent"))
+
+        return Page, App(actors=[Page])
+
+    Page, first = build(has_note=True)
+    fold = Folded(first)
+    fold.at(Page, 1).mark_all()
+
+    with pytest.raises(UpgradeRefused, match="note is gone, and 1 running job holds a value"):
+        fold.upgrade(build(has_note=False)[1])
+    fold.advance()
+    fold.upgrade(build(has_note=False)[1])
 
 
 class Stake(Actor[int]):

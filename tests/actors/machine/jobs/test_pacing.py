@@ -1,0 +1,56 @@
+"""A batch is sized by how long the last ones took, and shared among the jobs."""
+
+import pytest
+from apps.betting import Market, app
+
+from leftfold import Folded
+from leftfold.actors.machine.jobs.pacing import BATCH_BYTES, BATCH_JOBS_MAX, BATCH_NS, Pacer
+from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX, encode_batch, read_batch
+from leftfold.actors.protocol.slot_layout import EntryKind
+
+
+def market_of(bets):
+    fold = Folded(app, strict=False)
+    fold.at(Market, "cup").place(0, bets)
+    return fold
+
+
+@pytest.mark.parametrize(
+    ("step_ns", "step_bytes", "steps"),
+    [
+        (100, 50, BATCH_STEPS_MAX),
+        (BATCH_NS // 100, 50, 100),
+        (100, BATCH_BYTES // 64, 64),
+        (10 * BATCH_NS, 0, 1),
+    ],
+)
+def test_the_pace_follows_the_time_and_the_events_of_a_step(step_ns, step_bytes, steps):
+    fold, pacer = market_of(5_000), Pacer()
+    fold.at(Market, "cup").settle("home")
+    state = fold.machine.state
+    for _ in range(12):
+        ((_, count),) = batch = pacer.plan(fold.app, state)
+        pacer.learn(batch, state, count * step_ns, count * step_bytes)
+
+    assert count == pytest.approx(steps, abs=1)
+
+
+def test_small_jobs_share_a_batch_and_do_not_wait_for_a_large_one():
+    fold, pacer = market_of(1_000), Pacer()
+    large = fold.at(Market, "cup").settle("home")
+    for _ in range(40):
+        fold.at(Market, "empty").settle("home")
+    state = fold.machine.state
+
+    for _ in range(6):
+        batch = pacer.plan(fold.app, state)
+        assert len(batch) <= BATCH_JOBS_MAX
+        fold.apply(EntryKind.TIME, encode_batch(batch))
+
+    assert [*state.jobs.running] == [large]
+
+
+def test_no_other_body_of_a_time_entry_is_a_batch():
+    assert read_batch(encode_batch([(1 << 60, 7), (2, 0)])) == [(1 << 60, 7), (2, 0)]
+    for body in b"", b"visits".ljust(32), b"forget".ljust(30), bytes(12):
+        assert read_batch(body) == []
