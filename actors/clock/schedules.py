@@ -93,7 +93,7 @@ def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
     time: otherwise they could make that time come again, or have it pass unnoticed."""
     old, new = environment_of(former_build).zones, environment_of(state.build).zones
     timers = state.timers
-    for id, schedule in timers.schedules.items() if new else ():
+    for id, schedule in timers.schedules.items() if new and new != old else ():
         if old.get(schedule.zone) == new.get(schedule.zone) or not schedule.cron:
             continue
         timer, parked = timers.by_id[id], timers.parked.get(id)

@@ -34,6 +34,7 @@ struct index {
     size_t offsets[INDEX_FIELDS_MAX];
     unsigned int holds[INDEX_FIELDS_MAX]; /* HOLDS_INT or HOLDS_STR, if that is the field's type */
     int is_unique, has_int_keys;
+    int had_duplicates; /* when it was filled; no commit adds any */
     /* How many moves were ever deferred, are committed, have passed each step of the guess, and are applied. */
     size_t end, committed, guessed[GUESS_STEPS], applied;
     struct move deferred[DEFERRED_MAX];
@@ -651,7 +652,74 @@ static PyObject *index_fill(PyObject *object, PyObject *instances)
             free_entry(&entries[at]);
     }
     free(entries);
+    self->had_duplicates = !new_duplicates || Py_SIZE(new_duplicates);
     return new_duplicates;
+}
+
+/* Add the keys of an entry and of a neighbor with the same value to a list, if there is one. */
+static int note_duplicate(struct index *self, const struct entry *entry, PyObject *pairs)
+{
+    struct cursor after = find_cursor(&self->tree, entry), before = after;
+    step_forward(&self->tree, &after);
+    const struct entry *other = entry_at(&self->tree, after);
+    if (!are_duplicates(entry, other) && !(step_back(&self->tree, &before) && are_duplicates(entry, other = entry_at(&self->tree, before))))
+        return 1;
+    PyObject *new_pair = Py_BuildValue("NN", key_of_entry(self, other), key_of_entry(self, entry));
+    int done = new_pair && PyList_Append(pairs, new_pair) == 0;
+    Py_XDECREF(new_pair);
+    return done;
+}
+
+/* Outside of a transaction: add or remove the entry of one actor. `pairs` is NULL for a removal. */
+static int update_entry(struct index *self, const struct record *record, PyObject *value, PyObject *pairs)
+{
+    size_t length;
+    const uint8_t *key = key_bytes(&record->key, &length);
+    struct entry entry;
+    if (!entry_of(self, value, key, length, &entry))
+        return !pairs && ignore_wrong_value();
+    int added = pairs ? add_entry(&self->tree, &entry, NO_GUESS) : remove_entry(&self->tree, &entry, NO_GUESS) && 0;
+    int done = added < 0 ? PyErr_NoMemory() != NULL : !pairs || !self->is_unique || has_none(self, value) || note_duplicate(self, &entry, pairs);
+    if (added <= 0)
+        free_entry(&entry);
+    return done;
+}
+
+static PyObject *index_update(PyObject *object, PyObject *arguments)
+{
+    struct index *self = (struct index *)object;
+    PyObject *instances;
+    int adds;
+    if (!PyArg_ParseTuple(arguments, "O!p", table_type, &instances, &adds) || !catch_up(self))
+        return NULL;
+    const struct hash_table *items = items_of(instances);
+    PyObject *new_pairs = PyList_New(0);
+    for (uint32_t at = items->first; new_pairs && at < items->end && (adds || self->tree.count); at++) {
+        PyObject *instance = object_in(items->records[at].value), *new_value = instance ? new_value_of(self, instance) : NULL;
+        if (new_value ? !update_entry(self, &items->records[at], new_value, adds ? new_pairs : NULL) : PyErr_Occurred() != NULL)
+            Py_CLEAR(new_pairs);
+        Py_XDECREF(new_value);
+    }
+    return new_pairs;
+}
+
+static PyObject *index_take(PyObject *object, PyObject *other_object)
+{
+    struct index *self = (struct index *)object, *other = (struct index *)other_object;
+    if (Py_TYPE(other_object) != index_type || self == other)
+        return PyErr_Format(PyExc_TypeError, "it takes another Index");
+    if (!catch_up(other))
+        return NULL;
+    clear_index(self);
+    self->tree = other->tree;
+    other->tree = (struct sorted_entries){0};
+    Py_RETURN_NONE;
+}
+
+static PyObject *index_had_duplicates(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    return PyBool_FromLong(((struct index *)self)->had_duplicates);
 }
 
 /* Bring the index up to date, and make entries of two bounds, which the caller frees. */
@@ -800,6 +868,9 @@ static void index_end(PyObject *object)
 
 static PyMethodDef methods[] = {
     {"fill", index_fill, METH_O, "(actors by key): index them; the pairs of keys that break its uniqueness."},
+    {"update", index_update, METH_VARARGS, "(actors by key, whether to add them or else remove them): the same."},
+    {"take", index_take, METH_O, "(another index of the same values): take over its entries, and leave it empty."},
+    {"had_duplicates", index_had_duplicates, METH_NOARGS, "Whether its uniqueness was broken when it was filled."},
     {"keys", index_keys, METH_VARARGS, "(start, end, is_backward, count): the keys of the entries from start to before end."},
     {"key_runs", index_key_runs, METH_VARARGS, "(start, end, keys in a run): all of those keys, packed (key_runs.h)."},
     {"keys_of", index_keys_of, METH_VARARGS, "(value, count): the keys with this value; None unless it is a short str or an int."},

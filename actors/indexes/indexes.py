@@ -5,7 +5,7 @@ sort by their UTF-8, enums by their values, and ties by key. It is rebuilt from 
 machine is created, so snapshots do not contain it. index.c keeps it up to date.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -230,7 +230,12 @@ def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
 
 
 def build(
-    actor: ActorType, state: State, rules: Rules, *, checks: bool = False
+    actor: ActorType,
+    state: State,
+    rules: Rules,
+    *,
+    checks: bool = False,
+    left_empty: Container[str] = (),
 ) -> dict[str, _native.Index]:
     """The indexes of one actor type. With `checks`, raises IndexViolated if its data does not fit."""
     instances = in_service(actor, state)
@@ -246,6 +251,8 @@ def build(
         built[name] = _native.Index(
             slots, declared.is_unique, actor.key is int, encode, refuse, rank
         )
+        if name in left_empty:
+            continue
         try:
             duplicates = built[name].fill(instances)
         except TypeError as error:

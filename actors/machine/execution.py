@@ -97,9 +97,14 @@ class Executor(ABC):
         checks_calls: bool,
         failures: Failures,
         drops: Failures,
+        indexes: dict[int, dict[str, _native.Index]] | None = None,
     ) -> None:
         """`system` answers the commands that are for the machine itself. Of those in `skips`, only
-        the application's method is left out: their senders would repeat them forever."""
+        the application's method is left out: their senders would repeat them forever.
+
+        `indexes`: those of the actors, by type and name, if these are indexed and tracked already.
+        """
+        self.indexes = indexes
         self._skips = skips
         self.indirect = deque[tuple[tuple[int, int], Route, bytes]](maxlen=INDIRECT_MAX)
         """Position, route and key of the last executions whose slots do not name their actor."""

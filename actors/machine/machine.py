@@ -34,7 +34,7 @@ from ..machine_state.forgetting import Forgetting, Sweep
 from ..machine_state.jobs import Batch, Jobs, read_batch
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
-from ..machine_state.timers import Timer
+from ..machine_state.timers import Timer, Timers
 from ..protocol.assigned_ids import assign
 from ..protocol.build_record import BuildRecord, is_rollback, may_drop_values, python_of
 from ..protocol.rules import FIRST, Rules
@@ -56,8 +56,10 @@ from .requests.web_requests import WebRequests
 from .session_slots import REFUSALS, SessionSlots
 from .transaction_executor import TransactionExecutor
 from .upgrade import build_change, upgrade_checks
+from .upgrade.build_change import Indexes
 from .upgrade.former_state import serving_former_state
 from .upgrade.handover import ABORTED, Handover
+from .upgrade.preparation import Preparation, is_worthwhile
 from .warnings.declaration_warnings import warn_about_declarations
 from .warnings.shared_counts import SharedCounts
 
@@ -142,8 +144,11 @@ class Machine:
         self._checks_calls: bool | None = None
         self._prepare()
 
-    def _prepare(self, limits: Limits | None = None) -> None:
-        """Create the executor for this App, this state and the active rules."""
+    def _prepare(self, limits: Limits | None = None, indexes: Indexes | None = None) -> None:
+        """Create the executor for this App, this state and the active rules. With `indexes`, the
+        actors need neither be indexed nor tracked again."""
+        self.preparation: Preparation | None = None
+        """The conversion of the state for a build that is expected."""
         state, limits = self.state, limits or self.limits
         if state.build and self.app.ids and not self.app.ids.keys() <= state.ids.keys():
             state.ids = assign(state.ids, self.app.claims)
@@ -176,6 +181,7 @@ class Machine:
             checks_calls=checks_calls if self._checks_calls is None else self._checks_calls,
             failures=self.failures,
             drops=self.drops,
+            indexes=indexes,
         )
         self._executor.observe(self._reads, self._changed)
         self._executor.report_to(self._witness)
@@ -256,6 +262,7 @@ class Machine:
                 self.unsettled = quarantines.unsettled(self.app, self.state)
         elif kind == EntryKind.QUARANTINE:
             self._executor.change_log.forget()
+            self.stop_preparing()
             record = quarantines.apply(self.app, state, bytes(body))
             self.unsettled = [] if record is None else [record]
             self._adopt_replaced(quarantines.QuarantineRecord.read(bytes(body)))
@@ -321,6 +328,7 @@ class Machine:
             return
         self.refused_name = self.refused_build = ""
         self.migrated, self.dropped_values, pending = [], [], list[str]()
+        indexes, is_converted = self.indexes, False
         if self._load is not None:
             app = self._load(record)
             try:
@@ -331,23 +339,17 @@ class Machine:
                     may_refuse = Rules(record.rules).upcasters_tried
                     numbered = app.numbered(build_change.ids_with(app, self.app, former))
                     upgrade_checks.check_upcasters(self.app, numbered, may_refuse=may_refuse)
-                    if before is not None and Rules(max(self.rules, record.rules)).values_kept:
-                        previous = BuildRecord.read(former.previous_build)
-                        goes_back = previous is not None and (
-                            record == previous or record.is_called(previous.name)
-                        )
-                        handover = Handover(self.app, numbered, former, goes_back, may_drop)
-                        handover.judge()
-                        handover.set_timers_aside()
-                    self.state = build_change.convert(
-                        self.app, app, self.state, self.limits, self.seed, body
-                    )
-                    self.app = app
+                    handover = self._handover(numbered, record, former, may_drop)
+                    self.state, indexes = self._converted(app, body, handover)
+                    self.app, is_converted = app, True
                     pending = app.migrations_after(former.ids) if before else []
             except ActorsError as refused:
                 self._refuse(record, str(refused), before, handover)
                 return
         state = self.state
+        if not is_converted:
+            indexes = build_change.keep_indexes(self.app, state, Rules(record.rules), indexes)
+        restore_timers = state.timers.checkpoint() if pending else lambda: None
         is_same = before is not None and (
             before.name == record.name or record.is_called(before.name)
         )
@@ -382,7 +384,8 @@ class Machine:
             adoption.adopt_all(self.app, state)
         elif old.transactions and not new.transactions:
             adoption.release_all(self.app, state)
-        if failure := self.migrate(pending, handover):
+        if failure := self.migrate(pending, handover, indexes):
+            restore_timers()
             if not old.transactions:  # The two states share containers.
                 adoption.release_all(self.app, state)
             self.app, self.state = former_app, former
@@ -390,6 +393,31 @@ class Machine:
             self._prepare()
         elif handover is not None:
             self.dropped_values = handover.dropped
+
+    def _handover(
+        self, new: App, record: BuildRecord, state: State, may_drop: bool = False
+    ) -> Handover | None:
+        """What decides whether this build may take over; None under older rules."""
+        if self.build is None or not Rules(max(self.rules, record.rules)).values_kept:
+            return None
+        previous = BuildRecord.read(state.previous_build)
+        goes_back = previous is not None and (record == previous or record.is_called(previous.name))
+        return Handover(self.app, new, state, goes_back, may_drop)
+
+    def _converted(
+        self, app: App, build: bytes, handover: Handover | None
+    ) -> tuple[State, Indexes | None]:
+        """The state for another App, and its indexes if they are ready. Raises ActorsError."""
+        preparation = self.preparation
+        self.stop_preparing()
+        is_expected = preparation is not None and preparation.is_for(app, build)
+        prepared, losses = preparation.finish() if preparation and is_expected else ({}, None)
+        if handover is not None:
+            handover.judge(losses)
+            handover.set_timers_aside()
+        return build_change.take_over(
+            self.app, app, self.state, self.limits, self.seed, build, self.indexes, prepared
+        )
 
     def _abort(self, record: BuildRecord | None) -> None:
         """An operator has skipped the entry that names this build. Like one that was rolled back, it
@@ -414,12 +442,17 @@ class Machine:
         # Handlers import from the modules of the build that was loaded last.
         self._load(active or BuildRecord("", FIRST))
 
-    def migrate(self, names: list[str], handover: Handover | None = None) -> str:
+    def migrate(
+        self, names: list[str], handover: Handover | None = None, indexes: Indexes | None = None
+    ) -> str:
         """Run these migrations of the App, if any, and prepare for its commands. If one fails,
         nothing changes, and the reason is returned."""
         failure, error = "", None
         if names:
-            self._prepare(evolve(self.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX))
+            self._prepare(
+                evolve(self.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX), indexes
+            )
+            indexes = self.indexes
             if not isinstance(self._executor, TransactionExecutor):
                 failure = f"the migration {names[0]} needs cluster version 6 or later"
             else:
@@ -429,8 +462,47 @@ class Machine:
                     failure = self._executor.migrate(routes, handover and handover.judge_timers)
                 error = self._executor.last_error
         self.migrated, self.migration_error = [] if failure else names, error
-        self._prepare()
+        self._prepare(indexes=indexes)
         return failure
+
+    @property
+    def indexes(self) -> Indexes | None:
+        """The indexes of the actors; None under rules without them."""
+        return self._executor.indexes
+
+    def begin_preparing(self, build: bytes) -> Preparation | None:
+        """Expect an entry with this build record, unless the state needs no preparation for it."""
+        record, transaction, state = BuildRecord.read(build), self._executor.transaction, self.state
+        if not (self._load and record and self.build and transaction and self.indexes):
+            return None
+        try:
+            app = self._load(record)
+            if app.written is self.app.written or not is_worthwhile(self.app, state, build):
+                return None
+            new = app.numbered(build_change.ids_with(app, self.app, state))
+            # Timers are judged at the switch, since that may take a look at each of them.
+            handover = self._handover(new, record, evolve(state, timers=Timers()))
+            self.preparation = Preparation(
+                self.app, new, state, build, self.limits, self.indexes, handover, self._load
+            )
+        except ActorsError:  # The entry is refused before it converts anything.
+            return None
+        finally:
+            self._load(self.build)
+        transaction.mark_changes(self.preparation.marks)
+        return self.preparation
+
+    def prepare_slice(self, actors: int) -> None:
+        """Convert about this many actors for the expected build."""
+        assert self.preparation is not None
+        self._executor.begin_entry(self.state.index, self.state.time_ns)
+        self.preparation.advance(actors)
+
+    def stop_preparing(self) -> None:
+        """Expect no build any more."""
+        self.preparation = None
+        if self._executor.transaction is not None:
+            self._executor.transaction.mark_changes({})
 
     def note_sole_writer(self, names: bytes) -> None:
         """The snapshot, whose header has these names, is of a replica without peers. Only such a

@@ -300,6 +300,7 @@ int commit_transaction(struct transaction *self)
 {
     active_log = NULL;
     int done = is_whole(self) && (!self->log.count || ((!self->log.has_shifts || follow_shifts(&self->log)) &&
+                                                       (!self->marks || mark_touched(self)) &&
                                                        report_touched(self, self->changes_at) && commit_changes(&self->log)));
     done = done && (!noted_copies || report_copies(self));
     end_transaction(self);
@@ -670,6 +671,7 @@ static void transaction_end(PyObject *object)
     if (self->timers.position.obj)
         PyBuffer_Release(&self->timers.position);
     Py_XDECREF(self->decimal_context);
+    Py_XDECREF(self->marks);
     Py_XDECREF(self->owned);
     end_instance(object);
 }
@@ -685,6 +687,7 @@ static PyMethodDef methods[] = {
      "(due timers, first ordinal, numbers of routes by message id, function that applies outputs): the ordinal at which it "
      "stopped, and what that timer's handler raised, if it ran."},
     {"set_witnessed", set_witnessed, METH_O, "Whether the commit of timers is left to Python, which tells a witness."},
+    {"mark_changes", mark_changes, METH_O, "({actor type id: (changed, deleted)}): each commit adds its keys to these Tables."},
     {"changes_count", changes_count, METH_NOARGS, "The length of the undo log."},
     {"delivering", delivering, METH_NOARGS, "The number of the route whose delivery has failed, or None."},
     {NULL, NULL, 0, NULL},

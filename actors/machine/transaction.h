@@ -102,6 +102,7 @@ struct transaction {
     struct timer_calls timers;
     struct lifetime_calls lifetimes;
 
+    PyObject *marks; /* a reference, or NULL: see mark_touched */
     int has_indexes;
     int has_rolled_back; /* to a savepoint, in this transaction */
     int is_broken; /* a rollback has failed */
@@ -237,6 +238,13 @@ int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyType
 int create_actor(struct transaction *self, const struct actors *actors, PyObject *key);
 PyObject *create_from_python(PyObject *module, PyObject *arguments);
 PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
+
+/* upgrade/build_change.c */
+
+/* For each actor type in `marks`, add the keys of the touched actors to a pair of Tables: changed, and deleted. */
+int mark_touched(struct transaction *self);
+PyObject *mark_changes(PyObject *self, PyObject *marks);
+int add_build_change(PyObject *module);
 
 /* first_uuid.c */
 PyObject *first_uuid(PyObject *module, PyObject *const *arguments, Py_ssize_t count);

@@ -60,7 +60,7 @@ class TransactionContext(Context):
     """A `Context` whose handlers can call each other."""
 
     _call_mode: int = field(default=0, kw_only=True, alias="call_mode")
-    _indexes: dict[int, dict[str, _native.Index]] = field(init=False)
+    _indexes: dict[int, dict[str, _native.Index]] = field(kw_only=True, alias="indexes")
     _lookups: dict[type, Lookup] = field(factory=dict[type, Lookup], init=False)
     _simple_effects: dict[tuple[object, type], SimpleEffect] = field(init=False)
     """By actor type and class: the effects that C can encode, and that have no constraints."""
@@ -96,7 +96,7 @@ class TransactionContext(Context):
         if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
             self._encode_body = _encode_and_warn
         actors, results = self._app.actor_types, self._app.results
-        self._indexes = {
+        self._indexes = self._indexes or {
             id: indexes.build(actor, self._state, self._rules) for id, actor in actors.items()
         }
         self._simple_effects = {

@@ -68,6 +68,7 @@ class TransactionExecutor(Executor):
             rules=self._rules,
             call_mode=self._call_mode,
             strict=self._strict,
+            indexes=self.indexes or {},
         )
 
     def _prepare(self) -> None:
@@ -83,7 +84,9 @@ class TransactionExecutor(Executor):
         for id, actor in app.actor_types.items():
             # An actor type without methods has no route that would have made its table.
             _native.track_table(state.actors.setdefault(id, Table()))
-            app.shapes.classes[actor.cls].track(state.actors[id], True)
+            if self.indexes is None:
+                app.shapes.classes[actor.cls].track(state.actors[id], True)
+        self.indexes = self.context._indexes
         actors = list(app.actor_types.values())
         called = [*self._sends.values(), *self._all_queries.values()]
         self._routes = [*called, *self._timers.values(), *self._results.values()]

@@ -10,7 +10,7 @@ that never pauses (timer_table.h), and that holds nothing of the app's code, so 
 build to the next as it is.
 """
 
-from collections.abc import Container, Iterator, Mapping, ValuesView
+from collections.abc import Callable, Container, Iterator, Mapping, ValuesView
 from itertools import chain
 from typing import Self
 
@@ -188,6 +188,20 @@ class Timers:
     def unpark(self, id: int) -> None:
         """Make a parked timer due again."""
         self.restore(evolve(self.by_id[id], deadline_ns=self.parked.pop(id).deadline_ns))
+
+    def checkpoint(self) -> Callable[[], None]:
+        """Returns a function that undoes what the activation of a build does to timers: it unparks
+        them, and moves the runs of schedules."""
+        parked = dict(self.parked)
+        timers = [self.by_id[id] for id in (*parked, *self.schedules) if id in self.by_id]
+
+        def undo() -> None:
+            for timer in timers:
+                self.restore(timer)
+            self.parked.clear()
+            self.parked.update(parked)
+
+        return undo
 
     def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
         """Remove a timer of this actor, if it has not fired. A string is the key of an effect."""

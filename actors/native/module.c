@@ -46,9 +46,6 @@ static PyMethodDef functions[] = {
      "out, and is kept."},
     {"set_by_position", set_by_position, METH_VARARGS,
      "(class, names of its fields): a call of the class with all fields by position sets them in C."},
-    {"convert_instances", convert_instances, METH_VARARGS,
-     "(instances by key, their class, new class, ((field, whether the old class has it, else its value), ...)): the "
-     "instances of the new class, by key."},
     {"plain_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
      "(commands, values, deadlines, commands_max, keys_max, value_bytes_max): how many it has executed."},
     {"table_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
@@ -92,7 +89,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &shape_spec, &shape_type) && add_type(module, &transaction_spec, &transaction_type) &&
         add_type(module, &actor_base_spec, &actor_base_type) && add_type(module, &method_spec, &method_type) &&
         add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
-        add_index_functions(module) &&
+        add_index_functions(module) && add_build_change(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_pop_orders(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
         add_finalizers(module) && add_slot_columns(module) && add_field_changes(module) &&

@@ -72,7 +72,6 @@ PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_
 
 /* (class, the names of its fields in order): a call of the class with all fields by position sets them in C. */
 PyObject *set_by_position(PyObject *module, PyObject *arguments);
-PyObject *convert_instances(PyObject *module, PyObject *arguments);
 PyObject *plain_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
 PyObject *keys_before(PyObject *module, PyObject *arguments);
 

@@ -70,6 +70,12 @@ def read(
             gc.enable()
 
 
+def read_actors(app: App, state: State, written: Iterable[bytes]) -> None:
+    """Add the actors in the result of `writer.actor_records` to the state. The caller sets the rules
+    and the depth, and says which build wrote them."""
+    Reader(app, 0, state).read_actors(written)
+
+
 @define(eq=False)
 class OutdatedActors:
     """Actors of an older version, whose large fields may follow in other records."""
@@ -160,6 +166,15 @@ class Reader:
                 ) from error
         if last != Kind.END:
             raise SnapshotRefused("the snapshot has no end")
+
+    def read_actors(self, written: Iterable[bytes]) -> None:
+        """Read records of actors and their parts, without the rest of a snapshot."""
+        for kind, _, payload in records.split(written):
+            if self._outdated is not None and kind != Kind.PART:
+                self._upcast()
+            (self._part if kind == Kind.PART else self._actors)(payload)
+        if self._outdated is not None:
+            self._upcast()
 
     # One method for each kind of record
 

@@ -84,6 +84,12 @@ def header(app: App, state: State, seed: int) -> Header:
     return Writer(app, state, seed, False).header()
 
 
+def actor_records(app: App, state: State, actor_type: int) -> Iterator[bytes]:
+    """The records of one type's actors alone. The caller sets the rules and the depth."""
+    codec = ActorCodec(app.actor_types[actor_type])
+    return Writer(app, state, 0, False).actors(codec, state.actors[actor_type])
+
+
 @define(eq=False)
 class Actors:
     """A run of actors of one type, encoded."""
@@ -140,7 +146,7 @@ class Writer:
         yield records.record(Kind.HEADER, payload)
         for id in sorted(state.actors):
             if state.actors[id]:
-                yield from self._actors(ActorCodec(self.app.actor_types[id]), state.actors[id])
+                yield from self.actors(ActorCodec(self.app.actor_types[id]), state.actors[id])
         quarantines = (
             records.Quarantined(*actor, quarantine)
             for actor, quarantine in state.quarantined.items()
@@ -225,7 +231,7 @@ class Writer:
 
     # Actors
 
-    def _actors(self, codec: ActorCodec, instances: Table[bytes, Any]) -> Iterator[bytes]:
+    def actors(self, codec: ActorCodec, instances: Table[bytes, Any]) -> Iterator[bytes]:
         """The records of one type, each followed by the parts of its actors."""
         actor = codec.actor
         quarantined = {key for id, key in self.state.quarantined if id == actor.id}

@@ -23,6 +23,7 @@ memory_room.py        decides when memory is full
 memory_refusal.py     which commands are still taken then
 job_batches.py        when a leader proposes the next batch of jobs
 standstill.py         warns the operator when commits or elections are stalled
+preparations.py       has the replicas prepare their state for a new build
 upgrades.py           decides when a new build of the application takes effect
 state_repair.py       replaces state that failed the replay check, or stops the replica
 idle_digest.py        when an idle leader records the digest of its last replies

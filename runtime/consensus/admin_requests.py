@@ -228,6 +228,7 @@ class AdminRequests:
                     "applied": applied.get(id),
                     "state": self._state(progress),
                     "offers": str(offers[id].build) if id in offers else "",
+                    "preparation": self.peers.preparations.status(id),
                     **asdict(releases.get(id, Release())),
                 }
             )
@@ -242,6 +243,7 @@ class AdminRequests:
             and not membership.joining
             and raft.commit >= raft.membership_index,
             "members": listed,
+            "preparation_failure": self.peers.preparations.failure,
             "cluster": self.identity.cluster_id.hex(),
             "hash_seed": self.identity.hash_seed,
             "limits": dict(self.identity.limits),

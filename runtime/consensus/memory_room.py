@@ -115,7 +115,7 @@ class MemoryRoom:
     _grown_bytes: int = field(default=0, init=False)
     _grown_commands: int = field(default=16, init=False)
     _commands: int = field(default=0, init=False)
-    _level: int = field(default=ROOMY, init=False)
+    level: int = field(default=ROOMY, init=False)
     _refresh_ns: int = field(default=0, init=False)
     _asked: tuple[int, int] = field(default=(-ASK_RARELY_NS, -1), init=False)
     """When logic was last asked, and the entry that it had applied."""
@@ -217,10 +217,10 @@ class MemoryRoom:
         counters["memory_limit_bytes"].set(limit)
         counters["memory_full"].set(bool(self.refusal))
         level = level_of(in_use_bytes, logic_bytes, limit)
-        if level > self._level and not self.refusal:
+        if level > self.level and not self.refusal:
             self.report({"warning": f"Memory is short: {amounts}. {WARNINGS[level]} {REMEDY}"})
         # A warning is repeated only after usage has fallen well below its threshold.
-        self._level = max(level, min(self._level, level_of(in_use_bytes, logic_bytes, 0.9 * limit)))
+        self.level = max(level, min(self.level, level_of(in_use_bytes, logic_bytes, 0.9 * limit)))
 
     def _ask_logic(self, now_ns: int, applied_index: int) -> None:
         used, logic, limit, _ = self.usage

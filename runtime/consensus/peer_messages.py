@@ -29,6 +29,7 @@ from ..protocol import raft_messages, slots
 from ..protocol.build_offer import BuildOffer
 from ..protocol.condition import Condition
 from ..protocol.digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
+from ..protocol.preparation import Preparation
 from ..protocol.read_index import ReadIndex
 from ..protocol.release import UNNUMBERED, Release
 from ..protocol.replay_verdict import AskSnapshot, SnapshotPart
@@ -40,6 +41,7 @@ from .divergence.state import StateChecks
 from .journal_writes import JournalWrites, entry_in
 from .leader_commit import LeaderCommit
 from .member_clocks import MemberClocks
+from .preparations import Preparations
 
 if TYPE_CHECKING:
     from .state_repair import StateRepair
@@ -68,6 +70,7 @@ class PeerMessages:
     clocks: MemberClocks = field(init=False)
     """Startup sets it: it sends its requests through this object."""
     repair: "StateRepair" = field(init=False)
+    preparations: Preparations = field(init=False)
     """Also set by Startup."""
     leader_commit: LeaderCommit = field(init=False)
     divergence_notice: Diverged | None = field(default=None, init=False)
@@ -272,6 +275,8 @@ class PeerMessages:
         match message:
             case Condition():
                 self.clocks.received(message)
+            case Preparation():
+                self.preparations.received(message, now_ns)
             case AskSnapshot() | SnapshotPart():
                 self.repair.received(message, now_ns)
             case ReadIndex():

@@ -26,10 +26,11 @@ from ..errors import OperatorError
 from ..metrics.definitions import publish_fill
 from ..protocol import slots
 from ..protocol.build_names import Build
-from ..protocol.build_slots import unpack_active_build
+from ..protocol.build_slots import BUILD_PREPARATION, unpack_active_build
 from ..protocol.digests import unpack_digests
 from ..protocol.forgetting_slots import unpack_forgetting
 from ..protocol.memory_slots import unpack_memory
+from ..protocol.preparation import unpack_progress
 from ..protocol.replay_verdict import ReplayVerdict
 from ..protocol.transfer_slots import unpack_received
 from ..replica.clock import Clock, LogTime
@@ -379,6 +380,8 @@ class Consensus:
                 self.queries.leads = self.leader
             elif kind == slots.FORGETTING:
                 self.forgetting.take(unpack_forgetting(slot))
+            elif kind == slots.BUILD and tag == BUILD_PREPARATION:
+                self.peers.preparations.answered(unpack_progress(slot))
             elif kind == slots.BUILD:
                 self.upgrades.active = unpack_active_build(slot)
                 self.divergence.rules = self.upgrades.active.rules
@@ -525,13 +528,19 @@ class Consensus:
         return self.propose(EntryKind.SKIP, body, now_ns) if may_propose else None
 
     def _upgrade(self, now_ns: int) -> None:
-        """Activate the build that all voters offer, if it is not the active one."""
-        if self._is_alone or not self._may_propose_time():
-            return
-        body = self.upgrades.due(now_ns)
-        if body is not None and self._has_room_for(len(body)):
+        """Activate the build that all voters offer, once the state is prepared for it."""
+        preparations = self.peers.preparations
+        preparations.poll(now_ns)
+        may_propose = not self._is_alone and self._may_propose_time()
+        body = self.upgrades.due(now_ns) if may_propose else None
+        if body is None:
+            preparations.forget()
+        elif preparations.is_ready(
+            self.upgrades.common_version() or 0, now_ns
+        ) and self._has_room_for(len(body)):
             self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
             self._propose_entropy(now_ns)
+            preparations.forget()
 
     def _update_link_policy(self) -> None:
         """Allow links to replicas with different code only while the log has the active build's
@@ -634,7 +643,9 @@ class Consensus:
         assert self.log_time is not None
         self._set_timer()
         now_ns = self.clock.monotonic_ns()
-        record = self.upgrades.at_term_start(is_alone=self._is_alone)
+        record = None
+        if self._is_alone or not self.serving:  # Otherwise clients would wait for the conversion.
+            record = self.upgrades.at_term_start(is_alone=self._is_alone)
         bodies = self._names_of_build() if record is None else [record]
         self.serve_from = self.raft.start_term(self.log_time.at(now_ns), *bodies) + len(bodies) - 1
         for body in bodies:

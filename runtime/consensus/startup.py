@@ -50,6 +50,7 @@ from .member_addresses import MemberAddresses
 from .member_clocks import MemberClocks
 from .memory_room import MemoryRoom
 from .peer_messages import MESSAGE_FIXED_BYTES, PeerMessages
+from .preparations import Preparations
 from .process import HOUSEKEEPING_NS, Consensus
 from .queries import Queries
 from .raft_trace import RaftTrace
@@ -204,6 +205,7 @@ class Startup:
         ring_bytes = sum(ring.capacity_bytes(config.limits) for ring in RINGS)
         gauge = MemoryGauge(config.memory_bytes_max, ring_bytes)
         memory = MemoryRoom(gauge, self.running_command, apply, counters, report)
+        peers.preparations = Preparations(raft, peers.offers, apply, memory, peers.send_own, report)
         journal_counters = Counters.attach(config.directory / "counters", JOURNAL)
         period_ns = config.forget_after_s and config.forget_after_s * NS_PER_S
         forgetting = ForgettingSchedule(

@@ -6,7 +6,8 @@ the same build, the leader proposes an UPGRADE entry for it. New code therefore 
 same entry everywhere, after the last voter has been restarted with it.
 
 The leader does not re-propose a build that an operator rolled back or aborted, or that logic has
-refused. If the voters offer a new build when a term starts, the term's first entry names it.
+refused. The replicas first prepare their state for it (preparations.py). But if a leader has not
+served yet, and the voters offer a new build, the first entry of its term names that build.
 """
 
 from collections.abc import Callable, Mapping
@@ -57,7 +58,7 @@ class Upgrades:
 
     def at_term_start(self, *, is_alone: bool) -> bytes | None:
         """The body of the entry that starts a term, if that activates the offered build."""
-        rules = self._common_version()
+        rules = self.common_version()
         if rules is None:
             return None
         return self.record(rules) if is_alone or self._is_wanted(rules) else None
@@ -76,7 +77,7 @@ class Upgrades:
         """The body of the UPGRADE entry that the leader has to propose now, or None."""
         if self.proposed > self.raft.applied_index:
             return None
-        rules = self._common_version()
+        rules = self.common_version()
         if rules is None:
             self._report_differences(now_ns)
             return None
@@ -94,13 +95,13 @@ class Upgrades:
             )
         if back:
             return self.active.no_way_back
-        if self._common_version() is None:
+        if self.common_version() is None:
             return f"The voters do not offer the same build: {self._differences()}."
         return ""
 
     def now(self) -> bytes:
         """The body of an UPGRADE entry with the offered build, which all voters offer."""
-        return self.record(self._common_version() or self.offered.rules)
+        return self.record(self.common_version() or self.offered.rules)
 
     def dropping_values(self, body: bytes) -> bytes:
         """The body of an UPGRADE entry, with the operator's consent to lose stored values. Under
@@ -109,7 +110,7 @@ class Upgrades:
         rules = Rules(self.active.rules if record is None else record.rules)
         return dropping_values(body) if rules.values_kept else body
 
-    def _common_version(self) -> int | None:
+    def common_version(self) -> int | None:
         """The newest cluster version that all voters support, if they offer the same build."""
         offers, own = self.offers_of_voters(), Build.read(self.offered.names)
         if any(

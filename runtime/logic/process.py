@@ -55,6 +55,7 @@ from ..protocol.digests import (
 )
 from ..protocol.forgetting_slots import pack_forgetting
 from ..protocol.memory_slots import pack_memory
+from ..protocol.preparation import pack_progress, unpack_request
 from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.slots import pieces
 from ..replica.acknowledged import Acknowledged
@@ -75,6 +76,7 @@ from .digest_child import DigestChild
 from .entry_io import EntryIO
 from .failure_reports import FailureReports
 from .jobs import JobDriver
+from .preparer import Preparer
 from .quarantine_reports import QuarantineReports
 from .query_guard import QueryGuard
 from .recent_outputs import RecentOutputs
@@ -157,6 +159,7 @@ class Logic:
     watched_restoring: Ends = field(init=False)
 
     _entry_io: EntryIO = field(init=False)
+    _preparer: Preparer = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._entry_io = EntryIO(
@@ -176,13 +179,18 @@ class Logic:
             self.report, on_near_limit=self.counters.counters["limits_half_used"].add
         )
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
+        self._preparer = Preparer(self.offered)
         self.watched = (self.apply,)
         self.watched_restoring = (self.restore,)
         for part in pack_offered_build(self.offered.encode(), self.applied.capacity // 8):
             self._write(self.applied, part)
 
     def work(self) -> int:
-        """Apply one run of the ring, entry by entry."""
+        """Apply one run of the ring, and then do a slice of an upgrade's work."""
+        done = self._apply_run()
+        return done + self._preparer.work(self.machine)
+
+    def _apply_run(self) -> int:
         if self.child.pid or self.digest_child.pid:
             self._collect_children()
         if not self.replaying and not self.verdict.is_wrong:
@@ -227,6 +235,9 @@ class Logic:
             elif kind == slots.MEMORY:
                 asked_ns = monotonic_ns()
                 self._write(self.applied, pack_memory(reusable_bytes(), monotonic_ns() - asked_ns))
+            elif kind == slots.BUILD:
+                progress = self._preparer.answer(self.machine, unpack_request(slot))
+                self._write(self.applied, pack_progress(progress))
             elif kind == slots.ASK_CULPRIT:
                 self._identify_culprit(unpack_ask_culprit(slot))
             else:
@@ -266,8 +277,8 @@ class Logic:
     @property
     def more(self) -> bool:
         """Whether there may be work that no ring shows: a child that exited just before the wait,
-        or a failure or a quarantine to report."""
-        if self.failure_reports.is_pending(self.machine):
+        a failure or a quarantine to report, or a slice of an upgrade."""
+        if self.failure_reports.is_pending(self.machine) or self._preparer.has_work:
             return True
         children = self.child.pid != 0 or self.digest_child.pid != 0
         return children or len(self.machine.state.quarantined) != self.quarantine_reports.reported
@@ -290,7 +301,8 @@ class Logic:
         is_checked = tag & (slots.REPLAY | slots.CATCH_UP) and not self.build_check.warning
         if is_checked:
             self.replay_digests.before(entry)
-        build, app = self.machine.state.build, self.machine.app
+        state, app, indexes = self.machine.state, self.machine.app, self.machine.indexes
+        build = state.build
         words = self.running_command.words
         words[RUNNING] = APPLYING
         batch = self.machine.batch_in(body) if entry.kind == EntryKind.TIME else []
@@ -321,6 +333,8 @@ class Logic:
         elif not tag & slots.REPLAY and tag != slots.CATCH_UP | slots.SILENT:
             self.acknowledged[0] = Acknowledged.pack(entry.index, self.machine.digest)
         if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
+            if self.machine.state is not state:
+                self._preparer.retire(state, indexes)
             self._build_changed(build, entry, body, replayed=bool(tag & slots.REPLAY))
             if self.machine.app is not app and not tag & slots.REPLAY:
                 report_upgrade(app, self.machine, self.report)

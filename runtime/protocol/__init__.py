@@ -10,6 +10,7 @@ digests.py                the messages by which replicas compare their outputs a
 condition.py              the message by which replicas compare their clocks and disks
 read_index.py             how far a replica that has started must catch up
 build_names.py            how the log and other replicas name a build of an app
+preparation.py            requests to prepare the state for a new build, and their replies
 build_offer.py            the build and cluster version that a replica offers to the others
 build_slots.py            what logic tells consensus about builds
 memory_slots.py           how consensus learns what logic has freed

@@ -10,10 +10,10 @@ from attrs import asdict, evolve, field, frozen
 
 from .slots import BUILD, HEADER_BYTES, pack_text
 
-BUILD_OFFERED, BUILD_PART, BUILD_ACTIVE = range(3)
+BUILD_OFFERED, BUILD_PART, BUILD_ACTIVE, BUILD_PREPARATION = range(4)
 """The tags of BUILD. BUILD_OFFERED carries the record of the build that this replica was started
 with (build_record.py), after any BUILD_PARTs of a long one. BUILD_ACTIVE names the active
-build."""
+build. For BUILD_PREPARATION, see preparation.py."""
 
 TEXT_MAX = 1_000
 """Longer strings are truncated: an app's error can hold anything, and the ring is small."""

@@ -1,5 +1,5 @@
 """The encoding of the messages between replicas: Raft's, and those of digests.py, condition.py,
-read_index.py and replay_verdict.py.
+preparation.py, read_index.py and replay_verdict.py.
 
 A message has the same bytes in the ring `send`, on the connection between two replicas, and in the
 ring `receive`. It is a RAFT_MESSAGE slot, little-endian, whose tag says which message it is:
@@ -43,6 +43,7 @@ from ..errors import LeftfoldError
 from . import slots
 from .condition import Condition
 from .digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
+from .preparation import Preparation
 from .read_index import ReadIndex
 from .replay_verdict import AskSnapshot, SnapshotPart
 
@@ -101,6 +102,7 @@ LAYOUTS = (
     _layout(16, AskSnapshot, "through offset"),
     _layout(17, SnapshotPart, "index size offset", tail="chunk"),
     _layout(18, ReadIndex, "token index"),
+    _layout(19, Preparation, "rules stage percent"),
 )
 _BY_KIND = {layout.kind: layout for layout in LAYOUTS}
 _BY_TAG = {layout.tag: layout for layout in LAYOUTS}
@@ -117,6 +119,7 @@ PeerMessage = (
     | AskSnapshot
     | SnapshotPart
     | ReadIndex
+    | Preparation
 )
 """All messages between replicas."""
 

@@ -26,6 +26,7 @@ pages.py        a page of a lookup among a million actors
 jobs.py         a job that pays a million bets, against one loop
 threads.py      threads that share a blocking client
 clicks.py       from a click to the other players, against Colyseus and Socket.IO
+grown.py        pauses with half a million accounts: releases, timers, deletions and snapshots
 
 load/      clients that send encoded commands, in a closed loop or an open one
 rivals/    the systems that leftfold is compared with

@@ -39,6 +39,14 @@ UNKNOWN = str(Build())
 APPLY_TIMEOUT_S = 30.0
 POLL_S = 0.1
 SHOWN_MAX = 40
+STAGES = {
+    "preparing": "has prepared {}% of its state",
+    "ready": "is prepared",
+    "failed": "cannot prepare its state",
+    "no_memory": "has no memory to prepare its state, and will pause at the switch",
+}
+LONG_WAIT_S = 0.5
+"""For a migration that takes longer than a failover, a job is suggested."""
 
 
 def upgrade(
@@ -175,11 +183,28 @@ def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
 
 def _report(members: dict[str, Any]) -> dict[str, Any]:
     offers = _offers(members)
+    # A leader of an earlier release prepares nothing.
+    preparing = [
+        {"id": member["id"], **member["preparation"]}
+        for member in members["members"]
+        if member.get("preparation")
+    ]
+    step = next_step(members["build"], offers)
+    if failure := members.get("preparation_failure"):
+        step = (
+            f"The new build cannot read the state: {failure.removesuffix('.')}. It takes effect once "
+            "commands have corrected that; otherwise restart the voters with other code."
+        )
+    elif preparing:
+        step = (
+            "The new build takes effect once the leader and a majority have prepared their state."
+        )
     return {
         "build": None if members["build"] == UNKNOWN else members["build"],
         "rules": members["rules"],
         "voters": [{"id": id, "offers": build or None} for id, build in offers.items()],
-        "next": next_step(members["build"], offers),
+        "preparing": preparing,
+        "next": step,
     }
 
 
@@ -210,6 +235,8 @@ def _print(report: dict[str, Any]) -> None:
     print(f"active    {build}, cluster version {report['rules']}")
     for voter in report["voters"]:
         print(f"replica {voter['id']} offers {voter['offers'] or 'nothing: it is unreachable'}")
+    for each in report["preparing"]:
+        print(f"replica {each['id']} {STAGES[each['stage']].format(each['percent'])}")
     if needing := report["need_earlier_build"]:
         print(
             "If an earlier build needed other libraries, keep them installed: "
@@ -291,6 +318,13 @@ def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
         names, actors = ", ".join(report["migrations"]), counted(count, "actor")
         console.print(f"The upgrade runs {names}, which changes {actors}{':' if count else '.'}")
         print_fields(console, report["migrated"], "before", "after")
+        if (seconds := report["migration_seconds"]) >= LONG_WAIT_S:
+            console.print(
+                f"warning: All clients will wait about {seconds:.1f} s for that. If the change need "
+                "not be atomic, let the migration start a job with `context.for_each`."
+            )
+        else:
+            console.print(f"Clients will wait about {max(1, round(1e3 * seconds))} ms for that.")
 
 
 def print_different_actors(console: Console, report: dict[str, Any]) -> None:

@@ -30,10 +30,12 @@ python -P -m leftfold.tools.history.fold_worker migrated DIRECTORY APP SOURCES I
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
 
+import gc
 import json
 import os
 import struct
 import sys
+import time
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -339,9 +341,12 @@ def migrated(history: History, builds: Builds, index: int) -> Iterator[bytes]:
     machine, handover = _hand_over(old, history, builds.local_app)
     yield from actors_of(machine)
     yield b"\n"
+    gc.disable()  # As on a replica.
+    began_s = time.process_time()
     machine, failure = _migrate(machine, history, handover)
     if failure:
         raise OperatorError(f"{failure}.")
+    yield _line({"seconds": round(time.process_time() - began_s, 3)})
     yield from actors_of(machine)
 
 
@@ -352,7 +357,7 @@ def _migrate(machine: Machine, history: History, handover: Handover) -> tuple[Ma
         machine = _under_newest_rules(
             machine, machine.build, history, history.last + 1, history.last
         )
-    return machine, machine.migrate(names, handover) if names else ""
+    return machine, machine.migrate(names, handover, machine.indexes) if names else ""
 
 
 def _under_newest_rules(

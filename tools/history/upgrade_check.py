@@ -82,6 +82,8 @@ class UpgradeCheck:
     """Those that the upgrade would run."""
     migrated: StateDifferences = field(factory=StateDifferences)
     """What they make of the current state, after the upcasters. It passes too."""
+    migration_seconds: float = 0.0
+    """The CPU time that they took here, for which clients would wait."""
     refused: str = ""
     """Why the new code cannot continue from the current state; empty if it can."""
     replay: ReplayCheck = field(factory=ReplayCheck)
@@ -115,6 +117,7 @@ class UpgradeCheck:
             "upcast": self.upcast.to_dict(),
             "migrations": self.migrations,
             "migrated": self.migrated.to_dict(),
+            "migration_seconds": self.migration_seconds,
             "replay": attrs.asdict(self.replay) | {"state": self.replay.state.to_dict()},
         }
 
@@ -211,6 +214,7 @@ def _try_migrations(side: Side, result: UpgradeCheck) -> None:
         result.migrations = decode(next(lines, b"{}")).get("migrations", [])
         before.writelines(takewhile(b"\n".__ne__, lines))
         before.seek(0)
+        result.migration_seconds = decode(next(lines, b"{}")).get("seconds", 0.0)
         for old_line, new_line in pairs(before, lines):
             result.migrated.add(old_line, new_line)
 

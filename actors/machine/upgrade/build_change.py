@@ -1,88 +1,198 @@
 """Migrates the state from one build of an App to another. The result equals a snapshot written by
 the old build and restored by the new one.
 
-Clients wait meanwhile, so whatever both builds store identically is reused unchanged: sessions,
-events, and the fields of actors that hold plain values. All other actors are written and read as in
-a snapshot: their classes have upcasters, or fields of classes that the application defines.
+Clients wait meanwhile, so whatever both builds store identically is reused: sessions, events,
+timers, the actors whose types are unchanged (kept_types.py), and their indexes. All other actors are
+written and read as in a snapshot, unless they were converted in advance (preparation.py).
 
 If the new code cannot read the state, the migration fails and nothing changes.
 """
 
+from collections.abc import Mapping
 from contextlib import suppress
-from types import NoneType, UnionType
-from typing import Any, Union, get_args, get_origin, get_type_hints
+from typing import Any, TypeAlias
 
 import attrs
+from attrs import frozen
 
 from ... import _native
 from ...app import App
-from ...codec.message_codec import is_bare
 from ...indexes import indexes
+from ...indexes.keys import order_of
 from ...limits import Limits
+from ...machine_state.pending_effects import EFFECT
 from ...machine_state.state import State
+from ...machine_state.timers import Timers
 from ...protocol.assigned_ids import assign
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import FIRST, Rules
 from ...schema.routes import ActorType
 from ...snapshot import reader, writer
 from ...snapshot.actor_codec import ActorCodec
-from ...table import Table, dict_hint
+from ...table import Table
 from .. import adoption
+from .kept_types import plans_for, reads_all_effects
 
-PLAIN = (int, float, str, bytes, bool, NoneType)
-CONTAINERS = (list, dict, tuple, Union, UnionType)
-FIELDS_MAX = 64
+Indexes: TypeAlias = dict[int, dict[str, _native.Index]]
+"""By actor type and name."""
 
-Field = tuple[str, bool, object]
-"""A field of the new class: its name, whether the old class has it too, and if not, its value."""
+
+@frozen
+class Actors:
+    """The actors of one type, with the new build's classes."""
+
+    instances: Table[bytes, Any]
+    indexes: dict[str, _native.Index]
+    """Those that hold the right entries already."""
+    untracked: Table[bytes, Any]
+    """The instances whose containers the new build does not track yet."""
 
 
 def convert(
     old: App, new: App, state: State, limits: Limits, seed: int, build: bytes = b""
 ) -> State:
     """The state as `new` reads it, by the rules in the record `build`, if one is given. Raises
-    ActorsError if that is not possible."""
-    ids = ids_with(new, old, state)
-    new = new.numbered(ids)
-    build_before = BuildRecord.read(state.build)
-    if build_before is not None and Rules(build_before.rules).functions_removable:
-        state = _without_unused_host(old, new, state)
-    reader.check_fits(new, writer.header(old, state, seed))
-    moved: dict[int, Table[bytes, Any]] = {}
+    ActorsError if that is not possible. The two states share whatever is unchanged."""
+    return take_over(old, new, state, limits, seed, build, None, {})[0]
+
+
+def take_over(
+    old: App,
+    new: App,
+    state: State,
+    limits: Limits,
+    seed: int,
+    build: bytes,
+    old_indexes: Indexes | None,
+    prepared: Mapping[int, Actors],
+) -> tuple[State, Indexes | None]:
+    """Like `convert`. Given the old build's indexes, it also returns the new build's and tracks the
+    containers, unless the rules or a quarantine prevent that. The old indexes are then used up."""
+    ids, build = ids_with(new, old, state), build or state.build
+    new, rules = new.numbered(ids), rules_of(build)
+    state = check_fits(old, new, state)
+    if state.quarantined or not rules.transactions:
+        old_indexes = None
+    moved: dict[int, Actors] = {}
     for id, instances in state.actors.items():
         if not instances:
             continue
         before, after = old.actor_types[id], new.actor_types[id]
-        fields = shared_fields(before, after)
-        if fields is not None:
-            written = as_written(before, instances, state)
-            with suppress(
-                AttributeError
-            ):  # A handler deleted a field, and the writer leaves it out.
-                moved[id] = _native.convert_instances(written, before.cls, after.cls, fields)
+        plans = plans_for(old, new, id, is_exact=is_exact(state, build) and not state.quarantined)
+        kept = old_indexes[id] if old_indexes and plans else {}
+        kept = still_valid(kept, before, after, state, rules)
+        if id in prepared:
+            moved[id] = attrs.evolve(prepared[id], indexes=kept | prepared[id].indexes)
+        elif plans is not None:
+            with suppress(AttributeError):  # A field was deleted, and the writer leaves it out.
+                made = _native.convert_instances(as_written(before, instances, state), plans, True)
+                moved[id] = Actors(made, kept, untracked=made)
+    converted = _through_snapshot(
+        old, new, attrs.evolve(state, build=build, ids=ids), limits, seed, moved
+    )
+    filled = {id: actors.indexes for id, actors in moved.items()}
+    new_indexes = _indexed(new, converted, rules, filled, checks=True)
+    if old_indexes is None:
+        return converted, None
+    for id, instances in converted.actors.items():
+        shape = new.shapes.classes[new.actor_types[id].cls]
+        shape.track(moved[id].untracked if id in moved else instances, True)
+    return converted, new_indexes
+
+
+def _through_snapshot(
+    old: App, new: App, state: State, limits: Limits, seed: int, moved: Mapping[int, Actors]
+) -> State:
+    """Write and read all but the moved actors, and the parts that no build reads differently."""
+    timers, empty = state.timers, writer.empty(limits)
+    messages = {id for id, _ in timers.by_id.kinds()}
+    keeps_timers = all(old.versions.get(id, 0) == new.versions.get(id, 0) for id in messages)
+    effects = Timers()  # The reader only has to check them.
+    if keeps_timers and EFFECT in messages and not reads_all_effects(old, new):
+        for id in timers.effects.by_key.values():
+            effects.by_id.put(timers.by_id[id])
+    shared = ("sessions", "events", "receipts", "creations", "wills")
     rest = attrs.evolve(
         state,
-        sessions=writer.empty(limits).sessions,
-        events=writer.empty(limits).events,
-        receipts=writer.empty(limits).receipts,
-        actors={
-            id: Table[bytes, Any]() if id in moved else written
-            for id, written in state.actors.items()
-        },
-        build=build or state.build,
-        ids=ids,
+        actors={id: each for id, each in state.actors.items() if id not in moved},
+        timers=effects if keeps_timers else timers,
+        **{name: getattr(empty, name) for name in shared},
     )
     chunk_bytes = limits.snapshot_chunk_bytes
     chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False)
     _, converted = reader.read(new, limits, seed, chunks, is_upgrade=True)
     adoption.adopt_upgraded(new, converted)
-    converted.sessions, converted.events = state.sessions, state.events
-    converted.receipts, converted.writer_python = state.receipts, state.writer_python
-    converted.actors |= moved
-    converted.actors_count = state.actors_count
-    for actor in new.actor_types.values():
-        indexes.build(actor, converted, Rules(FIRST), checks=True)  # Only the declared can fail.
+    for name in (*shared, "actors_count", "writer_python"):
+        setattr(converted, name, getattr(state, name))
+    if keeps_timers:
+        converted.timers = timers
+        timers.wake()
+    converted.actors |= {id: actors.instances for id, actors in moved.items()}
     return converted
+
+
+def keep_indexes(
+    app: App, state: State, rules: Rules, old_indexes: Indexes | None
+) -> Indexes | None:
+    """The indexes of an App that stays active under these rules, if `old_indexes` are of use."""
+    if old_indexes is None or state.quarantined or not rules.transactions:
+        return None
+    filled = {
+        id: still_valid(old_indexes[id], actor, actor, state, rules)
+        for id, actor in app.actor_types.items()
+    }
+    return _indexed(app, state, rules, filled, checks=False)
+
+
+def still_valid(
+    built: dict[str, _native.Index], old: ActorType, new: ActorType, state: State, rules: Rules
+) -> dict[str, _native.Index]:
+    """Those of the old class's indexes that the new one would fill in the same way under `rules`,
+    given that the fields keep their values."""
+    former = rules_of(state.build)
+    if (order_of(old, former).parts is None) != (order_of(new, rules).parts is None):
+        return {}
+    before, after = indexes.kept(old, former), indexes.kept(new, rules)
+    return {
+        name: index
+        for name, index in built.items()
+        if name in after
+        and [field.kind for field in before[name].fields]
+        == [field.kind for field in after[name].fields]
+        and before[name].is_unique >= after[name].is_unique
+        and not index.had_duplicates()
+    }
+
+
+def _indexed(app: App, state: State, rules: Rules, filled: Indexes, *, checks: bool) -> Indexes:
+    """All indexes. Those in `filled` give up their entries, once nothing can fail any more."""
+    built = {
+        id: indexes.build(actor, state, rules, checks=checks, left_empty=filled.get(id, ()))
+        for id, actor in app.actor_types.items()
+    }
+    for id, sources in filled.items():
+        for name, source in sources.items():
+            built[id][name].take(source)
+    return built
+
+
+def check_fits(old: App, new: App, state: State) -> State:
+    """Raises SnapshotRefused if `new` lacks or misreads a class. Returns what is to be converted."""
+    if rules_of(state.build).functions_removable:
+        state = _without_unused_host(old, new, state)
+    reader.check_fits(new, writer.header(old, state, 0))
+    return state
+
+
+def rules_of(build: bytes) -> Rules:
+    """The rules in a build record, which may be empty."""
+    record = BuildRecord.read(build)
+    return Rules(FIRST if record is None else record.rules)
+
+
+def is_exact(state: State, build: bytes) -> bool:
+    """Whether, before and after this build, each value is exactly what a snapshot would give back."""
+    return rules_of(state.build).hooks_keep_writes and rules_of(build).hooks_keep_writes
 
 
 def resets_fields(app: App, rules_before: int, rules: int) -> bool:
@@ -121,35 +231,3 @@ def as_written(actor: ActorType, instances: Table[bytes, Any], state: State) -> 
         and not writer.survives_serialization(stored, instances[key])
     }
     return instances | replaced if replaced else instances
-
-
-def shared_fields(old: ActorType, new: ActorType) -> tuple[Field, ...] | None:
-    """The fields of the new class if all the old one's values can be reused unchanged, else
-    None."""
-    same_key = old.key is new.key
-    if not same_key or old.version != new.version or not is_bare(old.cls) or not is_bare(new.cls):
-        return None
-    before = get_type_hints(old.cls, include_extras=True)
-    after = get_type_hints(new.cls, include_extras=True)
-    kept = {field.name for field in attrs.fields(old.cls)}
-    fields: list[Field] = []
-    for field in attrs.fields(new.cls):
-        name = field.name
-        if name in kept:
-            if before.get(name) != after.get(name) or not is_plain(after.get(name)):
-                return None
-            fields.append((name, True, None))
-        elif type(field.default) in PLAIN:
-            fields.append((name, False, field.default))
-        else:
-            return None
-    is_lossless = kept <= {name for name, _, _ in fields}
-    return tuple(fields) if is_lossless and len(fields) <= FIELDS_MAX else None
-
-
-def is_plain(hint: Any) -> bool:
-    """Whether a field of this type holds any value of it, and no instance of an application's class."""
-    hint = dict_hint(hint) or hint
-    if get_origin(hint) in CONTAINERS:
-        return all(part is Ellipsis or is_plain(part) for part in get_args(hint))
-    return hint in PLAIN or hint in CONTAINERS

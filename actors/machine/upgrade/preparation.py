@@ -1,0 +1,367 @@
+"""Converts the actors for another build in small slices, while the active build goes on serving.
+
+This only makes `build_change.convert` faster: at the switch, the copy holds exactly what that would
+make of the final state. It is not replicated, and a replica may begin or abandon it at any time.
+
+The copy of each type holds the oldest actors, in their order of creation, and each slice adds the
+next ones. Commits mark the actors that they change or delete, and later slices convert those again.
+The copy shares nothing mutable with the state. A huge actor would be a pause in any slice, so it is
+left for the switch, where its unchanged fields are moved and not copied.
+"""
+
+import decimal
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager
+from itertools import accumulate, islice
+from typing import Any
+
+import attrs
+import msgspec
+from attrs import Factory, define
+
+from ... import _native
+from ...app import App
+from ...errors import ActorsError
+from ...fields.hooks import decoding_other_build
+from ...indexes import indexes
+from ...limits import Limits
+from ...machine_state.state import State
+from ...protocol.build_record import BuildRecord
+from ...protocol.entry_rules import RUNNING_ENTRY
+from ...protocol.failure import describe_error
+from ...protocol.rules import Rules
+from ...schema.routes import ActorType
+from ...snapshot import reader, writer
+from ...snapshot.depth import more_depth
+from ...table import Table
+from .. import adoption
+from . import build_change, upgrade_checks
+from .build_change import Actors, Indexes
+from .dropped_values import Losses, Lost
+from .handover import Handover
+from .kept_types import Plan, plans_for
+
+VALUES_PER_ACTOR = 16
+"""A slice is measured in actors. One with more fields and items than this counts as several."""
+HUGE_VALUES = 50_000
+SMALL_ACTORS = 1_000
+"""Fewer actors than this, with fewer than HUGE_VALUES in all, are converted faster than a slice is
+arranged."""
+SWITCH_SLICE = 4_096
+
+Instances = Table[bytes, Any]
+
+
+def is_worthwhile(app: App, state: State, build: bytes) -> bool:
+    """Whether the state can be prepared for this build, and is large enough to need it. Replicas may
+    disagree about a quarantined actor, and older rules do not tell which actors change."""
+    if state.quarantined or not build_change.is_exact(state, build):
+        return False
+    sizes = (
+        _native.count_values(app.shapes.classes[app.actor_types[id].cls], instance, HUGE_VALUES)
+        for id, instances in state.actors.items()
+        for instance in instances.values()
+    )
+    return state.actors_count >= SMALL_ACTORS or any(
+        total >= HUGE_VALUES for total in accumulate(sizes)
+    )
+
+
+@define(eq=False)
+class Copy:
+    """The actors of one type, as the new build reads them."""
+
+    new: ActorType
+    source: Instances
+    old_shape: _native.Shape
+    shape: _native.Shape
+    plans: dict[type, Plan] | None
+    recode: Callable[[Instances], Instances]
+    indexes: dict[str, _native.Index]
+    """Those that cannot be taken over from the old build."""
+    losses: Losses | None
+    instances: Instances = Factory(Instances)
+    """A huge actor has the value 0, which keeps its place."""
+    changed: Table[bytes, None] = Factory(Table[bytes, None])
+    deleted: Table[bytes, None] = Factory(Table[bytes, None])
+    huge: set[bytes] = Factory(set[bytes])
+    suspects: set[bytes] = Factory(set[bytes])
+    """The actors that have had the unique value of another."""
+    lost: Counter[Lost] = Factory(Counter[Lost])
+    """How many actors hold a value in each field that the new build drops."""
+    _holders: Table[bytes, Any] = Factory(Table[bytes, Any])
+    """The fields that each of those has added to `lost`."""
+
+    @property
+    def backlog(self) -> int:
+        """About how many actors are left to do; 0 only if none is."""
+        return abs(len(self.source) - len(self.instances)) + len(self.changed) + len(self.deleted)
+
+    def advance(self, budget: int) -> int:
+        """Do about this many actors. Returns what is left of that budget."""
+        if self.deleted:
+            budget -= self._delete(list(islice(self.deleted, budget)))
+        if budget > 0:  # Without deletions to do, the last actor in the copy is in the state too.
+            last = next(reversed(self.instances), None)
+            budget -= self._convert(_native.keys_after(self.source, last, budget), budget)
+        if budget > 0 and len(self.instances) == len(self.source):
+            budget -= self._convert(list(islice(self.changed, budget)), budget)
+        return budget
+
+    def _delete(self, keys: list[bytes]) -> int:
+        self._unindex(keys)
+        self._count_losses(keys, Instances())
+        for key in keys:
+            for table in (self.instances, self.changed, self.deleted):
+                table.pop(key, None)
+        self.huge.difference_update(keys)
+        self.suspects.difference_update(keys)
+        return len(keys)
+
+    def _convert(self, keys: list[bytes], budget: int) -> int:
+        """Convert as many of these as the budget allows. Returns their cost."""
+        chosen, ordinary, cost = list[bytes](), Instances(), 0
+        for key in keys:
+            instance = self.source[key]
+            values = _native.count_values(self.old_shape, instance, HUGE_VALUES)
+            chosen.append(key)
+            if values < HUGE_VALUES:
+                ordinary[key] = instance
+            if (cost := cost + 1 + values // VALUES_PER_ACTOR) >= budget:
+                break
+        if chosen:
+            converted = self._converted(ordinary, moves=False)
+            self.shape.track(converted, True)
+            self._put(chosen, converted)
+        return cost
+
+    def _converted(self, batch: Instances, *, moves: bool) -> Instances:
+        if self.plans is not None:
+            return _native.convert_instances(batch, self.plans, moves)
+        return self.recode(batch) if batch else batch
+
+    def _put(self, keys: list[bytes], converted: Instances) -> None:
+        """If an index refuses a value, these actors stay marked, and are tried again."""
+        self._unindex(keys)
+        self._count_losses(keys, converted)
+        self.instances.extend(keys, (converted.get(key, 0) for key in keys))
+        self.huge.difference_update(keys)
+        if len(converted) < len(keys):
+            self.huge.update(key for key in keys if key not in converted)
+        try:
+            self.suspects.update(later for _, later in self._index(converted))
+        except Exception:
+            self.changed.update(dict.fromkeys(keys))
+            raise
+        for key in keys if self.changed else ():
+            self.changed.pop(key, None)
+
+    def _count_losses(self, keys: list[bytes], converted: Instances) -> None:
+        if self.losses is None:
+            return
+        for key in keys:
+            self.lost.subtract(self._holders.pop(key, ()))
+            if key in converted and (held := tuple(self.losses.count([self.source[key]]))):
+                self._holders[key] = held
+                self.lost.update(held)
+
+    def _some(self, keys: Iterable[bytes]) -> Instances:
+        return Table((key, self.instances[key]) for key in keys if key in self.instances)
+
+    def _index(self, batch: Instances) -> list[tuple[bytes, bytes]]:
+        return [pair for index in self.indexes.values() for pair in index.update(batch, True)]
+
+    def _unindex(self, keys: list[bytes]) -> None:
+        if self.indexes and (batch := self._some(keys)):
+            for index in self.indexes.values():
+                index.update(batch, False)
+
+    def duplicates(self) -> Instances:
+        """Some actors that break a unique index; empty if there are none. Call it without a backlog."""
+        while suspects := list(islice(self.suspects, indexes.DUPLICATES_SHOWN_MAX)):
+            if pairs := self._index(self._some(suspects)):
+                return self._some(key for pair in pairs for key in pair)
+            self.suspects.difference_update(suspects)
+        return Instances()
+
+    def finish(self) -> None:
+        """Do all that is left. From now on, the copy may share containers with the state."""
+        while self.backlog:
+            left = self.advance(SWITCH_SLICE)
+            assert left < SWITCH_SLICE, "the copy has lost track of an actor"
+        keys = list(self.huge)
+        self._put(keys, self._converted(Table((key, self.source[key]) for key in keys), moves=True))
+        self.huge.update(keys)
+
+    def result(self) -> Actors:
+        """The copy, once it is finished."""
+        return Actors(self.instances, self.indexes, untracked=self._some(self.huge))
+
+
+@define(eq=False)
+class Preparation:
+    """The preparation of one state for one build."""
+
+    old: App
+    new: App
+    """Both have the ids that the log has, or will have at the switch."""
+    state: State
+    build: bytes
+    limits: Limits
+    old_indexes: Indexes
+    handover: Handover | None
+    load: reader.LoadBuild
+    copies: dict[int, Copy] = Factory(dict[int, Copy])
+    failure: str = ""
+    """Why the last slice could not go on. Commands may yet correct that."""
+    _is_checked: bool = False
+
+    def __attrs_post_init__(self) -> None:
+        old, new, nothing = self.old, self.new, writer.empty(self.limits)
+        for id in sorted(old.actor_types.keys() & new.actor_types.keys()):
+            before, after = old.actor_types[id], new.actor_types[id]
+            plans = plans_for(old, new, id, is_exact=True)
+            kept = {} if plans is None else self.old_indexes[id]
+            kept = build_change.still_valid(kept, before, after, self.state, self._rules)
+            empty = indexes.build(after, nothing, self._rules)
+            self.copies[id] = Copy(
+                after,
+                self.state.actors[id],
+                old.shapes.classes[before.cls],
+                new.shapes.classes[after.cls],
+                plans,
+                lambda batch, id=id: self._recoded(id, batch),
+                {name: index for name, index in empty.items() if name not in kept},
+                self.handover and self.handover.losses.get(id),
+            )
+
+    @property
+    def marks(self) -> dict[int, tuple[object, object]]:
+        """Where commits have to mark the actors that they change and delete, by type."""
+        return {id: (copy.changed, copy.deleted) for id, copy in self.copies.items()}
+
+    @property
+    def backlog(self) -> int:
+        """About how many actors are left to do."""
+        return sum(copy.backlog for copy in self.copies.values())
+
+    @property
+    def _rules(self) -> Rules:
+        return build_change.rules_of(self.build)
+
+    def is_for(self, app: App, build: bytes) -> bool:
+        """Whether it serves an entry with this record, which the leader has packed itself."""
+        return app.written is self.new.written and build_change.rules_of(build) == self._rules
+
+    def advance(self, budget: int) -> None:
+        """Do a slice of about this many actors, between two entries."""
+        self.failure = ""
+        try:
+            with self._new_build(), self._converting():
+                self._advance(budget)
+        except MemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001 (the new build's classes may raise anything)
+            self.failure = str(error) if isinstance(error, ActorsError) else describe_error(error)
+
+    def _advance(self, budget: int) -> None:
+        handover = self.handover
+        if not self._is_checked:
+            may_refuse = self._rules.upcasters_tried
+            upgrade_checks.check_upcasters(self.old, self.new, may_refuse=may_refuse)
+            # A migration may take over the timers that the new build cannot read.
+            state = handover.state if handover and handover.pending else self.state
+            build_change.check_fits(self.old, self.new, state)
+            if handover is not None:
+                handover.judge(self._losses)
+            self._is_checked = True
+        # A type with few actors must not wait behind one whose backlog never ends.
+        for copy in sorted(self.copies.values(), key=lambda copy: copy.backlog):
+            budget = copy.advance(budget) if budget > 0 else budget
+        for id, copy in self.copies.items():
+            if not copy.backlog and (duplicates := copy.duplicates()):
+                indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
+        if handover is not None and not self.backlog and any(self._losses.values()):
+            handover.judge(self._losses)
+
+    @property
+    def _losses(self) -> dict[int, Counter[Lost]]:
+        return {id: +copy.lost for id, copy in self.copies.items()}
+
+    def finish(self) -> tuple[dict[int, Actors], dict[int, Counter[Lost]] | None]:
+        """At the switch, with the new build loaded: by type, the converted actors and the values that
+        they lose. A type that has a problem is left out, so that `build_change` gives the verdict."""
+        finished: dict[int, Actors] = {}
+        for id, copy in self.copies.items():
+            try:
+                with self._converting():
+                    copy.finish()
+            except MemoryError:
+                raise
+            except Exception:  # noqa: BLE001, S112 (the new build's classes may raise anything)
+                continue
+            if not copy.duplicates():
+                finished[id] = copy.result()
+        return finished, self._losses if len(finished) == len(self.copies) else None
+
+    def _with_only(self, id: int, instances: Instances) -> State:
+        return attrs.evolve(self.state, actors={id: instances}, build=self.build)
+
+    def _recoded(self, id: int, batch: Instances) -> Instances:
+        """Some actors, written and read as in a snapshot."""
+        records = writer.actor_records(self.old, self._with_only(id, batch), id)
+        converted = self._with_only(id, Instances())
+        reader.read_actors(self.new, converted, records)
+        adoption.adopt_upgraded(self.new, converted)
+        return converted.actors[id]
+
+    @contextmanager
+    def _new_build(self) -> Generator[None]:
+        """Its modules and settings replace those of the active build."""
+        active, record = BuildRecord.read(self.state.build), BuildRecord.read(self.build)
+        assert active is not None and record is not None
+        try:
+            self.load(record)
+            with decimal.localcontext():  # How often an upcaster runs must leave no trace in it.
+                yield
+        finally:
+            self.load(active)
+
+    @contextmanager
+    def _converting(self) -> Generator[None]:
+        """What the writer and the reader set for a whole snapshot."""
+        running = attrs.evolve(RUNNING_ENTRY)
+        RUNNING_ENTRY.rules = self._rules
+        RUNNING_ENTRY.sorts_sets = self.old.sorts_sets(self._rules)
+        try:
+            with more_depth(), decoding_other_build(msgspec.json.decode(self.old.schema_json())):
+                yield
+        finally:
+            RUNNING_ENTRY.become(running)
+
+
+@define(eq=False)
+class Leftovers:
+    """Actors and indexes that nothing uses any more. Freeing them all at once would be a pause."""
+
+    _waiting: list[tuple[Instances, Iterable[_native.Index]]] = Factory(
+        list[tuple[Instances, Iterable[_native.Index]]]
+    )
+
+    def __bool__(self) -> bool:
+        return bool(self._waiting)
+
+    def add(self, instances: Instances, their_indexes: Iterable[_native.Index]) -> None:
+        """Take them over."""
+        self._waiting.append((instances, their_indexes))
+
+    def free(self, count: int) -> None:
+        """Free up to this many actors."""
+        instances, their_indexes = self._waiting[-1]
+        keys, batch = _native.keys_after(instances, None, count), Instances()
+        batch.extend(keys, map(instances.pop, keys))
+        for index in their_indexes:
+            index.update(batch, False)
+        if not instances:
+            self._waiting.pop()

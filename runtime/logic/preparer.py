@@ -1,0 +1,100 @@
+"""Prepares the state for the offered build between entries, when consensus asks for that, and frees
+what a switch leaves behind (actors/machine/upgrade/preparation.py).
+
+A slice takes a few milliseconds, and one runs after each run of entries. If commands change actors
+faster than that, the slices grow. If the backlog still does not end, the replica calls itself ready
+anyway, and does the rest at the switch.
+"""
+
+from attrs import define, evolve, field
+
+from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade.build_change import Indexes
+from ...actors.machine.upgrade.preparation import Leftovers, Preparation
+from ...actors.machine_state.state import State
+from ...actors.protocol.build_record import BuildRecord
+from ..protocol.preparation import Progress, Stage
+
+SLICE_ACTORS, SLICE_ACTORS_MAX = 500, 8_000
+PASSES_MAX = 5
+"""How much work a preparation may do before it counts as ready, as a multiple of its first backlog."""
+
+
+@define(eq=False)
+class Preparer:
+    """See the module docstring."""
+
+    offered: BuildRecord
+    _preparation: Preparation | None = field(default=None, init=False)
+    _leftovers: Leftovers = field(factory=Leftovers, init=False)
+    _backlog: int = field(default=0, init=False)
+    """After the last slice."""
+    _allowance: int = field(default=0, init=False)
+    _is_ready: bool = field(default=False, init=False)
+    _may_retry: bool = field(default=False, init=False)
+
+    def answer(self, machine: Machine, rules: int) -> Progress:
+        """Begin to prepare for this cluster version, or go on; with 0, stop."""
+        build = evolve(self.offered, rules=rules).encode()
+        if machine.preparation is not None and machine.preparation.build != build:
+            machine.stop_preparing()
+        self._drop_if_ended(machine)
+        if rules and self._preparation is None and (begun := machine.begin_preparing(build)):
+            self._preparation, self._backlog, self._is_ready = begun, begun.backlog, False
+            self._allowance = PASSES_MAX * max(begun.backlog, SLICE_ACTORS_MAX)
+        preparation, self._may_retry = self._preparation, True
+        if preparation is None:
+            return Progress(Stage.READY, 100)
+        if preparation.failure:
+            return Progress(Stage.FAILED, failure=preparation.failure)
+        if self._is_ready:
+            return Progress(Stage.READY, 100)
+        count = max(1, machine.state.actors_count)
+        return Progress(Stage.PREPARING, max(0, min(99, 100 - 100 * preparation.backlog // count)))
+
+    def retire(self, state: State, indexes: Indexes | None) -> None:
+        """Another build has taken over from this state."""
+        for id, instances in state.actors.items():
+            self._leftovers.add(instances, (indexes or {}).get(id, {}).values())
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `work` has something to do."""
+        return bool(self._leftovers) or self._is_due
+
+    @property
+    def _is_due(self) -> bool:
+        if (preparation := self._preparation) is None:
+            return False
+        if preparation.failure:
+            return self._may_retry
+        return not self._is_ready or preparation.backlog >= SLICE_ACTORS
+
+    def work(self, machine: Machine) -> bool:
+        """Do one slice, if one is due."""
+        self._drop_if_ended(machine)
+        if self._leftovers:
+            self._leftovers.free(SLICE_ACTORS)
+            return True
+        if (preparation := self._preparation) is None or not self._is_due:
+            return False
+        growth = max(0, preparation.backlog - self._backlog)
+        budget = min(SLICE_ACTORS + growth, SLICE_ACTORS_MAX)
+        machine.prepare_slice(budget)
+        machine.collect_garbage(1)  # Otherwise one collection would meet all the new objects.
+        self._backlog, self._may_retry = preparation.backlog, False
+        if not preparation.failure:
+            # The first pass always ends, however large its actors are.
+            self._allowance -= min(growth, budget)
+            self._is_ready |= not self._backlog or self._allowance <= 0
+        return True
+
+    def _drop_if_ended(self, machine: Machine) -> None:
+        """A switch, a quarantine or a restored snapshot ends a preparation."""
+        preparation = self._preparation
+        if preparation is None or preparation is machine.preparation:
+            return
+        self._preparation = None
+        for id, copy in preparation.copies.items():
+            if copy.instances is not machine.state.actors.get(id):
+                self._leftovers.add(copy.instances, copy.indexes.values())

@@ -1,0 +1,157 @@
+"""Replicas prepare their state before a build takes effect, and agree whatever happens to them
+meanwhile."""
+
+import random
+
+import pytest
+from simulated_cluster import Cluster, build_of
+
+from leftfold.actors.machine.upgrade import preparation
+from leftfold.runtime.consensus import memory_room, preparations
+from leftfold.runtime.logic import preparer
+
+FIRST = """
+from leftfold import Actor, App, Fields, command, index, upcast
+
+class Tally(Actor[int]):
+    count: int = index(0, ordered=True)
+    # fields
+
+    @command
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+    @command
+    def fill(self, count: int) -> None:
+        for key in range(count):
+            Tally.at(key).count += 1
+
+    @command
+    def leave(self) -> None:
+        self.context.delete()
+
+app = App(actors=[Tally])
+"""
+SECOND = FIRST.replace("[int])", "[int], version=1)").replace(
+    "# fields",
+    """share: int = index(0)
+
+    @upcast(from_version=0)
+    @staticmethod
+    def with_share(fields: Fields) -> Fields:
+        return {**fields, "share": 1_000 // (fields["count"] - 50)}""",
+)
+ACTORS = 120
+
+
+@pytest.fixture(autouse=True)
+def slow_preparation(monkeypatch):
+    """One slice for each request of the leader, so that a preparation takes simulated time."""
+    monkeypatch.setattr(preparation, "SMALL_ACTORS", 10)
+    monkeypatch.setattr(preparer, "SLICE_ACTORS", 8)
+    is_due = preparer.Preparer._is_due.fget
+    paced = property(lambda self: self._may_retry and is_due(self))
+    monkeypatch.setattr(preparer.Preparer, "_is_due", paced)
+
+
+def roll_out(cluster):
+    cluster.ask(0, build_of(FIRST).Tally.fill(ACTORS))
+    second = cluster.build = build_of(SECOND)
+    for replica in [*cluster.followers(), cluster.leader()]:
+        cluster.restart(replica, second)
+    return second
+
+
+def is_active(cluster, build):
+    return all(r.is_ready and r.machine.app.written is build.app for r in cluster.running)
+
+
+def members(cluster):
+    return cluster.control(cluster.leader(), "members")
+
+
+def test_the_old_build_serves_until_a_majority_is_prepared():
+    first = build_of(FIRST)
+    with Cluster(first) as cluster:
+        second = roll_out(cluster)
+        cluster.run(1)
+        assert cluster.ask(5, first.Tally.add()) == 2 and is_active(cluster, first)
+        for member in members(cluster)["members"]:
+            assert member["preparation"]["stage"] == "preparing"
+            assert 0 < member["preparation"]["percent"] < 100
+        copies = {
+            r.machine.preparation.copies[r.machine.app.actor_type(first.Tally).id] for r in cluster
+        }
+
+        cluster.run_until(lambda: is_active(cluster, second))
+
+        cluster.converge()
+        used = [next(iter(replica.machine.state.actors.values())) for replica in cluster]
+        assert {id(table) for table in used} == {id(copy.instances) for copy in copies}
+        assert [member["preparation"] for member in members(cluster)["members"]] == [None] * 3
+
+
+def test_a_build_that_cannot_read_the_state_is_held_back_until_it_can():
+    first = build_of(FIRST)
+    with Cluster(first) as cluster:
+        for _ in range(49):
+            cluster.ask(3, first.Tally.add())
+        second = roll_out(cluster)
+        cluster.run(3)
+        assert cluster.leader().said("is not used") and is_active(cluster, first)
+        assert "ZeroDivisionError" in members(cluster)["preparation_failure"]
+        assert not any(replica.machine.refused_build for replica in cluster), "no entry has tried"
+
+        cluster.ask(3, first.Tally.add())
+
+        cluster.run_until(lambda: is_active(cluster, second))
+        cluster.converge()
+
+
+def test_the_copy_is_freed_when_a_voter_goes_back():
+    first = build_of(FIRST)
+    with Cluster(first) as cluster:
+        roll_out(cluster)
+        cluster.run_until(lambda: all(replica.machine.preparation for replica in cluster))
+        cluster.restart(cluster.followers()[0], first)
+
+        cluster.run(preparations.UNASKED_NS / 1e9 + 1)
+
+        assert not any(replica.machine.preparation for replica in cluster)
+        assert is_active(cluster, first)
+
+
+def test_without_memory_the_state_is_converted_at_the_switch(monkeypatch):
+    monkeypatch.setattr(preparations, "ROOMY", memory_room.NO_ROOM_TO_DOUBLE)
+    with Cluster(build_of(FIRST)) as cluster:
+        second = roll_out(cluster)
+        cluster.run_until(lambda: is_active(cluster, second), within_s=1)
+        assert cluster.leader().said("no memory to prepare")
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.campaign) for seed in range(1, 8))]
+)
+def test_replicas_that_are_killed_while_they_prepare_agree(seed):
+    first, rng = build_of(FIRST), random.Random(seed)
+    with Cluster(first, seed=seed) as cluster:
+        second = roll_out(cluster)
+        for victim in rng.sample(list(cluster), 3)[: rng.randint(1, 3)]:
+            cluster.run_until(lambda victim=victim: victim.is_ready and victim.machine.preparation)
+            for _ in range(5):
+                command = rng.choice([first.Tally.add, first.Tally.leave])
+                cluster.ask(rng.randrange(ACTORS), command())
+                cluster.run(0.1)
+            rng.choice([victim.kill, victim.cut_power])()
+            cluster.run(rng.random())
+            victim.start(second)
+            if is_active(cluster, second) or any(
+                r.machine.app.written is second.app for r in cluster.running if r.is_ready
+            ):
+                break
+
+        cluster.run_until(lambda: is_active(cluster, second))
+
+        cluster.ask(1, second.Tally.add())
+        cluster.converge()

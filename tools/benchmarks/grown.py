@@ -1,0 +1,125 @@
+"""The longest wait of a client while a grown app goes through ordinary changes.
+
+    python -m leftfold.tools.benchmarks.grown [--accounts N] [--baseline DIRECTORY] [--step STEP]...
+
+Three replicas hold accounts with two indexes and a timer each, and a fifth as many carts with nested
+dataclasses and enums. One client sends a command every 2 ms, and its longest time without an answer
+is reported for each step. A release is a rolling restart, and builds on the releases before it.
+Clients and replicas share this machine's cores.
+
+A cluster cannot be made an hour older, so the expiry of sessions and a sweep are timed in this
+process, with as many sessions as there may be, or else as accounts.
+"""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, Any
+
+from rich.console import Console
+from rich.table import Table
+
+from ...actors.ledger import Deposit
+from ...actors.ledger import app as ledger
+from ...actors.limits import SECOND_NS, Limits
+from ...actors.machine_state.forgetting import Sweep
+from ...actors.protocol.slot_layout import EntryKind
+from ...actors.testing import Folded
+from ...runtime.errors import OperatorError
+from .measure.report import Directory, Flag, check_baseline, machine, program
+
+STEPS = {
+    "idle": "nothing happens",
+    "timers": "all timers are restarted twice",
+    "deletion": "the first deletion of an actor",
+    "churn": "half of the accounts are deleted and created again",
+    "due": "all timers fall due together",
+    "effects": "a tenth of the accounts start an effect, which stays pending",
+    "snapshot": "a snapshot",
+    "code": "a release that changes one line",
+    "index": "a release that adds an index",
+    "upcaster": "a release with an upcaster",
+    "migration": "a release with a migration that sets one field",
+}
+TITLES = STEPS | {
+    "sweep": "a sweep erases a reply in each session",
+    "sessions": "all sessions expire together",
+    "restart": "(a restarted replica is ready after)",
+}
+WORKER = Path(__file__).parent / "load" / "grown_worker.py"
+
+
+def cluster_waits(
+    release: Path | None, accounts: int, steps: Sequence[str], parent: Path | None
+) -> dict[str, int]:
+    """The milliseconds of each step, on this release or on the one in a directory."""
+    paths = [release and release.absolute(), os.environ.get("PYTHONPATH")]
+    environment = os.environ | {
+        "PYTHONPATH": os.pathsep.join(str(path) for path in paths if path),
+    }
+    with tempfile.TemporaryDirectory(dir=parent) as directory:
+        worker = subprocess.run(
+            [sys.executable, "-P", WORKER, str(accounts), *steps],
+            cwd=directory,
+            env=environment,
+            stdout=subprocess.PIPE,
+            check=False,
+        )
+    if worker.returncode:
+        raise OperatorError(f"The run on {release or 'this release'} has failed.")
+    return json.loads(worker.stdout)
+
+
+def session_waits(count: int) -> dict[str, int]:
+    """The CPU milliseconds of the two entries that visit every session."""
+    fold = Folded(ledger, strict=False)
+    for number in range(min(count, Limits().sessions_max - 1)):
+        fold.ask("a", Deposit("a", 1), caller=str(number))
+        fold.log.clear()
+    sweep, waits = Sweep(60 * SECOND_NS).encode(), dict[str, int]()
+    for name, seconds, body in (("", 0, sweep), ("sweep", 60, sweep), ("sessions", 7_200, b"")):
+        state, began_ns = fold.machine.state, time.thread_time_ns()
+        time_ns = state.time_ns + seconds * SECOND_NS
+        fold.machine.apply_entry(state.index + 1, time_ns, EntryKind.TIME, body)
+        waits[name] = round((time.thread_time_ns() - began_ns) / 1e6)
+    del waits[""]
+    return waits
+
+
+def run(
+    accounts: int = 500_000,
+    baseline: Annotated[Path | None, Flag("a directory with another release's package")] = None,
+    steps: Annotated[Sequence[str], Flag("default: all", "--step", [*STEPS, "sessions"])] = (),
+    parent: Directory = None,
+) -> dict[str, Any]:
+    """The longest wait of each step in milliseconds, by release."""
+    check_baseline(baseline)
+    waits = {"this": cluster_waits(None, accounts, steps or [*STEPS], parent)}
+    if not steps or "sessions" in steps:
+        waits["this"] |= session_waits(accounts)
+    if baseline is not None:
+        waits["baseline"] = cluster_waits(baseline, accounts, steps or [*STEPS], parent)
+    return {"machine": machine(), "accounts": accounts, "waits_ms": waits}
+
+
+def show(results: dict[str, Any]) -> None:
+    """Print the table."""
+    waits = results["waits_ms"]
+    table = Table("step", *waits, title=f"The longest wait with {results['accounts']:,} accounts")
+    for name, title in TITLES.items():
+        if name in waits["this"]:
+            table.add_row(
+                title, *(f"{ms[name]:,} ms" if name in ms else "" for ms in waits.values())
+            )
+    Console().print(table)
+
+
+main = program(run, show)
+
+if __name__ == "__main__":
+    main()

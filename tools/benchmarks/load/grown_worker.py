@@ -1,0 +1,252 @@
+"""The process of the benchmark `grown`: it runs the steps, and prints the longest waits as JSON.
+
+It runs as a script, on whichever release PYTHONPATH names, in a directory of its own. Its arguments
+are the number of accounts, and the steps.
+"""
+
+import importlib
+import json
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from leftfold import BlockingClient
+from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT
+from leftfold.runtime.replica.shared_memory import remove_leftovers
+from leftfold.tools.replicas.find_leader import ask
+from leftfold.tools.replicas.local_cluster import Layout, Members, consensus_counters, leader_of
+
+APP = """
+from dataclasses import dataclass
+from datetime import timedelta
+from decimal import Decimal
+from enum import Enum
+from leftfold import *
+
+YEAR = timedelta(days=365)
+
+@effect
+class Mail(Effect[str]):
+    to: str
+
+class Account(Actor[int]):
+    email: str | None = index(None, unique=True)
+    cents: int = index(0, ordered=True)
+    city: str = ""
+    idle: int = 0
+    # fields
+
+    @command
+    def visit(self, due_ns: int = 0) -> None:
+        self.email = f"user{self.key}@example.com"
+        self.cents += self.key % 1000
+        if self.idle:
+            self.context.cancel_timer(self.idle)
+        if due_ns:
+            self.idle = self.context.set_timer(Account.remind(), at_ns=due_ns)
+        else:
+            self.idle = self.context.set_timer(Account.remind(), after=YEAR)
+
+    @command
+    def write(self) -> None:
+        self.context.start(Mail(self.email or ""))
+
+    @command
+    def leave(self) -> None:
+        self.context.delete()
+
+    @timer
+    def remind(self) -> None:
+        self.idle = self.context.set_timer(Account.remind(), after=YEAR)
+        Probe.at("p").reminded += 1
+
+    @on_result
+    def written(self, mail: Mail, result: str | GaveUp) -> None: ...
+
+class Size(Enum):
+    SMALL = "small"
+    LARGE = "large"
+
+@dataclass
+class Line:
+    size: Size
+    price: Decimal
+
+class Cart(Actor[int]):
+    lines: list[Line] = []
+
+    @command
+    def fill(self) -> None:
+        self.lines = [Line(size, Decimal(self.key) / 100) for size in Size]
+
+class Probe(Actor[str]):
+    reminded: int = 0
+
+    @command
+    def look(self) -> tuple[int, int]:
+        return 0, self.reminded  # build
+
+# functions
+app = App(actors=[Account, Cart, Probe], name="grown")
+"""
+UPCASTER = """points: int = 0
+
+    @upcast(from_version=0)
+    @staticmethod
+    def with_points(fields: Fields) -> Fields:
+        return {**fields, "points": fields["cents"] // 100}
+"""
+MIGRATION = """@migration
+def fill_in_cities() -> None:
+    for account in Account.all():
+        account.city = f"city {account.key % 100}"
+"""
+RELEASES: dict[str, list[tuple[str, str]]] = {
+    "code": [],
+    "index": [('city: str = ""', 'city: str = index("")')],
+    "upcaster": [("Account(Actor[int])", "Account(Actor[int], version=1)"), ("# fields", UPCASTER)],
+    "migration": [("# functions", MIGRATION)],
+}
+USUAL_TIMERS_MAX = 1_000_000
+BATCH, PROBE_S, SETTLE_PROBES, PATIENCE_S = 500, 0.002, 200, 900
+
+
+class Run:
+    """Three replicas with the accounts, and a client that notes when it is answered."""
+
+    def __init__(self, accounts: int) -> None:
+        self.accounts, self.source = accounts, APP
+        if 1.2 * accounts > USUAL_TIMERS_MAX:
+            self.source = APP.replace('"grown"', f'"grown", timers_max={2 * accounts}')
+        Path("grown_app.py").write_text(self.source)
+        sys.path.insert(0, "")
+        self.app: Any = importlib.import_module("grown_app")
+        self.layout: Any = Layout.bootstrap(Path("cluster").absolute(), "grown_app:app", 3, 0)
+        self.members: Any = Members(self.layout)
+        self.addresses = ",".join(f"{host}:{port}" for host, port in self.layout.addresses)
+        self.answers: list[float] = []
+        self.build = self.reminded = 0
+        self.waits_ms: dict[str, int] = {}
+
+    def until(self, condition: Callable[[], object]) -> None:
+        """Wait, and read the replicas' output meanwhile."""
+        deadline_s = time.monotonic() + PATIENCE_S
+        while not condition():
+            for id, event in self.members.wait(0.02):
+                if event["event"] in ("failed", "parked"):
+                    sys.exit(f"Replica {id} has failed: {event['error']}")
+            if time.monotonic() > deadline_s:
+                sys.exit(f"A step has not ended within {PATIENCE_S} s.")
+
+    def probe(self) -> None:
+        """Send a command every few milliseconds, forever."""
+        with BlockingClient.connect(self.addresses, deadline_s=PATIENCE_S) as client:
+            while True:
+                self.build, self.reminded = client.at(self.app.Probe, "p").look()
+                self.answers.append(time.monotonic())
+                time.sleep(PROBE_S)
+
+    def send(self, command: object, keys: range) -> None:
+        """Send a command to these actors."""
+        with BlockingClient.connect(self.addresses, deadline_s=PATIENCE_S) as client:
+            for at in range(0, len(keys), BATCH):
+                for reply in client.ask_many((key, command) for key in keys[at : at + BATCH]):
+                    assert not isinstance(reply, Exception), reply
+
+    def measure(self, name: str, action: Callable[[], object]) -> None:
+        """Note the longest time without an answer, until shortly after the action."""
+        first = len(self.answers) - 1
+        action()
+        last = len(self.answers) + SETTLE_PROBES
+        self.until(lambda: len(self.answers) > last)
+        self.waits_ms[name] = round(1e3 * max(b - a for a, b in pairwise(self.answers[first:])))
+
+    def steps(self) -> Iterator[tuple[str, Callable[[], object]]]:
+        """All steps, in order."""
+        account, everyone = self.app.Account, range(self.accounts)
+        tenth = everyone[: self.accounts // 10]
+        yield "idle", lambda: time.sleep(1)
+        yield "timers", lambda: [self.send(account.visit(), everyone) for _ in range(2)]
+        yield "deletion", lambda: self.send(account.leave(), everyone[-1:])
+        yield "churn", self.churn
+        yield "due", self.fall_due
+        yield "effects", lambda: self.send(account.write(), tenth)
+        yield "snapshot", self.snapshot
+        for name, changes in RELEASES.items():
+            yield name, lambda changes=changes: self.release(changes)
+
+    def churn(self) -> None:
+        """Delete half of the accounts and create them again, which leaves holes in every table."""
+        half = range(0, self.accounts, 2)
+        self.send(self.app.Account.leave(), half)
+        self.send(self.app.Account.visit(), half)
+
+    def fall_due(self) -> None:
+        """All timers fall due in the same nanosecond."""
+        due_ns, goal = time.time_ns() + 20_000 * self.accounts, self.reminded + self.accounts
+        self.send(self.app.Account.visit(due_ns), range(self.accounts))
+        self.until(lambda: self.reminded >= goal)
+
+    def snapshot(self) -> None:
+        """The leader takes a snapshot, unless it is writing one anyway."""
+        leader = self.layout.replicas[leader_of(self.layout)]
+        try:
+            ask((leader.host, leader.port), CONTROL_SNAPSHOT)
+        except Exception as error:
+            if "already being written" not in str(error):
+                raise
+
+    def release(self, changes: list[tuple[str, str]]) -> None:
+        """A rolling restart, in which the leader comes last and hands over first."""
+        build = self.build + 1
+        for old, new in [*changes, (f"return {build - 1}, self", f"return {build}, self")]:
+            self.source = self.source.replace(old, new)
+        self.source += "\n"  # With the same size and time, Python would use the old bytecode.
+        Path("grown_app.py").write_text(self.source)
+        self.until(lambda: leader_of(self.layout))
+        for id in sorted(self.layout.replicas, key=leader_of(self.layout).__eq__):
+            stopped = self.members.members[id]
+            stopped.process.terminate()
+            self.until(lambda stopped=stopped: not stopped.alive)
+            stopped.close()
+            began_s, started = time.monotonic(), self.members.start(id)
+            self.until(lambda started=started: started.ready)
+            self.waits_ms.setdefault("restart", round(1e3 * (time.monotonic() - began_s)))
+            goal = consensus_counters(self.layout.replicas[leader_of(self.layout) or id])
+            replica = self.layout.replicas[id]
+            self.until(
+                lambda replica=replica, goal=goal: (
+                    consensus_counters(replica)["applied_index"] >= goal["applied_index"]
+                )
+            )
+        self.until(lambda: self.build == build)
+
+
+def main(accounts: int, names: list[str]) -> None:
+    """Run these steps."""
+    run = Run(accounts)
+    try:
+        for id in run.layout.replicas:
+            run.members.start(id)
+        run.members.wait_ready()
+        run.send(run.app.Account.visit(), range(accounts))
+        run.send(run.app.Cart.fill(), range(accounts // 5))
+        threading.Thread(target=run.probe, daemon=True).start()
+        run.until(lambda: run.answers)
+        for name, action in run.steps():
+            if name in names:
+                run.measure(name, action)
+                print(f"{name}: {run.waits_ms[name]:,} ms", file=sys.stderr)
+        print(json.dumps(run.waits_ms))
+    finally:
+        run.members.kill()
+        for replica in run.layout.replicas.values():
+            remove_leftovers(replica.directory)
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]), sys.argv[2:])
