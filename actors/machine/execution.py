@@ -104,7 +104,7 @@ class Executor(ABC):
 
         `indexes`: those of the actors, by type and name, if these are indexed and tracked already.
         """
-        self.indexes = indexes
+        self.indexes: dict[int, dict[str, _native.Index]] | None = indexes
         self._skips = skips
         self.indirect = deque[tuple[tuple[int, int], Route, bytes]](maxlen=INDIRECT_MAX)
         """Position, route and key of the last executions whose slots do not name their actor."""

@@ -163,7 +163,7 @@ def test_a_very_long_reason_does_not_crash_the_replica(started, monkeypatch) -> 
 
     rings = started(record("first"))
     apply(rings, *LOG[:2])
-    monkeypatch.setattr(build_change, "convert", refuse)
+    monkeypatch.setattr(build_change, "take_over", refuse)
     apply(rings, (EntryKind.UPGRADE, record("second").encode()), first=3)
     active = unpack_active_build(build_slots(rings)[-1][1])
 

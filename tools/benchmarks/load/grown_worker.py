@@ -150,7 +150,7 @@ class Run:
                 self.answers.append(time.monotonic())
                 time.sleep(PROBE_S)
 
-    def send(self, command: object, keys: range) -> None:
+    def send(self, command: Any, keys: range) -> None:
         """Send a command to these actors."""
         with BlockingClient.connect(self.addresses, deadline_s=PATIENCE_S) as client:
             for at in range(0, len(keys), BATCH):
