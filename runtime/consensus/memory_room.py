@@ -33,6 +33,9 @@ OUTPUTS_KEPT_BYTES = 8 << 20
 """What runtime/logic/recent_outputs.py keeps of the same events."""
 WARNING_SHARE = 0.8
 REFRESH_NS = 2_000_000_000
+CAUGHT_UP_NS = 1_000_000_000
+"""A refusal lasts until an exporter has kept up for this long. Otherwise each of its batches would
+end one, and its backlog would take the step that is meant for trying the holes."""
 ASK_SOON_NS, ASK_RARELY_NS = 400_000_000, 60_000_000_000
 ASK_TIME_SHARE = 50
 """Logic spends at most 1/N of its time measuring."""
@@ -116,6 +119,8 @@ class MemoryRoom:
     _grown_commands: int = field(default=16, init=False)
     _commands: int = field(default=0, init=False)
     level: int = field(default=ROOMY, init=False)
+    _export_lag_ns: int = field(default=-CAUGHT_UP_NS, init=False)
+    """When `waits_for_export` was last true."""
     _refresh_ns: int = field(default=0, init=False)
     _asked: tuple[int, int] = field(default=(-ASK_RARELY_NS, -1), init=False)
     """When logic was last asked, and the entry that it had applied."""
@@ -143,7 +148,7 @@ class MemoryRoom:
             if not self.refusal and commands > self._commands:
                 self._note_growth(commands - self._commands)
             self._commands = commands
-        self._decide()
+        self._decide(now_ns)
         self._ask_logic(now_ns, applied_index)
 
     def measured(self, reusable_bytes: int, took_ns: int) -> None:
@@ -168,7 +173,7 @@ class MemoryRoom:
         faded_bytes = self._peak_bytes * 0.5 ** (commands / half_life)
         self._peak_bytes = max(faded_bytes, self._grown_bytes / self._grown_commands)
 
-    def _decide(self) -> None:
+    def _decide(self, now_ns: int) -> None:
         taken, logic, limit, source = self.usage
         at, (set_aside, unexported) = Thresholds.of(limit), self._event_figures()
         taken += set_aside
@@ -184,10 +189,12 @@ class MemoryRoom:
         ceiling = max(at.taken_max, min(self._allowed_bytes, at.last_resort))
         amounts = f"{usage_text(in_use, limit)} in use, by {source}"
         self.waits_for_export = unexported > at.step and taken >= at.taken_max
+        if self.waits_for_export:
+            self._export_lag_ns = now_ns
         remedy = EXPORT_REMEDY if self.waits_for_export else REMEDY
         if in_use >= at.full - margin:
             self._refuse(f"Memory is full: {amounts}. {remedy}", in_use)
-        elif taken >= ceiling:
+        elif taken >= ceiling or now_ns - self._export_lag_ns < CAUGHT_UP_NS:
             holes = f"{usage_text(taken, limit)} taken, by {source}, with holes that do not fit"
             self._refuse(f"Memory is full: {holes}. {remedy} A restart closes the holes.", in_use)
         elif self.refusal:

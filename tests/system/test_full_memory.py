@@ -170,15 +170,16 @@ def test_three_replicas_fill_up_refuse_restart_and_continue(tmp_path, kind, endi
 
 def archive(client, keys):
     """With many in flight. A command may be refused, but only until the exporter has caught up."""
-    left = list(keys)
+    for at in range(0, len(keys), 50):
+        left = keys[at : at + 50]
 
-    def try_all():
-        outcomes = client.ask_many((key, archives.Photo.archive()) for key in left)
-        assert {type(outcome) for outcome in outcomes} <= {type(None), MemoryFull}
-        left[:] = [key for key, outcome in zip(left, outcomes, strict=True) if outcome is not None]
-        return not left
+        def try_all(left=left):
+            outcomes = client.ask_many((key, archives.Photo.archive()) for key in left)
+            assert {type(outcome) for outcome in outcomes} <= {type(None), MemoryFull}
+            left[:] = [key for key, outcome in zip(left, outcomes, strict=True) if outcome]
+            return not left
 
-    wait_until(try_all, "all are archived")
+        wait_until(try_all, "they are archived")
 
 
 @pytest.mark.long

@@ -94,8 +94,9 @@ def test_an_app_that_can_archive_keeps_room_for_the_events():
     assert replica.refuses(940) and not replica.room.waits_for_export, "there is still room"
     assert replica.refuses(950) and replica.room.waits_for_export
     assert "until an exporter has caught up" in replica.room.refusal
+    assert replica.refuses(950, reusable=400), "the backlog must not creep up step by step"
     replica.words[EVENT_BYTES] = 20 * MIB
-    assert replica.refuses(950) and not replica.room.waits_for_export, "the holes take new events"
+    assert not replica.refuses(950, reusable=440) and not replica.room.waits_for_export
 
 
 def test_raising_the_limit_lifts_the_refusal():
