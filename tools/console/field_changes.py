@@ -19,6 +19,7 @@ from ...actors.machine.recording.change_log import OBSERVED_MAX
 from ...actors.protocol.entry_rules import RUNNING_ENTRY
 from .index_files import EXISTS, TOUCHED
 from .index_writer import Rows
+from .ordering import rank_of_key
 from .values import fingerprint, label_of
 
 FIELD_BYTES_MAX = 1_024
@@ -114,8 +115,12 @@ class FieldChanges:
         return described
 
     def _add_actor(self, actor: Actor) -> Known:
-        name = self._type_names[actor[0]], label_of(self.machine.app.decode_key(*actor))
+        actor_type, key = (
+            self.machine.app.actor_types[actor[0]],
+            self.machine.app.decode_key(*actor),
+        )
+        name = self._type_names[actor[0]], label_of(key)
         id = self._ids.setdefault(name, len(self._ids) + 1)  # A rollback brings a name back.
         self._recording.known[actor] = known = id, dict[str, bytes | None]()
-        self.rows.actors += id, *name
+        self.rows.actors += id, *name, rank_of_key(key, name[1], actor_type.has_text_keys)
         return known

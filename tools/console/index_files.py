@@ -30,7 +30,11 @@ create table steps (
     step integer primary key, entry, ordinal, time_ns, kind, message, actor, key, caller,
     status, body, outcome, via, result, touches_own_actor
 );
-create table actors (id integer primary key, actor, key, unique (actor, key));
+-- `rank` is the key's place in the grid (ordering.py).
+create table actors (id integer primary key, actor, key, rank, unique (actor, key));
+create index actors_in_order on actors (actor, rank, key);
+-- How many actors of a type there are from a step on.
+create table populations (actor, step integer, size, primary key (actor, step)) without rowid;
 -- SQLite compares a column with a row id by its index only if the column is declared an integer.
 create table touches (step integer, actor integer, primary key (step, actor)) without rowid;
 -- `value` is msgpack; empty if the field is gone, null from when it is too large to be indexed.

@@ -12,7 +12,7 @@ from typing import Any
 
 from attrs import define, field
 
-from .index_files import DATABASE
+from .index_files import DATABASE, EXISTS
 
 ROWS_PER_INSERT = 200
 NULL = math.nan
@@ -44,7 +44,7 @@ class Rows:
             _insert_columns(database, "steps", columns)
         self.steps.clear()
         for table, width, values in (
-            ("actors", 3, self.actors),
+            ("actors", 4, self.actors),
             ("fields", 2, self.fields),
             ("touches", 2, self.touches),
             ("unsorted_changes", 4, self.changes),
@@ -65,6 +65,16 @@ def sort_changes(database: sqlite3.Connection) -> None:
     """Move the changes to where queries find them. Of two for one step, the later one holds."""
     database.execute(
         "insert or replace into changes select * from unsorted_changes order by actor, field, rowid"
+    )
+    database.execute(
+        """insert or replace into populations
+        select actors.actor, step,
+            sum(sum(iif(length(value), 1, -1))) over (partition by actors.actor order by step)
+            + coalesce((select size from populations as known where known.actor = actors.actor
+                order by known.step desc limit 1), 0)
+        from unsorted_changes cross join actors on id = unsorted_changes.actor
+        where field = ? group by actors.actor, step""",
+        (EXISTS,),
     )
     database.execute("delete from unsorted_changes")
 

@@ -150,6 +150,8 @@ class Indexer:
             ordinals += [other.step.ordinal for other in batch.others[others:]]
             ordinals.sort()
         self.step += len(ordinals)
+        # A command that reaches thousands of actors takes as long to replay as thousands of others.
+        self._since_checkpoint += max(0, (len(rows.touches) - touches) // 2 - len(ordinals))
         if ordinals and ordinals[-1] >= len(ordinals):  # Some slots, as for sessions, are no steps.
             steps = {first + ordinal: step for step, ordinal in enumerate(ordinals, first)}
             rows.touches[touches::2] = map(steps.__getitem__, rows.touches[touches::2])

@@ -7,6 +7,7 @@ one: 9 comes before 10. Missing values come first, and containers sort by their 
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 
+from ...actors.indexes.keys import rank_of_parts
 from .values import ABSENT, is_container, size_of, text_of
 
 SortKey = tuple[int, Decimal | int | float | str]
@@ -26,3 +27,13 @@ def sort_key(value: object) -> SortKey:
             if not (number := Decimal(value)).is_nan():
                 return NUMBER, number
     return TEXT, (value if isinstance(value, str) else str(text_of(value))).casefold()
+
+
+def rank_of_key(key: object, label: str, may_be_tuple: bool) -> int | float | str | bytearray:
+    """A value that SQLite sorts as `sort_key` would sort the key's label, and a tuple part by part."""
+    if type(key) is int:
+        return key
+    if may_be_tuple and (parts := rank_of_parts(label.encode())):
+        return bytearray(parts)
+    value = sort_key(label)[1]
+    return value if isinstance(value, str) else float(value)

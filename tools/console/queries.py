@@ -6,6 +6,7 @@ import sqlite3
 import time
 from bisect import bisect_right
 from collections.abc import Callable
+from functools import lru_cache
 from heapq import nlargest, nsmallest
 from itertools import islice
 from pathlib import Path
@@ -17,7 +18,7 @@ from ...runtime.errors import OperatorError
 from ..history.log_position import parse_position
 from . import checkpoints, values
 from .index_files import EXISTS, TOUCHED
-from .ordering import TOO_LARGE, sort_key
+from .ordering import TOO_LARGE, SortKey, sort_key
 from .values import ABSENT, Row
 
 PAGE_ROWS = 100
@@ -68,8 +69,11 @@ class Queries:
 
     def counts(self, at: int) -> Row:
         """How many actors of each type exist after a step."""
-        statement = f"select actor, count(*) from actors as listed where {IS_ALIVE} group by actor"
-        return {"counts": dict(self.database.execute(statement, {"at": at, "exists": EXISTS}))}
+        statement = (
+            "select size from populations where actor = ? and step <= ? order by step desc limit 1"
+        )
+        sizes = {name: sum(self._column(statement, name, at)) for name in self._types()}
+        return {"counts": {name: size for name, size in sizes.items() if size}}
 
     def actors(
         self,
@@ -82,21 +86,21 @@ class Queries:
     ) -> Row:
         """The actors that exist after a step, by key or by the field `order`, with a preview of
         their state. For one type, each row also has a cell for each of `fields`."""
+        direction, wanted = "desc" if descending else "asc", skip + PAGE_ROWS + 1
         matches = self.database.execute(
             f"""select id, actor, key, iif(:order = '', x'', coalesce((
                 select coalesce(value, 0) from changes where actor = listed.id and field = :order
                 and step <= :at order by step desc limit 1), x''))
-            from actors as listed where (:actor = '' or actor = :actor)
-            and instr(lower(key), lower(:search)) and {IS_ALIVE}""",
+            from actors as listed where {"actor = :actor" if actor else "true"}
+            and instr(lower(key), lower(:search)) and {IS_ALIVE}
+            order by actor {direction}, rank {direction}, key {direction}""",
             {"actor": actor, "search": search, "at": at, "order": order, "exists": EXISTS},
         )
-
-        def rank(match: tuple[int, str, str, bytes | int]) -> tuple[object, ...]:
-            _, name, key, body = match
-            value = sort_key(values.decoded(body)) if isinstance(body, bytes) else TOO_LARGE
-            return value, name, sort_key(key), key
-
-        first = (nlargest if descending else nsmallest)(skip + PAGE_ROWS + 1, matches, rank)[skip:]
+        if order:  # Only this reads them all. Ties stay in the order of their keys.
+            choose = nlargest if descending else nsmallest
+            first = choose(wanted, matches, lambda match: _rank_of_value(match[3]))[skip:]
+        else:
+            first = [*islice(matches, max(0, skip), max(0, wanted))]
         names = self._field_names(actor)
         rows: list[Row] = []
         for id, name, key, _ in first[:PAGE_ROWS]:
@@ -223,8 +227,8 @@ class Queries:
             "select id, actors.actor, key from touches join actors on id = touches.actor "
             "where step = ? order by actors.actor, key limit ?",
             (step, PAGE_ROWS),
-        )
-        for id, actor, key in touched.fetchall():
+        ).fetchall()
+        for id, actor, key in touched:
             old, new = self._fields(id, actor, step - 1), self._fields(id, actor, step)
             for name in new | old:
                 was, now = old.get(name, b""), new.get(name, b"")
@@ -234,7 +238,10 @@ class Queries:
                     rows = values.differences(values.decoded(was), values.decoded(now), (name,))
                     shown = islice(rows, values.DIFFERENCES_MAX)
                     changes += [{"actor": actor, "key": key} | row for row in shown]
-        replayed = self._ask(step, {"ask": "explain", "large": large})
+        owners = None
+        if summary["kind"] in ("command", "timer", "effect") and 0 < len(touched) < PAGE_ROWS:
+            owners = [named for _, *named in touched]
+        replayed = self._ask(step, {"ask": "explain", "large": large, "owners": owners})
         return summary | replayed | {"changes": changes + replayed["changes"]}
 
     def pytest(self, step: int) -> Row:
@@ -279,6 +286,15 @@ class Queries:
 
     def _column(self, statement: str, *parameters: object) -> list[Any]:
         return [row[0] for row in self.database.execute(statement, parameters)]
+
+    def _types(self) -> list[str]:
+        """The names of all types that have had actors, without reading each actor."""
+        names = [""]
+        while found := self._column(
+            "select actor from actors where actor > ? order by actor limit 1", names[-1]
+        ):
+            names += found
+        return names[1:]
 
     def _last_step(self) -> int:
         return max(self._column("select value from metadata where name = 'steps'"), default=0)
@@ -328,6 +344,11 @@ class Queries:
             name: LARGE if body is None else values.text_of(values.decoded(body), 1)
             for name, body in self._fields(id, actor, at).items()
         }
+
+
+@lru_cache(1_024)
+def _rank_of_value(body: bytes | int) -> SortKey:
+    return sort_key(values.decoded(body)) if isinstance(body, bytes) else TOO_LARGE
 
 
 def _step_row(row: tuple[Any, ...]) -> Row:

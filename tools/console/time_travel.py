@@ -110,15 +110,23 @@ class TimeTravel:
             change["was"], change["text"] = map(_text_of_body, change.pop("bodies"))
         return change
 
-    def explain(self, position: Position, large: list[list[str]]) -> Row:
-        """The trace and the outputs of a step, and how it changed these [actor, key, field]."""
+    def explain(
+        self, position: Position, large: list[list[str]], owners: list[list[str]] | None
+    ) -> Row:
+        """The trace and the outputs of a step, and how it changed these [actor, key, field]. `owners`
+        are the [actor, key] whose timers it may have changed; None stands for all."""
         tracers: list[Tracer] = []
 
         def capture() -> tuple[dict[int, Timer], list[bytes]]:
             bodies = [
                 values.fingerprint(self._reader(location[:2], location[2:])()) for location in large
             ]
-            return dict(self.machine.state.timers.by_id), bodies
+            timers = self.machine.state.timers.by_id
+            if owners is None:
+                return dict(timers), bodies
+            named = filter(None, map(self._stored_name, owners))
+            owned = [timer for name in named for timer in timers.of_actor(*name)]
+            return dict(sorted((timer.id, timer) for timer in owned)), bodies
 
         def before() -> Any:
             captured = capture()
@@ -244,16 +252,20 @@ class TimeTravel:
 
     def _reader(self, actor: list[str], path: list[str]) -> Callable[[], Any]:
         """A function that returns the value at a path of the actor [type, key]."""
-        app, (name, label) = self.machine.app, actor
-        type_ = next(
-            (actor_type for actor_type in app.actor_types.values() if actor_type.name == name), None
-        )
-        if type_ is None:
+        stored = self._stored_name(actor)
+        if stored is None:
             return lambda: ABSENT
-        key_type: Any = type_.key
-        key = app.encode_key(type_.cls, (bytes.fromhex if key_type is bytes else key_type)(label))
-        instances = self.machine.state.actors[type_.id]
-        return lambda: values.value_at(instances.get(key, ABSENT), path)
+        instances = self.machine.state.actors[stored[0]]
+        return lambda: values.value_at(instances.get(stored[1], ABSENT), path)
+
+    def _stored_name(self, actor: list[str]) -> tuple[int, bytes] | None:
+        """The type's id and the key's bytes for [type, key]; None if the build has no such type."""
+        app, (name, label) = self.machine.app, actor
+        for type_ in app.actor_types.values():
+            if type_.name == name:
+                parse: Any = bytes.fromhex if type_.key is bytes else type_.key
+                return type_.id, app.encode_key(type_.cls, parse(label))
+        return None
 
     def _sources(self) -> dict[str, str]:
         build = self.machine.build
