@@ -492,7 +492,7 @@ class Logic:
             if kind != slots.QUERY:
                 yield kind, tag, slot
             elif not self.verdict.is_wrong:  # Otherwise the client retries after our restart.
-                part_bytes = min(PART_BYTES, self.egress.capacity // 4)
+                part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
                 answers, done = self.query_guard.answer(self.machine, run, part_bytes)
                 self._write(self.egress, answers)
             run = run[done:]

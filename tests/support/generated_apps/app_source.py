@@ -14,7 +14,7 @@ from .routes import (
     refusal_type,
     reply_type,
 )
-from .searches import SEARCH, compound_indexes, result_type, searches
+from .searches import SEARCH, compound_indexes, has_key_index, result_type, searches
 from .values import source
 
 HEADER = f"""\
@@ -86,6 +86,8 @@ def finish(self, written, ending, refusal):
 """
 ECHOING_READER = "HTTP parameters"
 """It needs queries that return their argument."""
+PADDING = "x" * 150_000
+"""It makes an answer so large that it travels in parts."""
 MERGES = {
     "list": "extend",
     "deque": "extend",
@@ -108,6 +110,7 @@ def app_source(case, version=0, *, rejects_all=False):
     for number, (actor, former) in enumerate(zip(actors, case.actors, strict=True)):
         calls = [call for call in case.calls if call.actor == number]
         lookups = searches(case, number), compound_indexes(case, number, version)
+        lookups += (has_key_index(case, number, version),)
         _Actor(module, actor, former, calls, *lookups).write()
     names = [actor.name for actor in actors]
     if definitions := fix_definitions(actors, case.calls):
@@ -177,9 +180,9 @@ def _function(decorator, name, parameters, returns, body):
 class _Actor:
     """Writes one actor type, in its style."""
 
-    def __init__(self, module, actor, former, calls, searches, indexes):
+    def __init__(self, module, actor, former, calls, searches, indexes, has_key_index):
         self.module, self.actor, self.former, self.calls = module, actor, former, calls
-        self.searches, self.indexes = searches, indexes
+        self.searches, self.indexes, self.has_key_index = searches, indexes, has_key_index
         self.members, self.events = [], []
 
     def write(self):
@@ -207,7 +210,8 @@ class _Actor:
         if actor.is_plain:
             was = self.former.name * (self.former.name != actor.name)
             options = _options(version=version, was=was).strip("()")
-            names = (tuple(actor.all_fields[at].name for at in fields) for fields in self.indexes)
+            names = [tuple(actor.all_fields[at].name for at in fields) for fields in self.indexes]
+            names += [("key",)] * self.has_key_index
             if indexes := ", ".join(f"CompoundIndex{fields}" for fields in names):
                 options += f"{options and ', '}indexes=[{indexes}]"
             key = actor.declared_key.annotation()
@@ -277,6 +281,9 @@ class _Actor:
         returns, reply = reply_type(actor, field).annotation(), self._reply(field)
         was = f"{former.method}_now"
         self._method("query", f"{field.method}_now", f"return {reply}", (), returns, was)
+        if actor.is_plain and number == 0:
+            body, was = f"return {PADDING[0]!r} * {len(PADDING)}, {reply}", f"{former.method}_large"
+            self._method("query", f"{field.method}_large", body, (), f"tuple[str, {returns}]", was)
         if ECHOING_READER in self.module.readers:
             reply = field.argument if actor.is_plain else f"{returns}({field.argument})"
             was = f"{former.method}_echo"

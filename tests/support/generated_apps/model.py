@@ -14,6 +14,7 @@ from .routes import (
     route_reply_type,
 )
 from .searches import rank
+from .text_keys import rank_of_key
 from .values import Record, source
 
 
@@ -270,12 +271,15 @@ class Model:
 
     def find(self, actor, number, value):
         """The keys of the actors whose field equals the value."""
-        return sorted(key for key, held in self._column(actor, number).items() if held == value)
+        keys = (key for key, held in self._column(actor, number).items() if held == value)
+        return sorted(keys, key=lambda key: rank_of_key(self.actors[actor], key))
 
     def ordered(self, actor, number):
         """The keys of all actors, by the field's value and then by key."""
         type_, column = self.actors[actor], self._column(actor, number)
-        return sorted(column, key=lambda key: (rank(type_, number, column[key]), key))
+        return sorted(
+            column, key=lambda key: (rank(type_, number, column[key]), rank_of_key(type_, key))
+        )
 
     def search(self, actor, search):
         rows = {key: values for (at, key), values in self.state.items() if at == actor}

@@ -7,6 +7,7 @@ from random import Random
 from attrs import frozen
 
 from .field_types import INT, Items, Tuple
+from .text_keys import rank_of_key
 from .values import Member, source
 
 SEARCH = "searched"
@@ -24,17 +25,24 @@ class Search:
     order: tuple
     """Of (field, whether it descends)."""
     limit: int | None
+    key_bounds: tuple = ()
+    """Of (suffix, key)."""
 
     def source(self, actor):
         names = [field.name for field in actor.all_fields]
         conditions = {names[at] + suffix: value for at, suffix, value in self.conditions}
+        conditions |= {f"key{suffix}": actor.python_key(key) for suffix, key in self.key_bounds}
         order = tuple("-" * descends + names[at] for at, descends in self.order)
         return f"search({actor.name}, {source(conditions)}, {order}, {self.limit})"
 
     def result(self, actor, rows):
         """The count, the keys up to the limit, and the keys of all pages. `rows` has the values of
         each actor by its key."""
-        keys = sorted(key for key, values in rows.items() if self._matches(actor, values))
+        keys = [key for key, values in rows.items() if self._matches(actor, values)]
+        for suffix, bound in self.key_bounds:
+            limit = rank_of_key(actor, bound)
+            keys = [key for key in keys if RANGES[suffix](rank_of_key(actor, key), limit)]
+        keys.sort(key=lambda key: rank_of_key(actor, key))
         if self.order and self.order[-1][1]:
             keys.reverse()
         for at, descends in reversed(self.order):
@@ -80,10 +88,15 @@ def compound_indexes(case, number, version):
     return [*dict.fromkeys(tuple(rng.sample(fields, size)) for size in sizes)]
 
 
+def has_key_index(case, number, version):
+    return Random(f"{case.seed} {number} {version} key").random() < 0.5
+
+
 def searches(case, number):
     """Most of them follow an index: equality on its first fields, then a range or an order."""
     rng, values, found = Random(f"{case.seed} {number}"), _values(case, number), []
     indexes = [*compound_indexes(case, number, 0), *compound_indexes(case, number, 1)]
+    keys = [call.key for call in case.calls if call.actor == number]
     for _ in range(SEARCHES):
         fields = rng.choice([*indexes, rng.sample([*values], min(3, len(values)))])
         equal, conditions = rng.randrange(len(fields)), []
@@ -95,5 +108,7 @@ def searches(case, number):
                 conditions.append((fields[equal], suffix, bound))
         ordering = fields[rng.choice([0, equal, equal]) :][: rng.randint(0, 3)]
         order = tuple((at, rng.random() < 0.4) for at in ordering)
-        found.append(Search(tuple(conditions), order, rng.choice([None, 0, 1, 2])))
+        suffixes = rng.sample([*RANGES], rng.choice([0, 0, 1, 2])) if keys else []
+        key_bounds = tuple((suffix, rng.choice(keys)) for suffix in suffixes)
+        found.append(Search(tuple(conditions), order, rng.choice([None, 0, 1, 2]), key_bounds))
     return found

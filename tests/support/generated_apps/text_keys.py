@@ -24,6 +24,11 @@ def key_of_text(type_, text):
     return items if type_.kind == "tuple" else type_.of(*items)
 
 
+def rank_of_key(actor, key):
+    """Lookups order a tuple part by part. Dates and UUIDs sort as their strings do."""
+    return key if actor.text_key is None or actor.text_key.kind == "enum" else json.loads(key)
+
+
 def _read(type_, plain):
     if type_.kind == "enum":
         return Member(type_.name, next(name for name, value in type_.members if value == plain))

@@ -15,9 +15,9 @@ from attrs import frozen
 
 from leftfold import ActorFailed, Forbidden, Rejected
 
-from .app_source import app_source
+from .app_source import PADDING, app_source
 from .cases import CREATE
-from .field_types import Items
+from .field_types import STR, Items, Tuple
 from .findings import Finding, Wrong, expect, gist
 from .formats import Format
 from .model import Model
@@ -177,6 +177,10 @@ class World(ExitStack):
                 with self.checking():
                     answer = query(actor, key, f"{field.method}_now")
                     answer.check(reply_type(actor, field), reply_of(actor, field, value))
+                if actor.is_plain and at == 0 and self.case.seed % 3 == 0:
+                    with self.checking(f"{self.subject}, large answer"):
+                        answer = query(actor, key, f"{field.method}_large")
+                        answer.check(Tuple((STR, field.type)), (PADDING, value))
                 if not field.index:
                     continue
                 with self.checking(f"{self.subject}, {field.index} index"):
