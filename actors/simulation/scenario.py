@@ -17,6 +17,7 @@ from ..fields.text_keys import Key
 from ..invariants import Invariant, Invariants
 from ..limits import Limits
 from ..machine.machine import Machine
+from ..machine_state.jobs import Job, StoredCall, StoredJob, encode_keys
 from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase
 from ..machine_state.timers import Timer
 from ..message import message_version
@@ -205,6 +206,23 @@ class Scenario(Folded):
             pending.last_error = gave_up.last_error
         due_ns = max(pending.give_up_ns, self.time_ns)
         self._set_timer(cls, key, due_ns, EFFECT, encode_body(pending))
+
+    def given_job(self, key: Key, message: object, *, ended: Job | None = None) -> None:
+        """Have a job that is about to visit this actor; `run_jobs` does that. With `ended`, the
+        message is for its final method, which gets those counts."""
+        state, route = self.machine.state, self.app.route_for(type(message))
+        id, body = self.app.encode(message)
+        call = StoredCall(route.actor.id, id, route.versions.current, body)
+        encoded = route.actor.encode_key(key)
+        if ended is None:
+            waiting = [encode_keys([encoded])]
+            job = StoredJob(state.timers.reserve(), self.time_ns, call, None, b"", 1, waiting)
+        else:
+            job = StoredJob(ended.id, self.time_ns, call, call, encoded, ended.total, [])
+            job.done, job.rejected, job.failed = ended.done, ended.rejected, ended.failed
+            job.deleted, job.retries = ended.deleted, ended.retries
+            job.is_cancelled = ended.cancelled
+        state.jobs.running[job.id] = job
 
     def given_position(self, index: int, ordinal: int, *, caller: str = "") -> None:
         """Run the next command at this position, which determines `context.rng` and timer ids.

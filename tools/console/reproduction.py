@@ -15,8 +15,10 @@ from attrs import define, evolve, field
 
 from ...actors.access.private_events import decode_audience
 from ...actors.effect import Cancelled, GaveUp
+from ...actors.errors import ContextMisuse
 from ...actors.machine.machine import Machine
 from ...actors.machine.requests.system import DECODERS
+from ...actors.machine_state.jobs import Job
 from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, Outcome, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.post import POST, decode_post
@@ -82,6 +84,8 @@ class Reproduction:
     """The timer or the effect that the step concerns, which is gone afterwards."""
     _reported: Outcome | None = field(default=None, init=False)
     """The result that a worker reports in the step."""
+    _ended: Job | None = field(default=None, init=False)
+    """The counts, if the step is the final method of a job."""
     _caller: str = field(default="", init=False)
     _before: dict[Actor, bytes] = field(factory=dict[Actor, bytes], init=False)
     _asserts: list[str] = field(factory=list[str], init=False)
@@ -108,6 +112,9 @@ class Reproduction:
             # An earlier timer of the entry may have cancelled this effect.
             fired = self.machine.fired[self.ordinal]
             self._timer = self.machine.state.timers.by_id.get(fired.id, fired)
+        elif self.entry.kind == EntryKind.TIME:
+            with suppress(ContextMisuse, AttributeError):  # It is not the final method of a job.
+                self._ended = self.machine.context.job
 
     def after(self) -> None:
         """Record the actors that changed, and the new timers and effects."""
@@ -235,8 +242,7 @@ class Reproduction:
             self._refuse("A test cannot begin with a returned post.")
             return ""
         if step.via == Via.JOB:
-            self._refuse("A test cannot begin in the middle of a job.")
-            return ""
+            return self._job_step(step)
         if step.via == Via.OPERATOR and (
             step.is_correction or not step.route or step.route.method.internal
         ):
@@ -261,6 +267,14 @@ class Reproduction:
         is_trusted = route.guard is not None and step.via in (Via.POST, Via.IMPORT, Via.ON_LEAVE)
         ask = "ask_trusted" if is_trusted else "ask"
         return f"scenario.{ask}({source.of(key)}, {source.of(message)}{caller})"
+
+    def _job_step(self, step: Step) -> str:
+        assert step.route is not None
+        message = self._source.of(self.machine.app.decode(step.message_id, step.body))
+        key = self._key((step.route.actor.id, step.key))
+        ended = f", ended={self._source.of(self._ended)}" if self._ended else ""
+        self._given.append(f"scenario.given_job({key}, {message}{ended})")
+        return "scenario.run_jobs(1)"
 
     def _note_report(self) -> None:
         _, tag, slot = list(slots_of(memoryview(self.entry.body)))[self.ordinal]

@@ -14,6 +14,7 @@ from leftfold import (
     Effect,
     Folded,
     GaveUp,
+    Job,
     Rejected,
     command,
     effect,
@@ -547,3 +548,16 @@ def test_a_simulation_finds_that_a_job_is_not_atomic(tmp_path):
     scenario.restart()
     scenario.advance()
     assert payments(scenario) == [1, 1, 1]
+
+
+def test_a_scenario_can_begin_with_a_visit_or_with_the_final_method():
+    scenario = Scenario(app)
+    scenario.given(7, Bet(pick="home", cents=5))
+    scenario.given("cup", Market())
+    scenario.given_job(7, Bet.pay("home"))
+    scenario.given_job("cup", Market.settled(), ended=Job(99, 10, 1, 2, 3, 0, 4, True, 0))
+
+    scenario.run_jobs()
+
+    assert [event.message for event in scenario.events] == [Paid(7, 10)]
+    assert endings(scenario) == [(1, 2, 3, 0, 4)]
