@@ -186,8 +186,11 @@ class Logic:
             self._write(self.applied, part)
 
     def work(self) -> int:
-        """Apply one run of the ring, and then do a slice of an upgrade's work."""
+        """Apply one run of the ring, offer the next batch of jobs, and do a slice of an upgrade."""
         done = self._apply_run()
+        is_current = not self.replaying and not self.verdict.is_wrong
+        if is_current and (offer := self.jobs.poll(self.machine)):
+            self._write(self.applied, offer)
         return done + self._preparer.work(self.machine)
 
     def _apply_run(self) -> int:
@@ -196,8 +199,6 @@ class Logic:
         if not self.replaying and not self.verdict.is_wrong:
             self.quarantine_reports.poll(self.machine)
             self.failure_reports.poll(self.machine)
-            if offer := self.jobs.poll(self.machine):
-                self._write(self.applied, offer)
             while self.machine.dropped_holds:
                 name, reason = self.machine.dropped_holds.popitem()
                 message = (

@@ -56,7 +56,8 @@ def test_clients_are_served_between_batches_and_an_idle_cluster_writes_none():
         leader = cluster.leader()
         assert 0 < progress(leader)[0].left
 
-        cluster.run_until(lambda: not leader.machine.state.jobs.running)
+        # Each batch follows the last at once, without waiting for a tick or a client.
+        cluster.run_until(lambda: not leader.machine.state.jobs.running, within_s=0.2)
         cluster.run(10)
         applied = leader.applied
         cluster.run(5)

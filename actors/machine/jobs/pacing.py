@@ -13,7 +13,7 @@ from ...app import App
 from ...machine_state.jobs import BATCH_STEPS_MAX, Batch
 from ...machine_state.state import State
 
-BATCH_NS = 3_000_000
+BATCH_NS = 2_000_000
 BATCH_BYTES = 1 << 20
 """The time that a batch should take, and the size of its events."""
 BATCH_JOBS_MAX = 32
