@@ -9,7 +9,8 @@
     no progress for two heartbeats: back to PROBE
 
 A probe asks where to resume, so a lost message costs one probe, and a broken connection picks up
-where it left off. The window bounds the bytes in flight (I10). Each chunk's checksum is seeded with
+where it left off. On a slow link the chunks are only late: if an acknowledgement overtakes the probe's
+answer, none is sent twice. The window bounds the bytes in flight (I10). Each chunk's checksum is seeded with
 its position, which catches both flipped bits and chunks of another snapshot. The shell verifies the
 file as a whole.
 
@@ -52,6 +53,8 @@ class Outgoing:
     # The offset of the chunk that is being read (Ready.fetch_chunks); one at a time.
     fetching: int | None = None
     quiet_heartbeats: int = 0
+    # Whether it probes only because no acknowledgement has come in time.
+    overdue: bool = False
 
     def may_fetch(self, in_flight_bytes_max: int) -> bool:
         """Is there something to send, and room for it?"""
@@ -62,18 +65,19 @@ class Outgoing:
     def answered(self, offset: int) -> None:
         """Everything up to `offset` is durable at the peer."""
         offset = min(offset, self.snapshot.size)
-        if self.probing:
+        if self.probing and not (self.overdue and offset > self.acknowledged):
             self.acknowledged = self.next = offset
-            self.probing = False
         elif offset > self.acknowledged:
             self.acknowledged = offset
             self.next = max(self.next, offset)
         else:
             return
+        self.probing = self.overdue = False
         self.quiet_heartbeats = 0
 
     def refused(self) -> None:
         """The peer rejected a chunk: probe again, and ignore replies to the chunks in flight."""
+        self.overdue = False
         if not self.probing:
             self.probing, self.probe_sent = True, False
 
@@ -84,7 +88,7 @@ class Outgoing:
             self.probe_sent = False
         elif self.quiet_heartbeats >= QUIET_HEARTBEATS_MAX and self.fetching is None:
             self.quiet_heartbeats = 0
-            self.probing, self.probe_sent = True, False
+            self.probing, self.probe_sent, self.overdue = True, False, True
 
 
 @define

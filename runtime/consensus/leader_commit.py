@@ -5,8 +5,8 @@ entry arrives during a snapshot's transfer. So it asks the leader, which answers
 once a quorum has confirmed that it still leads. Any message may be lost, so the request is repeated.
 
 A leader of an older release cannot be asked. Its follower goes by the highest commit index that the
-leader's messages have revealed, and waits until the newest entries have arrived, or none has for a
-few heartbeats.
+leader's messages have revealed, and waits until the newest entries have arrived, or none has for an
+election timeout.
 """
 
 from collections.abc import Callable, Mapping
@@ -18,7 +18,6 @@ from ..protocol.build_offer import BuildOffer
 from ..protocol.read_index import FIRST_VERSION, ReadIndex
 
 RETRY_NS = 100_000_000
-QUIET_HEARTBEATS = 3
 
 
 @define(eq=False)
@@ -39,7 +38,7 @@ class LeaderCommit:
     _requests: dict[int, ReadIndex] = field(factory=dict[int, ReadIndex], init=False)
     """On a leader: those that Raft has not confirmed, by follower."""
 
-    def index(self, now_ns: int, heartbeat_ns: int) -> int | None:
+    def index(self, now_ns: int, election_ns: int) -> int | None:
         """On a follower: an index that covers all that was committed when it started; None until
         that is known."""
         if self._answer:
@@ -48,7 +47,7 @@ class LeaderCommit:
         if offer is None:
             return None
         if offer.rules < FIRST_VERSION:
-            return self._estimate(now_ns, QUIET_HEARTBEATS * heartbeat_ns)
+            return self._estimate(now_ns, election_ns)
         if raft.term != self._asked_term or now_ns - self._asked_ns >= RETRY_NS:
             self._asked_term, self._asked_ns = raft.term, now_ns
             self.send(ReadIndex(raft.id, raft.leader_id, raft.term, raft.config.seed))

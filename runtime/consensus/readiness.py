@@ -65,7 +65,7 @@ class Readiness:
             return applied >= serve_from
         if not self._follows():
             return False
-        committed = self.peers.leader_commit.index(now_ns, self.config.heartbeat_ms * NS_PER_MS)
+        committed = self.peers.leader_commit.index(now_ns, self.config.election_ms * NS_PER_MS)
         if committed is None:
             return False
         return applied >= max(committed, self.raft.commit, self.feed.replay_through)

@@ -7,8 +7,6 @@ answer.
 """
 
 import asyncio
-import itertools
-import shutil
 import threading
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
@@ -18,12 +16,11 @@ from typing import Any
 import pytest
 from apps.counting import Add, Read, Total
 from processes.cluster import STEADY, Cluster, cluster
-from processes.cluster_load import cells
 from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, wait_until
 
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.blocking_client import BlockingClient
-from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_TRANSFER
+from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT
 from leftfold.tools.cli import call
 
 KEYS = 12
@@ -223,83 +220,10 @@ def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it(tmp_pat
         running.agree()
 
 
-@pytest.mark.campaign
-def test_a_subscriber_at_a_replica_that_is_sent_a_snapshot_misses_no_event(tmp_path: Path) -> None:
-    """The subscriber knows no other address, so it is connected to that replica both before and
-    after the snapshot."""
-    with cluster(tmp_path, app="cells:app") as running:
-        absent = running.leader()
-        others = set(running.replicas) - {absent}
-        with (
-            BlockingClient.connect([running.serves[absent]], deadline_s=DEADLINE_S) as watcher,
-            BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as writer,
-        ):
-            running.transfer(min(others))
-            stream = watcher.events(actor=cells.Cell, silence_s=DEADLINE_S / 4)
-            writer.ask("a", cells.Write(1))
-            assert next(stream).message.value == 1
-            running.pause(absent)
-            leader = running.leader()
-
-            def is_linked() -> bool:
-                return any(
-                    m["linked"] for m in running.members(leader)["members"] if m["id"] == absent
-                )
-
-            wait_until(lambda: not is_linked(), "the link to close")
-            for value in range(2, 42):
-                writer.ask("a", cells.Write(value))
-                if value % 20 == 0:
-                    for id in others:
-                        take_snapshot(running, id)
-            wait_until(lambda: running.counters(leader)["log_first_index"] > 20, "a shorter log")
-            running.resume(absent)
-            wait_until(lambda: running.counters(absent)["snapshot_index"], "the snapshot")
-            writer.ask("a", cells.Write(42))
-            seen = [event.message.value for event in itertools.islice(stream, 41)]
-            assert seen == list(range(2, 43))
-
-
 def take_snapshot(running: Cluster, id: int) -> None:
     """Make one replica take a snapshot, and wait until it is complete."""
     index = running.control(id, CONTROL_SNAPSHOT)["index"]
     wait_until(lambda: running.status(id)["snapshot"]["index"] >= index, f"snapshot {index}")
-
-
-@pytest.mark.campaign
-@pytest.mark.parametrize("chosen", [2, 3])
-def test_each_replica_may_have_its_own_election_timeout(tmp_path: Path, chosen: int) -> None:
-    """This lets a test decide which replica leads a new cluster. After a restart it cannot, since
-    a replica then waits only for the random part of its timeout."""
-    running = Cluster(tmp_path)
-
-    def leaders() -> set[tuple[int, int]]:
-        return {
-            (role["term"], id)
-            for id, member in running.replicas.items()
-            for role in member.events("role")
-            if role["role"] == "leader"
-        }
-
-    try:
-        for id in running.initial_members:
-            running.start(id, election_ms=2_000 if id == chosen else 30_000)
-        # Only the first counts: on a busy machine, a leader may step down again.
-        assert min(wait_until(leaders, "a leader", running.output))[1] == chosen
-    finally:
-        running.end()
-
-
-def test_leadership_is_transferred_to_the_requested_replica(tmp_path: Path) -> None:
-    """The transfer happens under load."""
-    with cluster(tmp_path, **STEADY) as running, load(running) as work:
-        work.wait_for(100)
-        leader = running.leader()
-        target = next(id for id in running.replicas if id != leader)
-        assert running.control(leader, CONTROL_TRANSFER, to=target)["to"] == target
-        wait_until(lambda: running.leader() == target, "the target leads")
-        work.wait_for(100)
-        check(running, work)
 
 
 @pytest.mark.campaign
@@ -330,33 +254,6 @@ def test_a_backup_of_one_replica_can_start_a_new_cluster(tmp_path: Path) -> None
         BlockingClient.connect([("127.0.0.1", alone.port)], deadline_s=DEADLINE_S) as client,
     ):
         assert client.query("a", Read()).value == 5
-
-
-@pytest.mark.campaign
-def test_a_wiped_replica_is_replaced_by_one_with_a_new_id(tmp_path: Path) -> None:
-    """The old one is removed. The new one is added as a learner, catches up, and is promoted; no id
-    is used twice."""
-    with cluster(tmp_path, **STEADY) as running, load(running) as work:
-        work.wait_for(100)
-        leader = running.leader()
-        gone = next(id for id in running.replicas if id != leader)
-        running.kill(gone)
-        shutil.rmtree(running.path(gone))
-        del running.replicas[gone]
-        running.members(leader, operation="remove", id=gone)
-        wait_until(lambda: running.members(leader)["settled"], "the removal")
-        new = running.join(leader)
-        wait_until(
-            lambda: (
-                [m for m in running.members(running.leader())["members"] if m["id"] == new]
-                and running.members(running.leader())["settled"]
-            ),
-            "the new one is a voter",
-        )
-        kinds = {m["id"]: m["kind"] for m in running.members(running.leader())["members"]}
-        assert kinds == dict.fromkeys({1, 2, 3, new} - {gone}, "voter")
-        work.wait_for(100)
-        check(running, work)
 
 
 @pytest.mark.campaign

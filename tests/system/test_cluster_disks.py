@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from apps.counting import Add, Read, Total
 from faults.disks import cut_power, failing_calls, loop_disk, mounted
-from processes.cluster import STEADY, Cluster, cluster
+from processes.cluster import Cluster, cluster
 from processes.cluster_load import Load, loaded, progress
 from processes.replica import DEADLINE_S, wait_until
 from test_replica_campaign import SMALL
@@ -143,17 +143,6 @@ def test_a_leader_whose_disk_fails_stops_and_the_others_continue(
         progress(working, 200)
         running.start(leader)
         running.wait_ready(leader)
-
-
-def test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later(
-    tmp_path: Path,
-) -> None:
-    with loaded_cluster(tmp_path, **STEADY) as (machines, running, working):
-        leader = running.leader()
-        follower = next(id for id in running.replicas if id != leader)
-        with machines.filled(running, follower):
-            progress(working, 300)
-            assert running.alive(follower) and running.leader() == leader
 
 
 def test_a_leader_with_a_full_disk_hands_over(tmp_path: Path) -> None:

@@ -60,16 +60,3 @@ def test_members_rejoin_at_new_addresses_and_the_others_learn_them(tmp_path: Pat
             f"Replica {absent} was removed from the cluster: remove its directory"
             in removed.output()
         )
-
-
-@pytest.mark.campaign
-def test_a_joining_member_is_ready_only_when_it_has_caught_up(tmp_path: Path) -> None:
-    with cluster(tmp_path, **STEADY) as running:
-        with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
-            client.ask_many([("k" * 1_000, Add(1))] * 5_000)
-        leader = running.leader()
-        committed = running.members(leader)["commit"]
-
-        new = running.replicas[running.join(leader)]
-
-        assert new.wait_for("ready")["index"] > committed

@@ -3,9 +3,7 @@ other difference stops a replica. Under older cluster versions, the replica that
 majority always stops."""
 
 import asyncio
-import os
 import re
-import signal
 import struct
 from array import array
 from pathlib import Path
@@ -65,8 +63,6 @@ from leftfold.runtime.protocol.digests import (
 from leftfold.runtime.protocol.raft_messages import encode
 from leftfold.runtime.protocol.slots import (
     BY_SCHEDULE,
-    CONTROL_SNAPSHOT,
-    CONTROL_TRANSFER,
     NOT_TAKEN,
     SnapshotState,
     TakeSnapshot,
@@ -582,92 +578,8 @@ def stray(running: Cluster, contents: dict[int, str]) -> None:
     running.agree()
 
 
-@pytest.mark.parametrize("role", ["follower", "leader"])
-def test_a_wrong_output_on_one_replica_quarantines_only_its_actor(
-    tmp_path: Path, role: str
-) -> None:
-    """One replica's handler produces the wrong output, on a follower or on the leader."""
+def test_a_wrong_output_on_one_replica_quarantines_only_its_actor(tmp_path: Path) -> None:
     with cluster(tmp_path, "diverging:app", **STEADY) as running:
         leader = running.leader()
         follower = next(id for id in running.replicas if id != leader)
-        stray(running, {leader if role == "leader" else follower: "d"})
-
-
-@pytest.mark.campaign
-def test_the_leaders_state_wins_when_no_two_replicas_agree(tmp_path: Path) -> None:
-    with cluster(tmp_path, "diverging:app", **STEADY) as running:
-        stray(running, {id: "d" * id for id in running.replicas})
-
-
-@pytest.mark.campaign
-@pytest.mark.parametrize("role", ["follower", "leader"])
-def test_a_wrong_state_without_a_wrong_output_is_found_at_the_next_snapshot(
-    tmp_path: Path, role: str
-) -> None:
-    """The leader's snapshot causes the comparison. One replica has restored its own snapshot, which
-    must not count as a difference."""
-    with cluster(tmp_path, "diverging:app", **STEADY) as running:
-
-        async def step(client: Client) -> Seen:
-            return await client.ask("a", Step())
-
-        ask(running, step)
-        leader = running.leader()
-        follower, restored = (id for id in running.replicas if id != leader)
-        running.control(restored, CONTROL_SNAPSHOT)
-        wait_until(lambda: running.counters(restored)["snapshot_index"], "a snapshot")
-        running.kill(restored)
-        running.start(restored)
-        running.wait_ready(restored)
-        running.control(leader, CONTROL_SNAPSHOT)
-        wait_until(lambda: running.counters(leader)["snapshot_index"], "a snapshot of equal states")
-
-        divergent = leader if role == "leader" else follower
-        (running.path(divergent) / "drift").touch()
-        ask(running, step)
-        running.agree()  # Their outputs are equal.
-        running.control(leader, CONTROL_SNAPSHOT)
-
-        assert "its state differed between the replicas" in quarantine_of(running, "a")
-        assert all(running.alive(id) for id in running.replicas)
-
-        async def other(client: Client) -> Seen:
-            return await client.ask("b", Step())
-
-        assert ask(running, other) == Seen(value=1)
-
-
-@pytest.mark.campaign
-def test_a_wrong_output_is_found_even_if_that_replica_leads_afterwards(tmp_path: Path) -> None:
-    """The old leader's logic is stopped, so it has not compared the entry when it transfers its
-    leadership to the replica that is wrong."""
-    with cluster(tmp_path, "diverging:app", **STEADY) as running:
-        leader = running.leader()
-        wrong, third = sorted(set(running.replicas) - {leader})
-
-        async def step(client: Client) -> Seen:
-            return await client.ask("d", Step())
-
-        assert ask(running, step) == Seen(value=1)
-        running.agree()
-        (running.path(wrong) / "stray").write_text("d")
-        logic = running.replicas[leader].pid("logic")
-
-        async def send(client: Client) -> None:
-            before = running.counters(leader)["applied_index"]
-            os.kill(logic, signal.SIGSTOP)
-            try:
-                pending = asyncio.create_task(step(client))
-                while running.counters(wrong)["applied_index"] <= before:
-                    await asyncio.sleep(0)
-                running.control(leader, CONTROL_TRANSFER, to=wrong)
-                while running.leader({wrong, third}) != wrong:
-                    await asyncio.sleep(0)
-            finally:
-                os.kill(logic, signal.SIGCONT)
-            await pending
-
-        ask(running, send)
-
-        assert "Step had different results" in quarantine_of(running, "d")
-        assert all(running.alive(id) for id in running.replicas)
+        stray(running, {follower: "d"})

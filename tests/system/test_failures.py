@@ -1,21 +1,15 @@
-"""Buggy handlers on real replicas: clients and operators see the failures, and no money is lost."""
+"""Buggy handlers on real replicas: clients and operators see the failures."""
 
 import json
-import random
-import threading
-from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from campaign_length import rounds
-from processes.cluster import cluster
 from processes.command import leftfold
-from processes.replica import APPS, DEADLINE_S, replica, wait_until
+from processes.replica import APPS, replica, wait_until
 from samples.written_log import SESSION, WrittenLog
-from shaky_bank import Balance, Deposit, Everything, SetFault, Transfer, app
+from shaky_bank import Balance, Deposit, Everything, SetFault, app
 
-from leftfold import ActorFailed, BlockingClient, Rejected
+from leftfold import ActorFailed, BlockingClient
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -91,58 +85,3 @@ def test_the_tools_that_replay_a_log_show_the_message(tmp_path):
         result = leftfold(command, log.directory, *options, cwd=APPS)
         assert result.returncode == 0, result.stderr
         assert "IndexError: with 5 cents" in " ".join(result.stdout.split())
-
-
-@pytest.mark.campaign
-def test_the_total_is_conserved_under_kills_while_a_third_of_commands_fail(tmp_path):
-    keys, seed = "abcdef", random.randrange(1 << 32)
-    print(f"seed {seed}")
-    expected, outcomes, stop = Counter(), Counter(), threading.Event()
-
-    def transfer(client, rng):
-        while not stop.is_set():
-            source, route = rng.choice(keys), rng.choices(keys, k=rng.randint(1, 3))
-            cents, fault = (
-                rng.randrange(100),
-                rng.choice(["reject", "bug", "wrong value", *[""] * 6]),
-            )
-            faults = {rng.choice(["fault", "fault_at_target"]): fault}
-            by_send = rng.random() < 0.5
-            try:
-                client.ask(source, Transfer(route, cents, by_send=by_send, **faults))
-            except (Rejected, ActorFailed):
-                assert fault
-            else:
-                assert not fault
-                expected[source] -= cents
-                expected[route[-1]] += cents
-            outcomes[bool(fault)] += 1
-
-    def progress():
-        wanted = outcomes.total() + 200
-        wait_until(lambda: outcomes.total() >= wanted or load.done(), "commands are answered")
-        assert not load.done(), load.exception()
-
-    with cluster(tmp_path, APP) as running, ThreadPoolExecutor() as pool:
-        addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
-        with BlockingClient.connect(addresses, deadline_s=DEADLINE_S) as client:
-            for key in keys:
-                client.ask(key, Deposit(1_000))
-            load, rng = pool.submit(transfer, client, random.Random(seed)), random.Random(seed)
-            try:
-                for number in range(rounds(30)):
-                    progress()
-                    victim = rng.choice([*running.replicas]) if number % 2 else running.leader()
-                    running.kill(victim)
-                    progress()
-                    running.start(victim)
-                    running.wait_ready(victim)
-            finally:
-                stop.set()
-            load.result()
-            balances = {key: client.query(key, Balance()).cents for key in keys}
-        running.agree()
-        assert not any(member.events("quarantined") for member in running.replicas.values())
-
-    assert balances == {key: 1_000 + expected[key] for key in keys}
-    assert outcomes[True] > outcomes.total() // 4

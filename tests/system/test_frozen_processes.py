@@ -45,12 +45,7 @@ def make_leader(running, id):
     wait_until(has_led, f"replica {id} leads", running.output)
 
 
-@pytest.mark.parametrize(
-    ("kills", "silence_s_max"), [(2, 30), pytest.param(20, 5, marks=pytest.mark.long)]
-)
-def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(
-    tmp_path, capsys, kills, silence_s_max
-):
+def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(tmp_path, capsys):
     with (
         cluster(tmp_path, "stalling:app", hung_ms=3_600_000) as running,
         BlockingClient.connect(running.addresses, deadline_s=60) as client,
@@ -71,7 +66,7 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(
 
         make_leader(running, frozen)  # As if it had won an election.
         silences_s = []
-        for _ in range(kills):
+        for _ in range(2):
             assert client.ask("a", Work()).n == (count := count + 1)
             leader = running.leader(healthy)
             began_s = time.monotonic()
@@ -82,7 +77,7 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(
             running.wait_ready(leader)
         handovers = handovers_by(running.replicas[frozen])
         print(f"{handovers} handovers; the longest silence took {max(silences_s):.2f} s")
-        assert handovers and max(silences_s) <= silence_s_max
+        assert handovers and max(silences_s) <= 30
 
         os.kill(running.replicas[frozen].pid("logic"), signal.SIGCONT)
         running.agree()

@@ -1,19 +1,13 @@
 """A difference of states is found even if a replica skips a CHECK entry, or takes long for one."""
 
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from apps.diverging import Seen, Step
-from processes.cluster import STEADY, cluster
-from processes.replica import wait_until
-from test_cluster import ask, take_snapshot
-from test_divergence import leader_monitor, new_leader, packed, quarantine_of
+from test_divergence import leader_monitor, new_leader, packed
 
 from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.snapshot.comparison import GROUPS, Group
-from leftfold.runtime.client import Client
 from leftfold.runtime.consensus.divergence.check_timer import PATIENCE_NS_MIN
 from leftfold.runtime.protocol.digests import (
     NO_STATE_DIGEST,
@@ -27,7 +21,6 @@ from leftfold.runtime.protocol.digests import (
     pack_settled,
     pack_state_digest,
 )
-from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT
 from leftfold.runtime.replica.config import NS_PER_S
 
 PATIENCE_S = PATIENCE_NS_MIN // NS_PER_S
@@ -192,45 +185,3 @@ def test_digests_from_before_a_quarantine_are_ignored_even_if_they_arrive_after_
     leader.digests(stale, {1: 5, 2: 6, 3: 7})
 
     assert leader.wait(PATIENCE_S) == [PLAIN], "all replicas were busy, and skipped the first"
-
-
-async def step(client: Client) -> Seen:
-    return await client.ask("a", Step())
-
-
-@pytest.mark.campaign
-def test_a_wrong_state_is_found_although_a_follower_was_busy_at_the_snapshot(
-    tmp_path: Path,
-) -> None:
-    with cluster(tmp_path, "slow_digests:app", **STEADY) as running:
-        ask(running, step)
-        leader = running.leader()
-        busy = running.path(next(id for id in running.replicas if id != leader))
-        running.agree()
-        (busy / "hold").touch()
-        take_snapshot(running, leader)
-        wait_until((busy / "held").exists, "the follower computes its digest")
-
-        (busy / "drift").touch()
-        ask(running, step)
-        take_snapshot(running, leader)
-        running.agree()
-        (busy / "hold").unlink()
-
-        assert "its state differed between the replicas" in quarantine_of(running, "a")
-
-
-@pytest.mark.campaign
-def test_the_actor_is_found_although_a_followers_table_is_late(tmp_path: Path) -> None:
-    with cluster(tmp_path, "slow_digests:app", **STEADY) as running:
-        ask(running, step)
-        leader = running.leader()
-        slow = running.path(next(id for id in running.replicas if id != leader))
-        running.agree()
-        (slow / "delays").write_text(f"0 {PATIENCE_S + 2}")
-        (slow / "drift").touch()
-        ask(running, step)
-        running.control(leader, CONTROL_SNAPSHOT)
-
-        assert "its state differed between the replicas" in quarantine_of(running, "a")
-        assert all(running.alive(id) for id in running.replicas)

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from imported_modules import imports_undone
-from processes.cluster import STEADY, cluster
-from processes.replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
+from processes.cluster import cluster
+from processes.replica import RunningReplica, refusal, replica, wait_until
 from samples.app_sources import write
 
 from leftfold import BlockingClient
@@ -133,25 +133,6 @@ def test_a_restored_backup_checks_the_last_command_too(tmp_path, buy) -> None:
         assert total(running, buy(0)) == 119
 
 
-@pytest.mark.campaign
-def test_a_member_that_was_down_checks_the_last_command_too(tmp_path, buy) -> None:
-    sources = install(tmp_path / "app", 119)
-    with cluster(tmp_path, APP, app_directory=sources, idle_digest_ms=1) as running:
-        running.agree()
-        absent = min(set(running.replicas) - {running.leader()})
-        running.kill(absent)
-        with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
-            client.ask("ann", buy(100))
-            wait_until(lambda: ends_with_a_digest(running.path(running.leader())), "the digest")
-            # A follower that gets no entry for three heartbeats considers itself up to date.
-            changed = install(tmp_path / "changed", 121)
-            repaired = running.start(absent, app_directory=changed, heartbeat_ms=1_000, **STEADY)
-            repaired.wait_for("ready")
-            assert "Buy for 'ann') now produces different results" in repaired.output()
-            running.agree()
-        assert not any(member.events("quarantined") for member in running.replicas.values())
-
-
 def test_a_replay_logs_nothing_again_and_marks_what_it_prints(tmp_path, buy) -> None:
     sources = install(tmp_path / "app", 100)
     with replica(tmp_path / "replica", APP, app_directory=sources) as running:
@@ -184,30 +165,6 @@ def test_a_member_with_a_changed_library_takes_a_peers_snapshot(tmp_path, buy) -
         with BlockingClient.connect(running.addresses) as client:
             assert client.ask("ann", buy(0)).cents == 8 * 119
         assert not any(member.events("quarantined") for member in running.replicas.values())
-
-
-@pytest.mark.campaign
-def test_members_that_all_differ_stop_until_one_accepts(tmp_path, buy) -> None:
-    sources = install(tmp_path / "app", 119)
-    with cluster(tmp_path, APP, app_directory=sources) as running:
-        with BlockingClient.connect(running.addresses) as client:
-            client.ask("ann", buy(100))
-        running.agree()
-        for id in running.initial_members:
-            running.kill(id)
-        install(tmp_path / "app", 121)
-        first, second = running.start(1), running.start(2)
-        for member in (first, second):
-            assert member.process.wait(DEADLINE_S) == 1
-            assert len(member.events("ready")) == 1
-        (entry,) = re.findall(r"start one replica with --accept-difference (\d+)", first.output())
-        running.start(1, accept_difference=int(entry))
-        running.start(2)
-        running.start(3)
-        running.wait_ready()
-        running.agree()
-        with BlockingClient.connect(running.addresses) as client:
-            assert client.ask("ann", buy(0)).cents == 121
 
 
 @pytest.mark.campaign

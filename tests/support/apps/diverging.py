@@ -23,7 +23,7 @@ class Seen:
 @message(id=951)
 class Step(Command[Seen]):
     """Count one step, plus one for each occurrence of this key in the file `stray` in the replica's
-    directory. If the file `drift` exists, the state changes but no output does."""
+    directory."""
 
 
 @actor(id=95, key=str)
@@ -31,8 +31,6 @@ class Walker:
     """Counts steps."""
 
     value: int = 0
-    hidden: int = 0
-    """State that no output shows."""
 
     @handler
     def step(self, command: Step, context: Context) -> Seen:
@@ -40,7 +38,6 @@ class Walker:
             directory = replica_directory()
             stray = directory / "stray"
             self.value += 1 + (stray.read_text().count(context.key) if stray.exists() else 0)
-            self.hidden += (directory / "drift").exists()
         return Seen(value=self.value)
 
 

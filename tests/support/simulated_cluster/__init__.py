@@ -38,5 +38,17 @@ from .checks import Violation
 from .cluster import LIMITS, Cluster, Refused
 from .loop import MS, SECOND
 from .network import CLIENTS
+from .workload import loaded, tallies
 
-__all__ = ["CLIENTS", "LIMITS", "MS", "SECOND", "Cluster", "Refused", "Violation", "build_of"]
+__all__ = [
+    "CLIENTS",
+    "LIMITS",
+    "MS",
+    "SECOND",
+    "Cluster",
+    "Refused",
+    "Violation",
+    "build_of",
+    "loaded",
+    "tallies",
+]

@@ -39,6 +39,7 @@ REPORTED_PATHS = {
     "handover for the disk": "This replica's disk",
     "upgrade": "of the app is active",
     "wrong clock": "clock disagrees",
+    "damaged journal": "The journal was damaged",
     "emptied disk": "loses its disk",
 }
 """The rare paths that show in the timeline. The others count themselves, in `Cluster.reached`."""
@@ -156,6 +157,7 @@ def _repair(chaos, replicas):
     cluster, ids = chaos.cluster, {replica.id for replica in replicas}
     cluster.note(f"replicas {sorted(ids)} are repaired")
     network = cluster.network
+    network.loss = 0
     network.cuts = {pair for pair in network.cuts if CLIENTS not in pair and not ids >= {*pair}}
     for table in (network.slow, network.bytes_per_s):
         for pair in [pair for pair in table if ids >= {*pair}]:
@@ -179,7 +181,9 @@ def _check_reports(cluster):
             if failure := report.get("fatal"):
                 is_expected = any(text in failure for text in EXPECTED_FAILURES)
                 require(is_expected, f"replica {replica.id} has stopped: {failure}")
-        for text in ("was ignored", "differ", "damaged", "is not used"):
+        for text in ("was ignored", "differ", "is not used"):
             require(not replica.said(text), f"replica {replica.id} says {replica.said(text)}")
+        if not replica.is_damaged_on_purpose:
+            require(not replica.said("damaged"), f"replica {replica.id} finds its files damaged")
         if replica.is_up:
             cluster.reached["log compacted"] += replica.counter("log_first_index") > 1

@@ -229,6 +229,7 @@ class Cluster:
     def heal(self):
         self.note("the network heals")
         self.network.cuts.clear()
+        self.network.loss = 0
         self.network.slow.clear()
         self.network.bytes_per_s.clear()
         self.network.release()
@@ -308,6 +309,21 @@ class Cluster:
         index = self.control(replica, "snapshot")["index"]
         self.run_until(lambda: replica.counter("snapshot_index") >= index, "a snapshot is taken")
         return index
+
+    def compact_past(self, absent):
+        """Write on and take snapshots until the other replicas have discarded entries that this one
+        lacks. Something must be sending commands."""
+        others, needed = [r for r in self.running if r is not absent], self.checks.committed + 1
+        while any(replica.counter("log_first_index") <= needed for replica in others):
+            self.run(0.3)
+            for replica in others:
+                self.snapshot(replica)
+
+    def transfer(self, target):
+        """Run until this replica leads."""
+        if self.leader() is not target:
+            self.control(self.leader(), "transfer", to=target.id)
+            self.run_until(lambda: self.current_leader() is target, f"replica {target.id} leads")
 
     async def add_member(self, leader, *, promote=True):
         """What `leftfold join` does, short of starting the new replica."""

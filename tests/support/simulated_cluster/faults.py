@@ -65,6 +65,9 @@ class Chaos:
         """The voters that count toward a quorum: they have been ready since their disk was new."""
         return [self.cluster[id] for id in sorted(self.voters) if self.cluster[id].has_served]
 
+    def may_lose_a_disk(self):
+        return len(self.intact()) == len(self.voters) >= 3 and not self.is_changing_members
+
     async def a_while(self):
         await asyncio.sleep(self.rng.random() * self.rng.choice((0.1, 1, 1, 4)))
 
@@ -128,6 +131,14 @@ async def pause(chaos):
 
 
 @fault
+async def stuck_logic(chaos):
+    if (replica := chaos.victim()).is_up:
+        replica.pause("logic")
+        await asyncio.sleep(chaos.rng.uniform(2, 7))
+        replica.resume()
+
+
+@fault
 async def slow_logic(chaos):
     (replica := chaos.victim()).logic_delay_ns = chaos.rng.randrange(300 * MS)
     await chaos.a_while()
@@ -182,6 +193,14 @@ async def slow_link(chaos):
     cluster.heal()
 
 
+@fault
+async def packet_loss(chaos):
+    chaos.cluster.note("the network loses packets")
+    chaos.cluster.network.loss = chaos.rng.choice((0.02, 0.2))
+    await chaos.a_while()
+    chaos.cluster.network.loss = 0
+
+
 # Disks
 
 
@@ -208,9 +227,16 @@ async def full_disk(chaos):
 @fault
 async def lost_disk(chaos):
     replica = chaos.victim()
-    is_safe = len(chaos.intact()) == len(chaos.voters) >= 3 and not chaos.is_changing_members
-    if is_safe and not replica.identity.joining:
+    if chaos.may_lose_a_disk() and not replica.identity.joining:
         replica.empty_disk()
+        await chaos.start_later(replica)
+
+
+@fault
+async def damaged_journal(chaos):
+    replica = chaos.victim()
+    if chaos.may_lose_a_disk():
+        replica.damage_journal()
         await chaos.start_later(replica)
 
 

@@ -10,6 +10,9 @@ from leftfold.actors.machine.machine import Machine
 from leftfold.shm import Counters
 
 _views = {}
+host = {}
+"""The `host` of the replica whose logic is running. An app that must differ between replicas reads it,
+as a real one would read a file or a library."""
 
 
 @contextlib.contextmanager

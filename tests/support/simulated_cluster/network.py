@@ -8,10 +8,11 @@ A host that has lost power sends nothing, not even the end of its connections.
 import asyncio
 from collections import deque
 
-from .loop import US
+from .loop import MS, US
 
 CLIENTS = 0
 """The host on which all clients run."""
+RETRANSMISSION_NS = 200 * MS
 
 
 class Network:
@@ -24,6 +25,8 @@ class Network:
         """The extra delay by (source, target)."""
         self.bytes_per_s = {}
         """The bandwidth by (source, target), where it is limited."""
+        self.loss = 0
+        """The share of all packets that are lost, and so arrive late."""
         self.dark = set()
         """The hosts that have no power."""
         self._holding = {}
@@ -32,7 +35,10 @@ class Network:
         return (source, target) not in self.cuts and target not in self.dark
 
     def latency_ns(self, source, target):
-        return int(self.delay_ns * (0.5 + self.rng.random())) + self.slow.get((source, target), 0)
+        latency_ns = int(self.delay_ns * (0.5 + self.rng.random()))
+        while self.loss and self.rng.random() < self.loss:
+            latency_ns += RETRANSMISSION_NS
+        return latency_ns + self.slow.get((source, target), 0)
 
     def pair(self, first, second):
         """The two ends of a new connection between these hosts."""

@@ -4,8 +4,14 @@ from unittest import mock
 
 from leftfold.actors.snapshot import writer
 from leftfold.raft import core, repair
+from leftfold.runtime.consensus.leader_commit import LeaderCommit
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.protocol import slots
+
+
+def ready_too_early():
+    """A follower trusts its own commit index."""
+    return mock.patch.object(LeaderCommit, "index", lambda self, *_: self.raft.commit or None)
 
 
 def commit_without_quorum():
@@ -42,6 +48,7 @@ def sessions_left_out_of_snapshots():
 PLANTED = {
     bug.__name__: bug
     for bug in (
+        ready_too_early,
         commit_without_quorum,
         reply_before_sync,
         vote_not_persisted,

@@ -17,6 +17,7 @@ from leftfold.runtime.replica.duty_cycle import SLEEP_NS_MAX
 from leftfold.shm import Waiter
 from leftfold.shm._native import lib as shm_lib
 
+from . import interpreter
 from .checks import Violation
 from .loop import MS, US
 
@@ -215,6 +216,7 @@ class LogicProcess(Process):
         return super().wake_ns() + self.replica.logic_delay_ns
 
     def step(self):
+        interpreter.host = self.replica.host
         if self.logic is None:
             wiring, position = self.generation.wiring("logic"), self.generation.position
             self.logic = start_logic(wiring, self._loader, position, self, self._child_for)
@@ -269,10 +271,10 @@ class Child:
     def _send(self, packets, status):
         if packets is not self._packets or self.parent.generation.has_ended:
             return
-        if not packets:
+        if not packets and not self.parent.replica.holds_children:
             self._exit(status)
             return
-        if self.parent.send_packet(packets[0]):
+        if packets and self.parent.send_packet(packets[0]):
             packets.popleft()
         self._send_later(packets, status)
 

@@ -12,6 +12,8 @@ import socket
 from attrs import evolve
 
 from leftfold.runtime.errors import JournalFailed, OperatorError
+from leftfold.runtime.journal.records import BLOCK_BYTES
+from leftfold.runtime.journal.segments import list_segments
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.replica import acknowledged
 from leftfold.runtime.replica.identity import FRESH_NAME, IDENTITY_NAME
@@ -55,9 +57,14 @@ class Replica:
         """Added to each wake-up of logic."""
         self.child_step_ns = 10 * MS
         """The longest that a fork takes for one packet of a snapshot, or to exit."""
+        self.holds_children = False
+        """While set, no fork exits."""
+        self.host = {}
+        """What an app finds on this machine: see interpreter.py."""
         self.state, self.failure = "down", ""
         self.has_served = False
-        """Whether it has been ready since its directory was made."""
+        """Whether it has been ready since its disk was new, or last damaged."""
+        self.is_damaged_on_purpose = False
         self.reports = []
         """What its processes have told the supervisor, in all generations."""
         self.generation = None
@@ -167,6 +174,23 @@ class Replica:
         self.disk.close()
         shutil.rmtree(self.directory, ignore_errors=True)
         self.cluster.checks.emptied(self)
+
+    def damage_journal(self):
+        """Kill it, and flip a bit in the first half of its newest segment. Returns the file and the
+        offset, or None if there are too few records."""
+        self.kill()
+        _, path = list_segments(self.directory / "journal")[-1]
+        content = bytearray(path.read_bytes())
+        written = len(content.rstrip(b"\0")) - BLOCK_BYTES
+        if written < 2048:
+            return None
+        offset = BLOCK_BYTES + self.rng.randrange(written // 4, written // 2)
+        content[offset] ^= 1 << self.rng.randrange(8)
+        path.write_bytes(content)
+        self.note("has a damaged journal")
+        self.has_served, self.is_damaged_on_purpose = False, True
+        self.cluster.checks.emptied(self)
+        return path, offset
 
     def pause(self, *names):
         """Freeze these processes, or all four, until `resume`."""

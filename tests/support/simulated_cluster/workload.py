@@ -5,6 +5,7 @@ was applied exactly once (I9), and in which order.
 """
 
 import asyncio
+import contextlib
 import itertools
 from collections import Counter
 
@@ -22,7 +23,8 @@ from leftfold import (
 
 from .builds import build_of
 from .checks import Violation, require
-from .loop import MS
+from .cluster import Cluster
+from .loop import MS, SECOND
 
 SOURCE = """
 from hashlib import shake_128
@@ -82,6 +84,18 @@ PATIENT_S = 3600
 def tallies(number=0):
     """The app's successive builds. Their clients can be used with each other."""
     return build_of(SOURCE.format(number=number, field="note: str = ''" if number else ""))
+
+
+@contextlib.contextmanager
+def loaded(size=3, *, build=None, pause_s=0.1, ballast_bytes=0, **settings):
+    """A cluster under load, for a scenario. At the end, check what the clients saw, and that the
+    replicas that run have the same state."""
+    with Cluster(build or tallies(), size, **settings) as cluster:
+        workload = Workload(cluster, pause_s=pause_s, ballast_bytes=ballast_bytes)
+        workload.wait_until_served()
+        yield cluster, workload
+        workload.finish()
+        cluster.converge()
 
 
 class Workload:
@@ -168,12 +182,18 @@ class Workload:
         self.history.append(checker.Operation("read", None, total, called_ns, returned_ns, key))
         return total
 
-    def wait_until_served(self, within_s):
+    def wait_until_served(self, within_s=10):
         """Run until every client has had a new command answered."""
         since_ns = self.cluster.loop.now_ns
         self.cluster.run_until(
             lambda: min(self.served_ns) > since_ns, "every client is served again", within_s
         )
+
+    def longest_wait_s(self, since_s=0):
+        """The longest that a command has taken, of those answered since then."""
+        since_ns = since_s * SECOND
+        adds = (call for call in self.history if call.f == "add" and call.returned_ns >= since_ns)
+        return max(call.returned_ns - call.called_ns for call in adds) / SECOND
 
     def finish(self):
         """Let the calls end in a cluster that works, and check all that the clients saw."""

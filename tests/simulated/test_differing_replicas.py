@@ -1,0 +1,162 @@
+"""A replica whose results differ from the others', or from its own past, is found out: the actor is
+quarantined, or the replica takes a peer's state, and everything else continues."""
+
+import re
+
+import pytest
+from simulated_cluster import SECOND, Cluster, build_of
+
+from leftfold import Quarantined
+from leftfold.runtime.consensus.divergence.check_timer import PATIENCE_NS_MIN
+
+WALKERS = build_of("""
+import sys
+from leftfold import Actor, App, command
+
+class Walker(Actor[str]):
+    steps: int = 0
+    hidden: int = 0
+
+    @command
+    def step(self) -> int:
+        host = sys.modules["simulated_cluster.interpreter"].host
+        self.steps += 1 + host.get("stray", "").count(self.key)
+        self.hidden += "drift" in host
+        return self.steps
+
+app = App(actors=[Walker])
+""")
+STEP = WALKERS.Walker.step()
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(WALKERS, idle_digest_ms=1) as running:
+        running.checks.compares_digests = False
+        yield running
+
+
+def quarantine_of(cluster, key):
+    """Run until this actor is quarantined on all replicas, and return the reason."""
+    cluster.run_until(lambda: all(r.machine.state.quarantined for r in cluster), "a quarantine", 60)
+    with pytest.raises(Quarantined) as raised:
+        cluster.ask(key, STEP)
+    cluster.run(1)
+    cluster.converge(*cluster)
+    return str(raised.value)
+
+
+@pytest.mark.parametrize("wrong", ["follower", "leader", "all"])
+def test_a_wrong_output_quarantines_only_its_actor(cluster, wrong):
+    """It is in the middle of an entry. If no two replicas agree, the leader's state wins."""
+
+    async def step(keys):
+        return await client.ask_many([(key, STEP) for key in keys])
+
+    client = cluster.open_client()
+    assert cluster.complete(step("abcdefg")) == [1] * 7
+    cluster.converge()
+    strays = {"follower": cluster.followers()[:1], "leader": [cluster.leader()], "all": cluster}
+    for replica in strays[wrong]:
+        replica.host["stray"] = "d" * replica.id
+    assert cluster.complete(step("abcdefg"))[:3] == [2] * 3
+
+    assert re.search(r"Walker\.step at index \d+, ordinal 3: ", quarantine_of(cluster, "d"))
+    assert cluster.complete(step("abcefg")) == [3] * 6
+
+
+@pytest.mark.parametrize("role", ["follower", "leader"])
+def test_a_wrong_state_without_a_wrong_output_is_found_at_the_next_snapshot(cluster, role):
+    """One replica has restored its own snapshot, which must not count as a difference."""
+    cluster.ask("a", STEP)
+    leader, (follower, restored) = cluster.leader(), cluster.followers()
+    cluster.snapshot(restored)
+    restored.kill()
+    cluster.restart(restored)
+    cluster.snapshot(leader)
+    cluster.run(1)
+    assert not leader.machine.state.quarantined
+
+    (leader if role == "leader" else follower).host["drift"] = True
+    cluster.ask("a", STEP)
+    cluster.snapshot(leader)
+
+    assert "its state differed between the replicas" in quarantine_of(cluster, "a")
+    assert cluster.ask("b", STEP) == 1
+
+
+def test_a_wrong_output_is_found_even_if_that_replica_leads_afterwards(cluster):
+    """The old leader's logic is paused, so it has not compared the entry when it hands over."""
+    client, leader, wrong = cluster.open_client(), cluster.leader(), cluster.followers()[0]
+    cluster.complete(client.ask("d", STEP))
+    cluster.run(1)
+    wrong.host["stray"], before = "d", wrong.applied
+    leader.pause("logic")
+    pending = cluster.spawn(client.ask("d", STEP))
+    cluster.run_until(lambda: wrong.applied > before)
+    cluster.transfer(wrong)
+    leader.resume()
+    cluster.complete(pending)
+
+    assert "had different results" in quarantine_of(cluster, "d")
+
+
+def test_a_wrong_state_is_found_although_a_follower_was_busy_at_the_snapshot(cluster):
+    cluster.ask("a", STEP)
+    leader, busy = cluster.leader(), cluster.followers()[0]
+    busy.holds_children = True
+    cluster.snapshot(leader)
+    cluster.run_until(lambda: busy.logic.digest_child.pid, "the follower computes its digest")
+
+    busy.host["drift"] = True
+    cluster.ask("a", STEP)
+    cluster.snapshot(leader)
+    cluster.run(0.5)
+    busy.holds_children = False
+
+    assert "its state differed between the replicas" in quarantine_of(cluster, "a")
+
+
+def test_the_actor_is_found_although_a_followers_table_is_late(cluster):
+    leader, slow = cluster.leader(), cluster.followers()[0]
+    slow.host["drift"] = True
+    cluster.ask("a", STEP)
+    cluster.control(leader, "snapshot")
+    cluster.run_until(lambda: slow.logic.digest_child.group, "the follower computes a table")
+    slow.holds_children = True
+    cluster.run(PATIENCE_NS_MIN / SECOND + 2)
+    slow.holds_children = False
+
+    assert "its state differed between the replicas" in quarantine_of(cluster, "a")
+
+
+def test_a_member_that_was_down_checks_the_last_command_too(cluster):
+    (absent := cluster.followers()[0]).kill()
+    cluster.ask("a", STEP)
+    cluster.run(1)  # The idle leader records its digest.
+    absent.host["stray"] = "a"
+    absent.start()
+    cluster.wait_until_ready(absent)
+
+    assert absent.said("now produces different results") and absent.said("Restarting from")
+    cluster.converge()
+    assert not absent.machine.state.quarantined
+
+
+def test_members_that_all_differ_stop_until_one_accepts(cluster):
+    cluster.ask("a", STEP)
+    cluster.converge()
+    for replica in cluster:
+        replica.kill()
+        replica.host["stray"] = "a"
+    first, second, third = cluster
+    first.start()
+    second.start()
+    cluster.run_until(lambda: first.state == second.state == "failed", "both stop")
+    (entry,) = re.findall(r"start one replica with --accept-difference (\d+)", first.failure)
+
+    first.start(accept_difference=int(entry))
+    second.start()
+    third.start()
+    cluster.converge()
+    assert cluster.ask("a", STEP) == 4
