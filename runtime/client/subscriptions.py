@@ -235,7 +235,7 @@ class Subscriptions:
         if count := min(self._retained_left, len(events)):
             self._retained_left -= count
             if self._retaining is not None:
-                self._queue(self._retaining, events[:count])
+                self._queue_retained(self._retaining, events[:count])
             if self._retaining is not None and self._retaining_part and not self._retained_left:
                 self._fall_behind(self._retaining)
             events = events[count:]
@@ -292,6 +292,15 @@ class Subscriptions:
         """One page is complete: the next is requested when the reader needs it."""
         subscription.behind = True
         subscription.wake()
+
+    def _queue_retained(self, subscription: Subscription, events: list[frames.EventFrame]) -> None:
+        """A replica answers on the session's newest connection, so after a reconnect it may answer
+        both the old SUBSCRIBE and the new one."""
+        last = subscription.position or BEFORE_ALL
+        if events[0].position <= last:
+            events = [event for event in events if event.position > last]
+        if events:
+            self._queue(subscription, events)
 
     def _queue(self, subscription: Subscription, events: list[frames.EventFrame]) -> None:
         room = EVENTS_QUEUED_MAX - len(subscription.events)

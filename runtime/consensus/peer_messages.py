@@ -261,7 +261,6 @@ class PeerMessages:
                 else:
                     self.serves.pop(replica, None)
                     self.listens.pop(replica, None)
-                    self.offers.pop(replica, None)
                     self.releases.pop(replica, None)
                     self.output_checks.peers_applied.pop(replica, None)
                     self._lose_link(replica)
@@ -269,7 +268,16 @@ class PeerMessages:
                 assert kind == slots.RAFT_MESSAGE, f"a link carried a slot of type {kind}"
                 self._take_message(raft_messages.decode(slot), now_ns)
         ring.release(len(run))
+        if len(self.offers) > len(self.serves):
+            self._forget_offers()
         return 1
+
+    def _forget_offers(self) -> None:
+        """Forget what unlinked replicas have offered, but not before the log has begun. A new
+        cluster's first entry activates the build that all offer, even if one has just failed."""
+        if self.raft.log.last:
+            for replica in self.offers.keys() - self.serves.keys():
+                del self.offers[replica]
 
     def _take_message(self, message: raft_messages.PeerMessage, now_ns: int) -> None:
         match message:

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 from cells import Cell, Write
 from shaky_bank import Balance, Deposit, Transfer
-from simulated_cluster import SECOND, Cluster, loaded
+from simulated_cluster import MS, SECOND, Cluster, loaded, tallies
 
 from leftfold import ActorFailed, Rejected
 from leftfold.runtime.replica.topology import PROCESSES
@@ -54,6 +54,16 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member()
             cluster.wait_until_ready(leader)
         assert len(frozen.said("takes over")) > 1
         frozen.resume()
+
+
+def test_a_new_cluster_serves_although_a_member_dies_during_the_first_election():
+    with Cluster(tallies(), start=False) as cluster:
+        for replica in cluster:
+            replica.disk.sync_ns = 20 * MS
+            replica.start(election_ms=240 if replica.id == 1 else 2000)
+        cluster.run_until(lambda: cluster[3].counter("term"), "it has been asked for its vote")
+        cluster[3].kill()
+        assert cluster.ask(0, tallies().Tally.add(1, b"")) == 1
 
 
 def test_leadership_is_transferred_to_the_requested_replica():
@@ -132,6 +142,27 @@ def test_a_subscriber_gets_each_event_once_while_its_replicas_are_killed():
             wait_for_more(cluster, seen)
             victim.start()
             cluster.wait_until_ready()
+
+
+def test_a_subscriber_that_reconnects_before_it_is_answered_gets_each_event_once():
+    with Cluster("cells:app", size=1) as cluster:
+        for value in (1, 2):
+            cluster.ask("a", Write(value))
+        client, seen = cluster.open_client(), []
+
+        async def watch():
+            async for event in client.subscribe(actor=Cell):
+                seen.append(event.message.value)
+
+        cluster[1].pause("logic")
+        cluster.spawn(watch())
+        cluster.run(0.1)
+        client._link.close()
+        cluster.run(0.5)
+        cluster[1].resume()
+        cluster.ask("a", Write(3))
+        cluster.run_until(lambda: 3 in seen)
+        assert seen == [1, 2, 3]
 
 
 def test_a_subscriber_at_a_replica_that_is_sent_a_snapshot_misses_no_event():

@@ -11,9 +11,11 @@ import hashlib
 import random
 import time
 from collections import Counter
+from unittest import mock
 
 from attrs import evolve, frozen
 
+from leftfold.actors.machine.upgrade import preparation
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.replica.config import KIB, TransportLimits
 
@@ -68,8 +70,9 @@ class Outcome:
 def run_seed(seed):
     began_s, rng = time.process_time(), random.Random(f"campaign {seed}")
     cluster, error, history = draw_cluster(seed, rng), None, []
+    small_actors = (0, preparation.SMALL_ACTORS)[seed % 2]  # 0: every upgrade is prepared.
     try:
-        with cluster:
+        with cluster, mock.patch.object(preparation, "SMALL_ACTORS", small_actors):
             history = _run(cluster, rng)
     except Exception as raised:  # noqa: BLE001 - it is the finding
         error = raised
