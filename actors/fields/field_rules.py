@@ -6,10 +6,11 @@ with a remedy, before anything is written. A class with forward references is ch
 App is created.
 """
 
+import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any, cast, get_args, get_origin, get_type_hints
 
 import attrs
 import msgspec.inspect
@@ -17,7 +18,7 @@ import msgspec.inspect
 from ..class_scope import own_annotations
 from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import FIELD_TYPES, SCALARS
-from ..codec.records import is_frozen
+from ..codec.records import field_names, is_frozen
 from ..codec.unions import expanded
 from ..errors import DefinitionError
 from ..protocol.rules import Definitions
@@ -80,6 +81,7 @@ def _is_constant(cls: type, name: str) -> bool:
 
 def check_fields(cls: type, owner: str) -> None:
     """Refuse attrs fields that do not survive serialization. `owner` is for the error message."""
+    _check_not_mixed(cls, owner)
     if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
         refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
     if "__del__" in vars(cls):
@@ -98,6 +100,23 @@ def check_fields(cls: type, owner: str) -> None:
             )
         if not field.init:
             refuse(f"{where}: init=False is reset on decoding; remove it")
+
+
+def _check_not_mixed(cls: type, owner: str) -> None:
+    """Of a class that is both a dataclass and an attrs class, only the dataclass's fields are stored."""
+    base = next((base for base in cls.__mro__ if "__dataclass_params__" in vars(base)), None)
+    if base is None or not Definitions.are_checked:
+        return
+    stored, own = {field.name for field in dataclasses.fields(cast(Any, base))}, {*field_names(cls)}
+    if stored == own:
+        return
+    if base is cls:
+        refuse(f"{owner}: a dataclass does not inherit the fields of an attrs class; use @state")
+    else:
+        refuse(
+            f"{owner}: the fields of the dataclass {base.__qualname__} are not inherited; make that "
+            "class with @state or @attrs.define, or use it as a field"
+        )
 
 
 def check_nothing_cached(cls: type) -> None:
