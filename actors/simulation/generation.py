@@ -40,7 +40,7 @@ from ..testing import START_NS
 from ..transaction.shapes import hint_of
 from . import edges, steps
 from .app_code import callers_named_by, may_loop_in_c
-from .guidance import Guide
+from .guidance import Guide, comes_from_outside
 from .run import Run
 from .scenario import Scenario
 from .source import fields_of, is_record
@@ -165,7 +165,7 @@ class Generator:
                         yield attrs.evolve(message, **{name: value})
 
     def _some_routes(self, app: App) -> list[Route]:
-        commands = [route for route in app.commands.values() if not route.method.internal]
+        commands = [route for route in app.commands.values() if comes_from_outside(app, route)]
         if not commands:
             raise ValueError(f"App {app.name!r} has no command that a client may send")
         chosen = [route for route in commands if self._rng.random() < 0.75] or commands

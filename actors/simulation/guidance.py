@@ -64,7 +64,9 @@ class Guide:
     def __attrs_post_init__(self) -> None:
         self.lines = Lines(self.app)
         routes = (*self.app.commands.values(), *self.app.queries.values())
-        self._unproven = {route.message: Counter() for route in routes if not route.method.internal}
+        self._unproven = {
+            route.message: Counter() for route in routes if comes_from_outside(self.app, route)
+        }
 
     def begin(self, rng: Random, upgrades: bool, steps_max: int) -> list[Step]:
         """The first steps of the next history, which leave room for more; often there are none."""
@@ -131,3 +133,8 @@ def _summary(reasons: Counter[str]) -> str:
     ranked = reasons.most_common()
     reason, count = min(ranked, key=lambda pair: pair[0].startswith(Status.FORBIDDEN.name))
     return f"refused {count:,} time{'s' * (count > 1)} with {reason}"
+
+
+def comes_from_outside(app: App, route: Route) -> bool:
+    """Whether a client or an import may send this message."""
+    return not route.method.internal or route.message in app.imports

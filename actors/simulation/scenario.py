@@ -21,13 +21,15 @@ from ..machine_state.jobs import Job, StoredCall, StoredJob, encode_keys
 from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase
 from ..machine_state.timers import Timer
 from ..message import message_version
-from ..post import Post
+from ..post import EncodedCommand, Post, by_name
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import encode_body, key_and_message
 from ..system_messages import system_requests as requests
 from ..testing import START_NS, CommandFailed, Folded, UpgradeRefused
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
+IMPORTED = "imported"
+"""The name of the stream from which a scenario imports."""
 
 
 def pending_timers(
@@ -97,7 +99,10 @@ class Scenario(Folded):
 
     def ask_trusted(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
         """As `ask`, but `allow=` is not checked, just as for a post or an imported command. The log
-        does not record that, so `check_replay` cannot follow."""
+        does not record that, so `check_replay` cannot follow. An internal command of
+        `App(imports=[...])` is really imported: it has no reply, and `check_replay` follows."""
+        if self._is_imported(key_and_message(key, command)[1]):
+            return self._import(*key_and_message(key, command))
         executor = self.machine._executor  # pyright: ignore[reportPrivateUsage]
         guarded, executor.guarded = executor.guarded, {}
         try:
@@ -105,10 +110,35 @@ class Scenario(Folded):
         finally:
             executor.guarded = guarded
 
+    def _is_imported(self, command: object) -> bool:
+        cls = type(command)
+        return cls in self.app.imports and self.app.route_for(cls).method.internal
+
+    def _import(self, key: Key, command: object) -> None:
+        route = self.app.route_for(type(command))
+        id, body = self.app.encode(command)
+        key_type: Any = route.actor.key.__name__
+        encoded = EncodedCommand(
+            key_type, route.actor.encode_key(key), id, route.versions.current, body
+        )
+        before = self.ask_system(requests.ReadSource(IMPORTED)).source
+        positions = before.position, str(before.taken + 1)
+        failures = self.machine.failures.counts.total()
+        self.ask_system(
+            requests.ImportMessage(IMPORTED, *positions, 0, by_name(encoded, route.message))
+        )
+        self._raise_if_failed_since(failures)
+        source = self.machine.state.streams.sources[IMPORTED]
+        if source.set_aside > before.set_aside:
+            raise Rejected(source.dead_letters[-1].reason)
+
     def attempt(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
-        """As `ask`, but a rejection or a refusal is returned as None. Only a bug raises."""
+        """As `ask`, but a rejection or a refusal is returned as None. Only a bug raises. It
+        imports an internal command of `App(imports=[...])`."""
         self.refusal = None
         try:
+            if self._is_imported(key_and_message(key, command)[1]):
+                return self._import(*key_and_message(key, command))
             return self.ask(key, command, caller=caller)
         except Rejected as rejection:
             self.refusal = f"REJECTED: {rejection}"

@@ -264,7 +264,8 @@ class Reproduction:
             return ""
         self._caller = step.caller or ""
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
-        is_trusted = route.guard is not None and step.via in (Via.POST, Via.IMPORT, Via.ON_LEAVE)
+        is_restricted = route.guard is not None or route.method.internal
+        is_trusted = is_restricted and step.via in (Via.POST, Via.IMPORT, Via.ON_LEAVE)
         ask = "ask_trusted" if is_trusted else "ask"
         return f"scenario.{ask}({source.of(key)}, {source.of(message)}{caller})"
 
