@@ -19,5 +19,6 @@ forgetting_slots.py       the messages of a replica that forgets old data
 oldest_copy.py            what keeps the oldest copy of deleted data
 log_line.py               a handler's log record, from logic to the supervisor
 release.py                the number of this release, and how a replica reports it
+restore_point.py    what the id of a restored cluster says about its origin
 snapshot_file.py          the format of a snapshot file
 """

@@ -11,6 +11,7 @@ and the reply (actors/machine_state/receipts.py), so any web server may get the 
 
 import asyncio
 import contextlib
+import re
 from hashlib import blake2b
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
@@ -27,6 +28,7 @@ from ...actors.system_messages.web_requests import KEY_REUSED, Outcome, RunOnce
 from ..client import tracing
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
+from ..protocol.restore_point import last_shared_index
 from .browser_connection import RUN_BYTES_MAX
 from .cluster_calls import ANSWER_S_MAX, NO_ROOM, NoRoom, Response, TooLarge, system_reply
 from .event_stream import Cursor
@@ -287,7 +289,7 @@ class HttpApi:
         server = self._server
         token, login, account = await self._client(request)
         await self._wait_for_cluster()
-        cursor, after = self._cursor(request, names, login.caller.encode())
+        cursor, after, has_gap = self._cursor(request, names, login.caller.encode())
         headers = {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
         response = web.StreamResponse(headers=headers)
         if request.method == "HEAD":
@@ -309,8 +311,6 @@ class HttpApi:
                 server.streams.add(end)
                 cleanup.callback(server.streams.remove, end)
                 await response.prepare(request)
-                last_id = request.headers.get("Last-Event-ID", "")
-                has_gap = bool(last_id) and _position(last_id, server.cluster) is None
                 await self._stream(response, cursor, after, has_gap)
         if request.transport is not None and request.transport.get_write_buffer_size():
             request.transport.abort()  # The client does not read.
@@ -318,7 +318,7 @@ class HttpApi:
 
     def _cursor(
         self, request: web.Request, names: list[str], caller: bytes
-    ) -> tuple[Cursor, Position]:
+    ) -> tuple[Cursor, Position, bool]:
         server = self._server
         actor, event = unquote(names[0]), unquote(names[-1])
         if len(names) not in (2, 3) or (actor, event) not in server.exposure.events:
@@ -330,10 +330,9 @@ class HttpApi:
         kind = server.exposure.app.actor_types[actor_type].key
         key = key_of(kind, names[1]) if len(names) == 3 else None
         stream = server.feed.streams[actor_type]
-        after = (
-            _position(request.headers.get("Last-Event-ID", ""), server.cluster) or stream.position
-        )
-        return Cursor.after(stream, (id, key), after, caller), after
+        after, has_gap = _resumption(request.headers.get("Last-Event-ID", ""), server.cluster)
+        after = after or stream.position
+        return Cursor.after(stream, (id, key), after, caller), after, has_gap
 
     async def _stream(
         self, response: web.StreamResponse, cursor: Cursor, after: Position, has_gap: bool
@@ -398,11 +397,17 @@ def _too_large(detail: str) -> Problem:
     return Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "TooLarge", detail)
 
 
-def _position(text: str, cluster: str) -> Position | None:
-    """The position in an event's id; None: from now on. Another cluster's id means: all."""
-    prefix, _, numbers = text.partition(":")
+def _resumption(last_id: str, cluster: str) -> tuple[Position | None, bool]:
+    """After which position to continue, where None means from now on, and whether that is a gap.
+    Another cluster's id counts only as far as the two logs are the same."""
+    prefix, _, numbers = last_id.partition(":")
     try:
         index, ordinal, number = map(int, numbers.split("."))
     except ValueError:
-        return None
-    return (index, ordinal, number) if prefix == cluster[:8] else BEFORE_ALL
+        return None, bool(last_id)
+    shared = index if prefix == cluster[:8] else 0
+    if prefix != cluster[:8] and re.fullmatch("[0-9a-f]{8}", prefix):
+        shared = last_shared_index(bytes.fromhex(cluster), bytes.fromhex(prefix))
+    if index > shared:
+        return (shared, frames.END_OF_INDEX, frames.END_OF_INDEX) if shared else BEFORE_ALL, True
+    return (index, ordinal, number), False

@@ -38,6 +38,7 @@ from ...runtime.errors import JournalFailed, OperatorError
 from ...runtime.journal.journal import Journal
 from ...runtime.journal.snapshot_store import snapshot_name
 from ...runtime.protocol import slots
+from ...runtime.protocol.restore_point import restored_cluster_id
 from ...runtime.protocol.snapshot_file import (
     CONTENT_BYTES_MAX,
     Encoder,
@@ -286,7 +287,7 @@ def restore_history(history: History, index: int, directory: Path) -> Identity:
     """Write identity, snapshot and log up to `index` to an empty directory, and read them back."""
     identity = attrs.evolve(
         history.identity,
-        cluster_id=os.urandom(16),
+        cluster_id=restored_cluster_id(history.identity.cluster_id, index),
         replica_id=REPLICA_ID,
         created_ns=time.time_ns(),
         founders={},

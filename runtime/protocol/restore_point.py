@@ -1,0 +1,56 @@
+"""The id of a restored cluster says whose log it continues, and from which entry.
+
+    5 random bytes │ the first 4 bytes of the origin's id │ u40 the last shared index │ u16 CRC
+
+A restored log uses the indexes after that entry again, so a position from the origin may mean another
+event here. Every member and every client knows the id, so they can tell with no further message. It
+names only the direct origin. Other ids are random throughout, as are those of older releases.
+"""
+
+import os
+from binascii import crc_hqx
+from typing import NamedTuple
+
+SHORT_ID_BYTES = 4
+_RANDOM_BYTES, _INDEX_BYTES = 5, 5
+_INDEX_AT = _RANDOM_BYTES + SHORT_ID_BYTES
+_CRC_AT = _INDEX_AT + _INDEX_BYTES
+
+
+class RestorePoint(NamedTuple):
+    """Where a cluster's log parts from its origin's."""
+
+    origin: bytes
+    """The start of that cluster's id."""
+    last_index: int
+
+
+def restored_cluster_id(origin: bytes, index: int) -> bytes:
+    """A new id for a cluster that continues another's log after this entry."""
+    fields = os.urandom(_RANDOM_BYTES) + origin[:SHORT_ID_BYTES] + index.to_bytes(_INDEX_BYTES)
+    return fields + _crc(fields)
+
+
+def restore_point(cluster_id: bytes) -> RestorePoint | None:
+    """None if the id is not that of a restored cluster."""
+    if cluster_id[_CRC_AT:] != _crc(cluster_id[:_CRC_AT]):
+        return None
+    index = int.from_bytes(cluster_id[_INDEX_AT:_CRC_AT])
+    return RestorePoint(cluster_id[_RANDOM_BYTES:_INDEX_AT], index)
+
+
+def last_shared_index(one: bytes, other: bytes) -> int:
+    """The last entry that the logs of two different clusters are known to share; 0 if none. They do
+    if one was restored from the other, or both from a third. An id may be only its first bytes."""
+    first, second = restore_point(one), restore_point(other)
+    if first and other.startswith(first.origin):
+        return first.last_index
+    if second and one.startswith(second.origin):
+        return second.last_index
+    if first and second and first.origin == second.origin:
+        return min(first.last_index, second.last_index)
+    return 0
+
+
+def _crc(fields: bytes) -> bytes:
+    return crc_hqx(fields, 0xFFFF).to_bytes(2)
