@@ -10,7 +10,6 @@ import linecache
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import datetime, timedelta
-from io import StringIO
 from types import FunctionType
 from typing import Any, ClassVar, Protocol, TypeVar, cast, overload
 
@@ -76,7 +75,7 @@ def _source_of(function: FunctionType) -> str:
     code, module, lines = function.__code__, function.__globals__, list[str]()
     with suppress(KeyError, AttributeError, ImportError):
         spec = module["__spec__"]
-        lines = StringIO(spec.loader.get_source(spec.name), newline=None).readlines()
+        lines = [f"{line}\n" for line in spec.loader.get_source(spec.name).split("\n")]
     if not lines:
         linecache.checkcache(code.co_filename)
         lines = linecache.getlines(code.co_filename)

@@ -300,11 +300,7 @@ class Folded:
     def upgrade(self, app: App) -> None:
         """Continue with another version of the App, as in a rolling upgrade: its upcasters and its
         new migrations run. If that fails, UpgradeRefused is raised, and the old App stays active."""
-        old = self.machine
         self._offered.append(app)
-        self.machine = Machine(
-            old.app, old.limits, old.seed, strict=self._strict, state=old.state, load=self.app_of
-        )
         self._activate(BuildRecord(str(len(self._offered) - 1), NEWEST).encode(), "upgrade")
 
     def roll_back(self, *, drop_values: bool = False) -> None:
@@ -316,14 +312,17 @@ class Folded:
         self._activate(DROPPING_ROLLBACK if drop_values else b"", "rollback")
 
     def _activate(self, body: bytes, step: str) -> None:
-        old = self.app
+        old = self.machine
+        self.machine = Machine(
+            old.app, old.limits, old.seed, strict=self._strict, state=old.state, load=self.app_of
+        )
         self.apply(EntryKind.UPGRADE, body)
         if reason := self.machine.refused_build:
             error = self.machine.migration_error
             raise UpgradeRefused(f"the {step} is refused: {reason}") from error
         self.apps.append(self.app.written)
         with _issuing_warnings():
-            warn_of_broken_methods(old, self.app)
+            warn_of_broken_methods(old.app, self.app)
 
     def app_of(self, record: BuildRecord) -> App:
         """The App that a build record of this log names."""

@@ -33,6 +33,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("upgrade/upgrade_checks.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
+    ("actors/migration.py", "datetime"),
+    ("upgrade/former_state.py", "datetime"),
     ("cards/__init__.py", "datetime"),
     ("fix/closing.py", "datetime"),
     ("fix/hours.py", "datetime"),

@@ -24,6 +24,11 @@ def test_a_few_apps_in_process():
     check("0-5", "in-process", "--without", "TypeScript")
 
 
+@pytest.mark.campaign
+def test_histories_of_releases():
+    check("0-19" if SHORT else "0-299", "releases")
+
+
 @needs_programs
 @pytest.mark.campaign
 @pytest.mark.timeout(3_600)

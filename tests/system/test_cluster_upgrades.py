@@ -101,7 +101,7 @@ def test_new_code_takes_effect_once_the_last_replica_has_it(tmp_path: Path) -> N
         progress(working, 50)
 
         leader = running.leader()
-        running.control(leader, CONTROL_UPGRADE, operation="back")
+        running.control(leader, CONTROL_UPGRADE, operation="back", drop_values=True)
         wait_until_active(running, *before)
         progress(working, 50)
         restart(running, leader, sources, kill=True)  # The rollback survives a restart.
@@ -242,7 +242,7 @@ def test_any_process_may_be_killed_while_the_build_changes(tmp_path: Path) -> No
             killer = threading.Timer(after_s, os.kill, (victim.pid(process), signal.SIGKILL))
             killer.start()
             with contextlib.suppress(LeftfoldError, OSError):
-                running.control(leader, CONTROL_UPGRADE, operation=operation)
+                running.control(leader, CONTROL_UPGRADE, operation=operation, drop_values=True)
             killer.join()
             victim.wait_for("ready", generation + 1)
             progress(working, 50)

@@ -15,6 +15,7 @@ searches.py         calls of `find` and `count`, and their results
 app_source.py       writes the app's module
 fix_orders.py       writes its FIX messages and their session
 model.py            the oracle
+release_model.py    a line of releases, their sources, and the oracle for them
 findings.py         what is reported
 
 Running a case:
@@ -27,6 +28,7 @@ readers/            everything that shows values
 worlds.py           what the two modes share
 in_process.py       on a `Scenario`
 replicas.py         on real replicas
+release_histories.py  takes an installation through those releases, in a mode of its own
 web_clients.py      HTTP, server-sent events and the JavaScript client, with page.mjs
 programs.py         leftfold's commands, in forks
 

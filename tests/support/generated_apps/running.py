@@ -7,6 +7,7 @@ from .findings import Refused, expect
 from .in_process import InProcess
 from .interruptions import INTERRUPTIONS
 from .readers import READERS
+from .release_histories import MODE, run_releases
 from .replicas import Replicas
 from .routes import refusal_type
 from .sources import SOURCES
@@ -17,6 +18,8 @@ WORLDS = {"in-process": InProcess, "replicas": Replicas}
 def run_case(case, servers):
     """The findings, one for each signature. It fills the current directory and imports the app, so
     it needs a process of its own."""
+    if case.mode == MODE:
+        return run_releases(case)
     with WORLDS[case.mode](case, servers) as world:
         if _passes(world, "start", world.start) and _run_history(world):
             for name in sorted(case.readers, key=lambda name: READERS[name].is_last):

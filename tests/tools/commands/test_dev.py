@@ -230,6 +230,27 @@ def test_a_save_keeps_the_page_open_regenerates_the_types_and_prints_two_lines(r
 
 
 @pytest.mark.campaign
+def test_values_are_dropped_only_after_an_answer(root: Path):
+    with_last = COUNTER.replace("total: int = 0", "total: int = 0\n    last: int = 0")
+    (root / "bank.py").write_text(with_last.replace("return", "self.last = step; return"))
+    keyboard, terminal = os.openpty()
+    try:
+        with Dev(root, "--web=0", "--no-console", terminal=terminal) as dev:
+            url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
+            assert add(url, {"step": 5}) == "5"
+            (root / "bank.py").write_text(COUNTER)
+            assert "Counter.last is gone, and 1 Counter actor" in dev.wait_for("type `drop`")
+
+            os.write(keyboard, b"drop\n")
+
+            dev.wait_for("Values were dropped")
+            assert add(url, {"step": 1}) == "6"
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
+@pytest.mark.campaign
 def test_an_incompatible_change_offers_empty_data_and_keeps_the_old(root: Path):
     (root / "bank.py").write_text(COUNTER)
     keyboard, terminal = os.openpty()

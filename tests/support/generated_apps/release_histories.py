@@ -1,0 +1,159 @@
+"""Takes an installation through an app's releases: in order or skipping some, with rollbacks, and with
+an operator who sometimes consents to a loss. Each verdict and each value must be the model's."""
+
+import dataclasses
+import importlib
+import sys
+import warnings
+from pathlib import Path
+from random import Random
+
+from attrs import frozen
+
+from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
+from leftfold.actors.protocol.build_record import dropping_values
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.testing import Scenario, UpgradeRefused
+
+from .findings import Finding, Wrong, expect, gist
+from .release_model import VALUES, Installation, draw_releases, source_of
+
+MODE = "releases"
+KEYS = ("ann", "bob", "cy")
+STEPS = 40
+
+
+@frozen
+class ReleaseCase:
+    seed: int
+    mode: str = MODE
+    readers: tuple = ()
+
+
+def run_releases(case):
+    """The findings. It writes the releases to the current directory, and imports them."""
+    warnings.simplefilter("ignore")
+    history = History(Random(case.seed))
+    try:
+        history.run()
+    except Exception as error:  # noqa: BLE001 (every kind is a finding)
+        what = error.what if isinstance(error, Wrong) else gist(repr(error))
+        detail = getattr(error, "detail", repr(error))
+        return [Finding(f"releases: {what}", "\n".join([*history.told, detail]))]
+    return []
+
+
+class History:
+    def __init__(self, rng):
+        self.rng, self.releases, self.told = rng, draw_releases(rng), []
+        for number, release in enumerate(self.releases):
+            Path(f"release_{number}.py").write_text(source_of(release))
+        sys.path.insert(0, str(Path.cwd()))
+        self.modules = [importlib.import_module(f"release_{n}") for n in range(len(self.releases))]
+        self.active, self.previous = rng.choice((0, 0, 1)), None
+        self.model = Installation(self.releases[self.active])
+        self.scenario = Scenario(self.module.app)
+        self.frozen = to_freeze(None, self.module.app)
+
+    @property
+    def module(self):
+        return self.modules[self.active]
+
+    def run(self):
+        for key in KEYS:
+            self.model.create(key)
+            self.scenario.ask(key, self.module.Account.put("total", 0))
+        steps = self.put, self.note, self.wait, self.advance, self.restart, self.deploy, self.back
+        for step in self.rng.choices(steps, (5, 2, 2, 1, 1, 5, 2), k=STEPS):
+            self.told.append(step.__name__)
+            step()
+            self.check_state()
+        self.advance()
+        self.check_state()
+        self.scenario.check_replay(every=5)
+
+    def check_state(self):
+        for key, expected in self.model.accounts.items():
+            actor = self.scenario.actor(self.module.Account, key)
+            shown = {name: getattr(actor, name) for name in expected}
+            expect("state", shown | {"notes": [*map(dataclasses.asdict, actor.notes)]}, expected)
+        expect("number of timers", len(self.scenario.timers), len(self.model.timers))
+
+    # What customers do
+
+    def put(self):
+        if fields := self.model.release.fields:
+            key, name = self.rng.choice(KEYS), self.rng.choice([*fields])
+            value = self.model.accounts[key][name] = self.rng.choice(VALUES[fields[name].type])
+            self.scenario.ask(key, self.module.Account.put(name, value))
+
+    def note(self):
+        key, fields = self.rng.choice(KEYS), self.model.release.note_fields.items()
+        values = {name: self.rng.choice((f.default, *VALUES[f.type])) for name, f in fields}
+        self.model.accounts[key]["notes"].append({"id": 0} | values)
+        self.scenario.ask(key, self.module.Account.note(self.module.Note(**values)))
+
+    def wait(self):
+        key, release = self.rng.choice(KEYS), self.model.release
+        arguments = {name: self.rng.choice(("", "", "abc")) for name in release.arguments}
+        self.model.timers.append((key, release.timer, arguments))
+        self.scenario.ask(key, self.module.Account.wait(arguments))
+
+    def advance(self):
+        self.model.fire_timers()
+        self.scenario.advance(seconds=86_400)
+
+    # What operators do
+
+    def restart(self):
+        self.scenario.restart()
+
+    def deploy(self):
+        number = self.active + self.rng.choice((1, 1, 1, 2, 2, 3))
+        if number >= len(self.releases):
+            return
+        app = self.modules[number].app
+        findings = findings_for(self.frozen, app.numbered(self.frozen["ids"]))
+
+        def activate(drop_values):
+            if not drop_values:
+                return self.scenario.upgrade(app)
+            self.scenario.apply(EntryKind.UPGRADE, dropping_values(self.scenario.log[-1].body))
+            if reason := self.scenario.machine.refused_build:
+                raise UpgradeRefused(reason)
+
+        before, refusal = self.active, self.switch(number, activate)
+        if refusal and "failed:" not in refusal and not any(each.breaks for each in findings):
+            # It cannot know which timers a migration takes, and only warns of them.
+            expect("verdict of `schema check`", "pending timer" in refusal and bool(findings), True)
+        self.previous = self.previous if self.active == before else before
+
+    def back(self):
+        if (number := self.previous) is not None:
+            self.switch(number, lambda drop: self.scenario.roll_back(drop_values=drop), True)
+            self.previous = None if self.active == number else number
+
+    def switch(self, number, activate, is_rollback=False):
+        """Try a release, and perhaps again with consent. Returns the first refusal."""
+        after, faults, losses = self.model.switched(self.releases[number], is_rollback=is_rollback)
+        self.told[-1] += f" from {self.active} to {number} ({self.releases[number].change})"
+        first = refusal = self.attempt(activate, False, faults + losses)
+        if refusal and self.rng.random() < 0.5:
+            self.told[-1] += ", and again with consent"
+            refusal = self.attempt(activate, True, faults)
+        if not refusal:
+            self.model, self.active = after, number
+            app = self.module.app.numbered(self.frozen["ids"])
+            self.frozen = to_freeze(self.frozen, app)
+        return first
+
+    def attempt(self, activate, drop_values, reasons):
+        try:
+            activate(drop_values)
+        except UpgradeRefused as refused:
+            if not any(reason in str(refused) for reason in reasons):
+                raise Wrong("a wrong refusal", f"{refused}; expected {reasons}") from None
+            return str(refused)
+        if reasons:
+            raise Wrong("a missing refusal", reasons)
+        return ""
