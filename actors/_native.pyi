@@ -452,5 +452,11 @@ def take_replies(requests: Iterable[Request], replies: list[Any], /) -> None: ..
 def set_deadlines(requests: list[Request], deadline_s: float, /) -> None: ...
 def wake(requests: list[Request], limit: int, /) -> None: ...
 def read_events(
-    frames: Iterable[Any], frame: type, event: type, key: type, readers: dict[Any, Any], /
+    frames: Iterable[Any],
+    frame: type,
+    event: type,
+    key: type,
+    readers: dict[Any, Any],
+    position: type,
+    /,
 ) -> list[Any]: ...

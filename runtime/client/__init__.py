@@ -17,6 +17,7 @@ request.py              one of these requests
 batch.py                the commands of one `ask_many`
 key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process resumes an earlier process's session
+positions.py         positions that know their cluster
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages
 callers.py              calls for a caller other than the session's
@@ -74,6 +75,7 @@ from .errors import (
 from .failover import reason_of
 from .history import Recording
 from .outcomes import outcomes_of
+from .positions import ClusterPosition
 from .session import why
 from .subscriptions import Subscription
 
@@ -105,6 +107,7 @@ __all__ = [
     "ClientClosed",
     "ClientError",
     "ClusterClient",
+    "ClusterPosition",
     "Command",
     "Correspondent",
     "Disconnected",

@@ -39,6 +39,7 @@ from .cluster_client import ClusterClient
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
 from .deadlines import Deadlines
 from .errors import ClientClosed, NotApplied, Unknown
+from .positions import ClusterPosition
 from .reconnect import Address
 from .request import Request
 from .subscriptions import Subscription
@@ -245,13 +246,13 @@ class Client(ClusterClient):
         *,
         deadline_s: float | None = None,
         caller: str | None = None,
-    ) -> tuple[Reply, Position]:
+    ) -> tuple[Reply, ClusterPosition]:
         """Like `query`, but also return the log position of the answer.
 
         `subscribe(after=position)` yields exactly the events that the answer does not reflect.
         """
         request = self._submit(key, query, True, deadline_s, caller)
-        return await self._wait(request), position_of(request)
+        return await self._wait(request), position_of(request, self.cluster_id)
 
     def _submit(
         self,
@@ -364,7 +365,8 @@ class Client(ClusterClient):
 
         `after=None` starts from now, which includes the events of this client's later commands.
         `message` selects a class or a tuple of classes, and gives `event.message` its static type.
-        Raises EventsLost if the requested events are no longer retained.
+        Raises EventsLost if the requested events are no longer retained, or if a restore has lost
+        the position.
 
         Private events arrive only if they are addressed to this client's caller. `all_private`
         requests all of them, for a service that acts on behalf of every user.
@@ -397,7 +399,7 @@ class Client(ClusterClient):
                 if not received:
                     arrived.clear()
                     await arrived.wait()
-                for event in wanted.events(received):
+                for event in wanted.events(received, self.cluster_id):
                     yield event
         finally:
             subscriptions.unsubscribe(subscription)

@@ -38,6 +38,7 @@ from .cluster_client import NOT_SENT, ClusterClient, Link
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
 from .errors import ClientClosed, Disconnected, NotApplied, TimedOut, Unknown
 from .outcomes import attach
+from .positions import ClusterPosition
 from .request import Request
 from .session import Session
 from .subscriptions import Subscription, Subscriptions
@@ -252,13 +253,13 @@ class BlockingClient(ClusterClient):
         *,
         deadline_s: float | None = None,
         caller: str | None = None,
-    ) -> tuple[Reply, Position]:
+    ) -> tuple[Reply, ClusterPosition]:
         """Like `query`, but also return the log position of the answer.
 
         `events(after=position)` yields exactly the events that the answer does not reflect.
         """
         request = self._call(key, query, True, deadline_s, caller)
-        return self._outcome(request), position_of(request)
+        return self._outcome(request), position_of(request, self.cluster_id)
 
     def _call(
         self,
@@ -408,7 +409,7 @@ class BlockingClient(ClusterClient):
                     return
                 if not received:
                     time.sleep(HANDOVER_S)
-                for event in wanted.events(received):
+                for event in wanted.events(received, self.cluster_id):
                     yield event
                     deadline = None
         finally:

@@ -41,9 +41,9 @@ from ...actors.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import Position
 from .errors import Unreadable, failure_of
 from .key_checks import NAMED
+from .positions import ClusterPosition, position_class, position_in
 from .request import Request
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class Event(Generic[M_co]):
     Events arrive once each, in log order.
     """
 
-    position: Position
+    position: ClusterPosition
     time_ns: int
     actor_type: int
     key: Key
@@ -163,11 +163,11 @@ def frame_of(reply: "frames.Reply | frames.Answer | bytes") -> "frames.Reply | f
     return frame
 
 
-def position_of(query: Request) -> Position:
+def position_of(query: Request, cluster_id: bytes) -> ClusterPosition:
     """The log position that the answer to a query reflects."""
     answer = frame_of(query.reply)
     assert isinstance(answer, frames.Answer)
-    return answer.position
+    return position_in(cluster_id, answer.position)
 
 
 class Route(NamedTuple):
@@ -415,34 +415,51 @@ class EventFilter:
         """Whether the event's message is one of those that the caller named. Posts never are."""
         return frame.message_id in self.decoders if self.decoded_only else frame.message_id != POST
 
-    def events(self, received: Iterable[frames.EventFrame]) -> Iterator[Event[Any]]:
+    def events(
+        self, received: Iterable[frames.EventFrame], cluster_id: bytes = frames.ANY_CLUSTER
+    ) -> Iterator[Event[Any]]:
         """The event objects of the frames that match the filter."""
-        return chain.from_iterable(self._chunks(iter(received)))
+        return chain.from_iterable(self._chunks(iter(received), cluster_id))
 
-    def _chunks(self, unread: Iterator[frames.EventFrame]) -> Iterator[Iterable[Event[Any]]]:
-        classes = (frames.EventFrame, Event, self.key_kind)
-        while items := _native.read_events(islice(unread, EVENTS_CHUNK), *classes, self.readers):
-            yield self._remaining(items) if frames.EventFrame in map(type, items) else items
+    def _chunks(
+        self, unread: Iterator[frames.EventFrame], cluster_id: bytes
+    ) -> Iterator[Iterable[Event[Any]]]:
+        options = (
+            frames.EventFrame,
+            Event,
+            self.key_kind,
+            self.readers,
+            position_class(cluster_id),
+        )
+        while items := _native.read_events(islice(unread, EVENTS_CHUNK), *options):
+            yield (
+                self._remaining(items, cluster_id)
+                if frames.EventFrame in map(type, items)
+                else items
+            )
 
-    def _remaining(self, items: list[Any]) -> Iterator[Event[Any]]:
+    def _remaining(self, items: list[Any], cluster_id: bytes) -> Iterator[Event[Any]]:
         """Lazily decode the frames that C has left, so that an error loses no earlier event."""
         for item in items:
             if type(item) is not frames.EventFrame:
                 yield item
             elif self.wants(item):
-                yield self.event(item)
+                yield self.event(item, cluster_id)
 
-    def event(self, frame: "frames.EventFrame") -> Event[Any]:
+    def event(
+        self, frame: "frames.EventFrame", cluster_id: bytes = frames.ANY_CLUSTER
+    ) -> Event[Any]:
         """The event object of a frame."""
+        position = position_in(cluster_id, frame.position)
         decode = self.decoders.get(frame.message_id)
         key = decode_key(self.key_kind, frame.key)
         try:
             message = None if decode is None else decode(frame.version, frame.body)
         except Unreadable as error:
-            error.position = frame.position
+            error.position = position
             raise
         return Event(
-            frame.position,
+            position,
             frame.time_ns,
             frame.actor_type,
             key,

@@ -432,7 +432,8 @@ class Skipped(RequestRefused):
 
 
 class EventsLost(ClientError):
-    """The events up to `floor` are no longer retained. Subscribe after `floor` to accept the gap.
+    """The events up to `floor` are no longer retained, or a restore has cut the log back to `floor`,
+    before the requested position. Subscribe after `floor` to accept the gap.
 
     ```python
     try:
@@ -442,8 +443,8 @@ class EventsLost(ClientError):
     ```
     """
 
-    def __init__(self, floor: tuple[int, int, int]) -> None:
-        super().__init__(f"events up to {floor} are no longer kept")
+    def __init__(self, floor: tuple[int, int, int], reason: str = "") -> None:
+        super().__init__(reason or f"events up to {floor} are no longer kept")
         self.floor = floor
 
 

@@ -245,7 +245,7 @@ class Session(SessionCore):
         assert not self.connected_now
         if self.cluster_id not in (frames.ANY_CLUSTER, welcome.cluster_id):
             raise WrongCluster("it belongs to another cluster")
-        self.cluster_id = welcome.cluster_id
+        self.cluster_id = self.subscriptions.cluster_id = welcome.cluster_id
         self.connected_now = True
         self.window = welcome.window
         self.frame_bytes_max = welcome.frame_bytes_max

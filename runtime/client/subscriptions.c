@@ -113,7 +113,7 @@ struct event_reader {
     struct event_frame_class frame;
     PyTypeObject *type;
     size_t offsets[EVENT_FIELDS];
-    PyObject *key_class, *readers;
+    PyObject *key_class, *readers, *position_class;
 };
 
 /* NULL without an exception leaves the frame to Python. */
@@ -132,6 +132,9 @@ static PyObject *new_event(const struct event_reader *reader, PyObject *frame)
     if (key) {
         Py_DECREF(values[KEY]);
         values[KEY] = key;
+        PyObject *position = PyObject_CallFunctionObjArgs(reader->position_class, values[POSITION], NULL);
+        Py_DECREF(values[POSITION]);
+        values[POSITION] = position;
         return new_filled(reader->type, reader->offsets, values);
     }
     for (int field = 0; field < EVENT_FIELDS; field++)
@@ -141,9 +144,10 @@ static PyObject *new_event(const struct event_reader *reader, PyObject *frame)
 
 static PyObject *read_events(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (!has_arguments(count, 5))
+    if (!has_arguments(count, 6))
         return NULL;
-    struct event_reader reader = {.type = (PyTypeObject *)arguments[2], .key_class = arguments[3], .readers = arguments[4]};
+    struct event_reader reader = {.type = (PyTypeObject *)arguments[2], .key_class = arguments[3], .readers = arguments[4],
+                                  .position_class = arguments[5]};
     if (!find_event_frame_class(&reader.frame, arguments[1]) || !find_offsets(arguments[2], reader.offsets, "message"))
         return NULL;
     PyObject *items = PySequence_List(arguments[0]);
@@ -157,8 +161,8 @@ static PyObject *read_events(PyObject *Py_UNUSED(module), PyObject *const *argum
 
 static PyMethodDef functions[] = {
     {"read_events", FASTCALL(read_events),
-     "(frames, EventFrame, Event, class of the keys, readers): a list with an Event for each frame, or the frame itself "
-     "where it is left to Python."},
+     "(frames, EventFrame, Event, class of the keys, readers, class of the positions): a list with an Event for each "
+     "frame, or the frame itself where it is left to Python."},
     {0},
 };
 

@@ -6,6 +6,10 @@ another, it asks for the events after it, and ignores duplicates. If the cluster
 longer keeps them, the reader gets EventsLost. If the reader is slower than the events, the
 subscription is stopped, and started again when its queue is empty (I10).
 
+A restored cluster uses positions again (protocol/restore_point.py). So the reader also gets EventsLost
+if it starts at another cluster's position that the two logs do not share, or at a plain tuple that is
+beyond the leader's log.
+
 A subscription from now on has no position until the cluster has answered. Until then the session
 sends no request (`starting`): a request could overtake the subscription, and its events would be
 missed.
@@ -20,8 +24,10 @@ from attrs import define, field
 from ...actors.access.private_events import may_receive
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, END_OF_INDEX, OLDEST_RETAINED, Position
+from ..protocol.restore_point import last_shared_index, restore_point
 from .errors import EventsLost, Forbidden
 from .key_checks import ids_in, ids_query, unknown_name
+from .positions import ClusterPosition, position_in
 
 EVENTS_QUEUED_MAX = 4096
 
@@ -62,6 +68,8 @@ class Subscription:
     """What OLDEST_RETAINED stands for, according to the cluster."""
     began_index: int = 0
     """If it began at OLDEST_RETAINED, the log index at that time."""
+    unconfirmed: Position | None = None
+    """The position at which the reader has asked to begin, until it is known to be in this log."""
 
     def wants(self, event: frames.EventFrame) -> bool:
         """Whether the event matches the filter and is not queued yet."""
@@ -93,6 +101,7 @@ class Subscriptions:
     """The frames that the session is going to send."""
     flowing: bool = field(default=False, init=False)
     """Whether SUBSCRIBE may be sent: connected, and the session is open."""
+    cluster_id: bytes = field(default=frames.ANY_CLUSTER, init=False)
     ended: Exception | None = field(default=None, init=False)
     starting: set[int] = field(factory=set[int], init=False)
     """The numbers of the subscriptions that start from now and have no answer yet."""
@@ -125,6 +134,7 @@ class Subscriptions:
             caller=caller,
             all_private=all_private,
             named=named if named and named.names else None,
+            unconfirmed=after,
         )
         self._ask(subscription)
         if after is None:
@@ -166,7 +176,7 @@ class Subscriptions:
     def start(self) -> None:
         """The session is open on a connection: resume each subscription after its last event."""
         self.flowing = True
-        for subscription in self._by_number.values():
+        for subscription in list(self._by_number.values()):
             if not subscription.behind:
                 self._send(subscription)
 
@@ -201,7 +211,17 @@ class Subscriptions:
     def take_ids(self, answer: frames.Answer) -> None:
         """An event class that the cluster does not know yet is expected with its next build."""
         subscription = self._by_number.get(answer.request - LOOKUPS)
-        if subscription is None or (named := subscription.named) is None:
+        if subscription is None:
+            return
+        if (position := subscription.unconfirmed) and position[0] > answer.index:
+            # The leader has answered, so its log ends before that position.
+            point = restore_point(self.cluster_id)
+            self._fail_beyond(
+                subscription, min(answer.index, point.last_index if point else answer.index)
+            )
+            return
+        subscription.unconfirmed = None
+        if (named := subscription.named) is None:
             return
         ids = ids_in(answer)
         if named.actor_name and named.actor_name not in ids.assigned:
@@ -219,6 +239,11 @@ class Subscriptions:
         if subscription is None:
             return
         subscription.live = not frame.partial
+        if (position := subscription.unconfirmed) and position[0] > frame.index:
+            # This replica may only be behind. Any query tells how far the log really goes.
+            self.out.append(ids_query(self.session, LOOKUPS + subscription.number, []))
+        else:
+            subscription.unconfirmed = None
         if subscription.position is None:
             # "From now" means after all events of the index that logic had reached.
             subscription.position = (frame.index, END_OF_INDEX, END_OF_INDEX)
@@ -251,7 +276,17 @@ class Subscriptions:
         if subscription.position is OLDEST_RETAINED:
             subscription.floor = frame.floor  # The retained events follow.
         elif not (frame.is_withheld and frame.floor[0] <= subscription.began_index):
-            self._fail(subscription, EventsLost(frame.floor))
+            self._fail(subscription, EventsLost(position_in(self.cluster_id, frame.floor)))
+
+    def _fail_beyond(self, subscription: Subscription, index: int) -> None:
+        """The reader's position is after this entry, which is the last that it has in common with
+        this cluster's log."""
+        floor = position_in(self.cluster_id, (index, END_OF_INDEX, END_OF_INDEX))
+        reason = (
+            f"the position {subscription.unconfirmed} is not in this cluster's log, which may have been "
+            f"restored from a backup: what was read after entry {index} may never have happened here"
+        )
+        self._fail(subscription, EventsLost(floor, reason))
 
     def _fail(self, subscription: Subscription, error: Exception) -> None:
         subscription.error = error
@@ -268,6 +303,12 @@ class Subscriptions:
             self._send(subscription)
 
     def _send(self, subscription: Subscription) -> None:
+        if isinstance(position := subscription.unconfirmed, ClusterPosition):
+            shared = last_shared_index(self.cluster_id, position.cluster_id)
+            if position.cluster_id != self.cluster_id and position[0] > shared:
+                self._fail_beyond(subscription, shared)
+                return
+            subscription.unconfirmed = None
         if subscription.named is None:
             self._subscribe(subscription)
         else:

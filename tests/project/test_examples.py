@@ -26,7 +26,7 @@ from processes.turns import CLUSTER_TURNS
 from services.external_services import Nats, Postgresql, Redis
 from services.s3 import mock_bucket
 
-from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, command
+from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, command, timer
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.testing import AppWarning, Scenario
@@ -260,13 +260,19 @@ def test_message_classes_and_versions(reader: Reader):
     assert scenario.at(accounts.Account, "ann").balance() == 200
 
     class User(Actor[str]):
+        name: str = ""
         city: str = ""
+
+        @timer
+        def confirm(self) -> None: ...
 
     import users
 
     scenario = Scenario(App(actors=[User]))
     scenario.given("ann", User(city="Oslo"))
+    scenario.given_timer("ann", User.confirm())
     scenario.upgrade(users.app)
+    assert [message for _, message, _ in scenario.timers] == [users.Address.confirm()]
     assert scenario.at(users.Address, "ann").show() == "Oslo"
 
 

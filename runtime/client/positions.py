@@ -1,0 +1,52 @@
+"""Positions that know their cluster, so that a subscriber learns when a restore has lost its place."""
+
+import re
+from functools import lru_cache
+from typing import ClassVar
+
+from ..protocol.client_frames import END_OF_INDEX, Position
+
+_TEXT = re.compile(r"([0-9a-f]{32}):(\d{1,19})\.(\d{1,10})\.(\d{1,10})")
+
+
+class ClusterPosition(tuple[int, int, int]):
+    """A `Position` that knows which cluster it is from. It compares and prints like a plain tuple.
+
+        saved = next(client.events(actor=Account)).position.text
+        later_events = client.events(actor=Account, after=ClusterPosition.parse(saved))
+
+    Save its `text` rather than its numbers: a restored cluster uses the positions after its backup
+    again, and only this form lets a subscription raise `EventsLost` for those.
+    """
+
+    __slots__ = ()
+    cluster_id: ClassVar[bytes] = b""
+
+    @property
+    def text(self) -> str:
+        """The form to save, which `parse` reads."""
+        return f"{self.cluster_id.hex()}:{self[0]}.{self[1]}.{self[2]}"
+
+    @staticmethod
+    def parse(text: str) -> "ClusterPosition":
+        """The position with this `text`. Raises ValueError for any other string."""
+        match = _TEXT.fullmatch(text.strip())
+        if match is None or max(int(match[3]), int(match[4])) > END_OF_INDEX:
+            raise ValueError(f"{text!r} is not the `text` of a position")
+        index, ordinal, number = map(int, match.groups()[1:])
+        return position_in(bytes.fromhex(match[1]), (index, ordinal, number))
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return ClusterPosition.parse, (self.text,)
+
+
+@lru_cache(64)
+def position_class(cluster_id: bytes) -> type[ClusterPosition]:
+    """Each cluster has its own subclass, so that a position needs no more memory than a tuple."""
+    body = {"__slots__": (), "__module__": __name__, "cluster_id": cluster_id}
+    return type(ClusterPosition.__name__, (ClusterPosition,), body)
+
+
+def position_in(cluster_id: bytes, position: Position) -> ClusterPosition:
+    """This position in the log of that cluster."""
+    return position_class(cluster_id)(position)
