@@ -34,8 +34,9 @@ class Incompatibility:
     sentence: str
 
 
-def compare(old: Schema, new: Schema) -> list[Incompatibility]:
-    """All effects of the change from the old schema to the new one: actors first, by id."""
+def compare(old: Schema, new: Schema, guesses_renames: bool = True) -> list[Incompatibility]:
+    """All effects of the change from the old schema to the new one: actors first, by id. Without
+    `guesses_renames`, no field of an actor counts as renamed."""
     problems: list[Incompatibility] = []
     for kind, table, rules in (("actor", "actors", _actor), ("message", "messages", _message)):
         for id in sorted(old[table], key=int):
@@ -50,7 +51,8 @@ def compare(old: Schema, new: Schema) -> list[Incompatibility]:
                 was = was | {"name": now["name"]}
             elif is_named(old, kind, id):
                 subject = was["name"]
-            for fault in rules(FieldComparison(old, new), was, now):
+            comparison = FieldComparison(old, new, guesses_renames or kind != "actor")
+            for fault in rules(comparison, was, now):
                 remedy = f"; {fault.remedy}" if fault.remedy else ""
                 problem = _of_reply(fault.problem, was["name"]) if "boxed" in was else fault.problem
                 message = f"{subject}: {problem}{remedy}."
@@ -73,14 +75,18 @@ def is_named(schema: Schema, kind: str, id: str) -> bool:
 
 
 def of_stored(
-    written: bytes, new: Schema, actors: Collection[int], messages: Collection[int]
+    written: bytes,
+    new: Schema,
+    actors: Collection[int],
+    messages: Collection[int],
+    guesses_renames: bool = True,
 ) -> list[Incompatibility]:
     """The incompatibilities of the new schema with these types, which occur in stored data.
 
     It compares the types, not the values, because a value may decode and yet mean something else.
     """
     held = {"actor": actors, "message": messages}
-    problems = compare(decode_schema(written), new)
+    problems = compare(decode_schema(written), new, guesses_renames)
     return [problem for problem in problems if problem.id in held[problem.kind]]
 
 

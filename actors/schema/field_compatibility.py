@@ -46,6 +46,7 @@ class FieldComparison:
 
     old: Schema
     new: Schema
+    guesses_renames: bool = True
     # Pairs of classes that were compared, or are being compared. A class may contain itself.
     seen: set[tuple[str, str]] = Factory(set[tuple[str, str]])
 
@@ -63,7 +64,7 @@ class FieldComparison:
                     (candidate["name"] for candidate in added if self._may_be(held, candidate)),
                     None,
                 )
-                if heir is None:
+                if heir is None or not self.guesses_renames:
                     yield Fault(
                         f"{where} {DROPPED}",
                         False,
@@ -89,7 +90,7 @@ class FieldComparison:
 
     def _may_be(self, removed: Schema, new: Schema) -> bool:
         """Whether a new field's type could decode the data of a removed field."""
-        comparison = FieldComparison(self.old, self.new, set(self.seen))
+        comparison = FieldComparison(self.old, self.new, self.guesses_renames, set(self.seen))
         return not any(fault.breaks for fault in comparison.types(removed["type"], new["type"], ""))
 
     def _field(self, before: Schema, after: Schema, where: str) -> Iterator[Fault]:

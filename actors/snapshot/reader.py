@@ -195,7 +195,8 @@ class Reader:
 
     def _header(self, payload: memoryview) -> None:
         header = records.decode_header(payload)
-        for warning in check_fits(self.app, header):
+        # An upgrade has made that guess already, if its rules call for one.
+        for warning in check_fits(self.app, header, guesses_renames=not self.is_upgrade):
             if self.warn is not None:
                 self.warn(warning)
         if self.is_upgrade or header.schema != self.app.schema_json():
@@ -381,7 +382,7 @@ class Reader:
         instances.extend(outdated.keys, states)
 
 
-def check_fits(app: App, header: Header) -> list[str]:
+def check_fits(app: App, header: Header, *, guesses_renames: bool = True) -> list[str]:
     """Refuse a snapshot that the App cannot read correctly; the message lists every problem.
 
     Returns warnings if it is readable but something is lost or may be refused.
@@ -394,7 +395,9 @@ def check_fits(app: App, header: Header) -> list[str]:
     warnings: list[str] = []
     if not problems and header.schema != app.schema_json():
         try:
-            changes = of_stored(header.schema, app.schema(), header.actor_types, header.timers)
+            changes = of_stored(
+                header.schema, app.schema(), header.actor_types, header.timers, guesses_renames
+            )
         except ValueError as error:
             problems = [f"the schema in it: {error}"]
         else:

@@ -82,8 +82,8 @@ def test_a_running_migration_is_named_and_stays_aborted(tmp_path, sources, till)
         with replica(directory, APP, app_directory=str(sources), **options) as running:
             assert pay(running, till, [2])
             assert "aborted" in leftfold("upgrade", "--dir", directory).stdout
-            counters = Counters.attach(directory / "counters", LOGIC).counters
-            assert counters["build_refused"].value == 1
+            counters = Counters.read(directory / "counters")[LOGIC].counters
+            assert counters["build_refused"] == 1
 
 
 def test_a_subscriber_learns_that_a_restore_has_lost_its_position(tmp_path, sources, till):

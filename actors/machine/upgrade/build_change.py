@@ -180,8 +180,14 @@ def check_fits(old: App, new: App, state: State) -> State:
     """Raises SnapshotRefused if `new` lacks or misreads a class. Returns what is to be converted."""
     if rules_of(state.build).functions_removable:
         state = _without_unused_host(old, new, state)
-    reader.check_fits(new, writer.header(old, state, 0))
+    reader.check_fits(new, writer.header(old, state, 0), guesses_renames=guesses_renames(state))
     return state
+
+
+def guesses_renames(state: State) -> bool:
+    """Whether an actor's field must not go while one of its type appears. Once handover.py judges
+    each loss, that guess would only stand in the way of a migration or a rollback."""
+    return not rules_of(state.build).values_kept
 
 
 def rules_of(build: bytes) -> Rules:

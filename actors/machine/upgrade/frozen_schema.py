@@ -57,10 +57,13 @@ def _weighed(
     if taken.get("kind") == "on_timer" and (drops or finding.breaks):
         is_migrated = any(taken["actor"] in each.actor_types for each in starting.values())
         return evolve(finding, breaks=not is_migrated)
-    if drops and finding.kind == "actor":
+    if finding.kind == "actor":
+        fields = Losses(old, new, was, now).fields if was and now else []
+        lost = [field for field in fields if f".{field.name} is gone" in finding.sentence]
         migrations = [*applied.values(), *starting.values()]
-        lost = unread(finding.id, Losses(old, new, was, now).fields, migrations)
-        return evolve(finding, breaks=any(f".{f.name} {DROPPED}" in finding.sentence for f in lost))
+        return (
+            evolve(finding, breaks=bool(unread(finding.id, lost, migrations))) if lost else finding
+        )
     is_effect = any(finding.id in actor.get("results", ()) for actor in old["actors"].values())
     return evolve(finding, breaks=True) if drops and is_effect else finding
 

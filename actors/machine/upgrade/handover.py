@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import cached_property
 
 import msgspec
-from attrs import Factory, define, frozen
+from attrs import Factory, define, evolve, frozen
 
 from ...app import App
 from ...context import CancelTimer, Lifetime, Output
@@ -27,6 +27,8 @@ from ...machine_state.timers import Parked, Schedule, Timer
 from ...message import is_boxed, message_versions
 from ...schema.field_compatibility import FieldComparison, Schema
 from ...schema.routes import reply_types
+from ...snapshot import reader, writer
+from .build_change import guesses_renames
 from .dropped_values import Losses, Lost
 from .migration_code import described, repeated_migration, unmet_dependency, unread
 from .upgrade_checks import invented_fields
@@ -196,7 +198,8 @@ class Handover:
 
     def _breaks(self, table: str, id: int) -> bool:
         pair = self._same_version(table, id)
-        faults = FieldComparison(*self._schemas).fields(*pair, "") if pair else ()
+        guesses = table != "actors" or guesses_renames(self.state)
+        faults = FieldComparison(*self._schemas, guesses).fields(*pair, "") if pair else ()
         return any(fault.breaks for fault in faults)
 
     def _losses(self, table: str, ids: Iterable[int]) -> dict[int, Losses]:
@@ -277,9 +280,18 @@ class Handover:
         if self.may_drop:
             self.dropped += problems
         elif losses:
+            self._check_readable()
             remedies = [ROLLBACK_REMEDY] if self.is_rollback else [loss.remedy for loss in losses]
             remedy = "; ".join(dict.fromkeys(remedies))
             raise BuildRefused(f"{DROPS}: {'; '.join(problems)}. {remedy[0].upper()}{remedy[1:]}")
+
+    def _check_readable(self) -> None:
+        """Raises SnapshotRefused where no consent would help, so that none is asked for."""
+        header = writer.header(self.old, self.state, 0)
+        types = header.actor_types.items()
+        actors = {id: each for id, each in types if not self.old.actor_types[id].is_keyless}
+        stored = evolve(header, actor_types=actors, timers={})
+        reader.check_fits(self.new, stored, guesses_renames=guesses_renames(self.state))
 
 
 def _not_cancelled(timers: list[Timer], outputs: Iterable[Output]) -> list[Timer]:

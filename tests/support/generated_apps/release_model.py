@@ -254,7 +254,6 @@ class Installation:
             vouching = () if is_rollback else (*self.applied, *pending)
             read = {each.subject for each in vouching if each.kind == "merge"}
             notes = [note for account in self.accounts.values() for note in account["notes"]]
-            faults += _renamed(old.fields, new.fields) + _renamed(old.note_fields, new.note_fields)
             losses += _held(old.fields, {*new.fields, *read}, self.accounts.values())
             losses += _held(old.note_fields, new.note_fields, notes)
         for account in after.accounts.values():
@@ -318,9 +317,3 @@ def _read(fields, stored):
 def _held(fields, kept, objects):
     gone = {name: field for name, field in fields.items() if name not in kept}
     return [name for name in gone if any(each[name] != gone[name].default for each in objects)]
-
-
-def _renamed(old, new):
-    """A field that is gone while another of its type appears is taken for a mistake."""
-    added = {field.type for name, field in new.items() if name not in old}
-    return [name for name, field in old.items() if name not in new and field.type in added]

@@ -427,3 +427,34 @@ def test_a_skipped_activation_waits_for_an_operator(release, rules, is_retried):
     assert (fold.app.written is new.app) == is_retried
     fold.apply(EntryKind.UPGRADE, body)
     assert fold.actor(new.Account, "a").cents == 2
+
+
+def test_a_new_field_of_the_same_type_is_no_obstacle_once_the_loss_is_judged(release):
+    old, renamed = release(account(SAVINGS)), account("points: int = 0")
+    new = release(renamed + migration("merge", "each.cents += former(each).savings"))
+    fold = started(old, a="self.savings = 7")
+    with pytest.raises(UpgradeRefused, match="savings is gone, and 1 Account actor"):
+        fold.upgrade(release(renamed).app)
+    fold.upgrade(new.app)
+    act(fold, new, "a", "self.points = 1")
+    fold.roll_back(drop_values=True)
+    assert (fold.actor(old.Account, "a").cents, errors(old, new)) == (7, "")
+
+
+def test_no_consent_is_asked_for_where_it_would_not_help(release):
+    fold = started(release(account()), a="self.cents = 1")
+    new = release(account("", upcaster("pass") + timer(), ", version=1"))
+    fold.upgrade(new.app)
+    act(fold, new, "a", remind())
+    with pytest.raises(UpgradeRefused, match="actors of type Account: Account has version 0 here"):
+        fold.roll_back()
+
+
+def test_former_is_unaffected_by_what_the_migration_has_written(release):
+    holds = "holds: Table[str, Hold] = Table()"
+    old = release(HOLD.format("    note: str = ''") + account(holds))
+    code = "each.holds.clear(); each.cents = len(former(each).holds['a'].note)"
+    new = release(HOLD.format("") + account(holds) + migration("count", code))
+    fold = started(old, a="self.holds['a'] = Hold(1, 'abc')")
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").cents == 3
