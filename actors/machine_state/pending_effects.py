@@ -13,6 +13,8 @@ from enum import StrEnum
 import msgspec
 from attrs import Factory, define, frozen, setters
 
+from ..table import Table
+
 EFFECT = 0
 """The message id of a timer that holds an effect."""
 NEVER_NS = (1 << 63) - 1
@@ -87,13 +89,13 @@ def host_of(effect: PendingEffect) -> str:
 
 @define
 class EffectIndex:
-    """Finds the timers of effects, by their ids."""
+    """Finds the timers of effects, by their ids. Unlike dicts, its Tables grow without a pause."""
 
-    by_key: dict[str, int] = Factory(dict[str, int])
-    ready: dict[int, dict[str, dict[str, None]]] = Factory(dict[int, dict[str, dict[str, None]]])
+    by_key: Table[str, int] = Factory(Table[str, int])
+    ready: dict[int, dict[str, Table[str, None]]] = Factory(dict[int, dict[str, Table[str, None]]])
     """The keys of the effects that are waiting for a worker, by message id and host. The most
     recently served host comes last."""
-    _hosts: dict[str, str] = Factory(dict[str, str])
+    _hosts: Table[str, str] = Factory(Table[str, str])
     """The host of each ready effect, by key."""
 
     def add(self, timer_id: int, effect: PendingEffect) -> None:
@@ -103,7 +105,10 @@ class EffectIndex:
             self._remove_ready(effect)
         elif effect.key not in self._hosts:
             host = self._hosts[effect.key] = host_of(effect)
-            self.ready.setdefault(effect.message_id, {}).setdefault(host, {})[effect.key] = None
+            hosts = self.ready.setdefault(effect.message_id, {})
+            if host not in hosts:
+                hosts[host] = Table()
+            hosts[host][effect.key] = None
 
     def remove(self, body: bytes) -> None:
         """Record that the timer with this body was removed."""

@@ -206,17 +206,13 @@ static void release_timer(struct timer_table *self, struct timer *timer)
 
 /* Timers */
 
-static struct timer *allocate_timer(long actor_type, PyObject *key_object, PyObject *body_object)
+struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_bytes, const uint8_t *body, size_t body_bytes)
 {
-    Py_ssize_t key_bytes = 0, body_bytes = 0;
-    const uint8_t *key = bytes_of(key_object, &key_bytes), *body = body_object ? bytes_of(body_object, &body_bytes) : key;
-    if (!key || !body)
-        return NULL;
     if (actor_type < 0 || actor_type > UINT16_MAX || key_bytes > UINT16_MAX || body_bytes > INT32_MAX) {
         PyErr_SetString(PyExc_ValueError, "a timer's actor or body is out of range");
         return NULL;
     }
-    struct timer *timer = PyMem_Malloc(sizeof *timer + (size_t)key_bytes + (size_t)body_bytes);
+    struct timer *timer = PyMem_Malloc(sizeof *timer + key_bytes + body_bytes);
     if (!timer) {
         PyErr_NoMemory();
         return NULL;
@@ -224,8 +220,8 @@ static struct timer *allocate_timer(long actor_type, PyObject *key_object, PyObj
     timer->actor_type = (uint16_t)actor_type;
     timer->key_bytes = (uint16_t)key_bytes;
     timer->body_bytes = (uint32_t)body_bytes;
-    memcpy(timer->bytes, key, (size_t)key_bytes);
-    memcpy(timer->bytes + key_bytes, body, (size_t)body_bytes);
+    memcpy(timer->bytes, key, key_bytes);
+    memcpy(timer->bytes + key_bytes, body, body_bytes);
     return timer;
 }
 
@@ -245,9 +241,10 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
     long actor_type = PyLong_AsLong(timer_field(self, object, TIMER_ACTOR_TYPE));
     if (!PyErr_Occurred() && (!has_id || !has_deadline || message_id < 0 || message_id > UINT16_MAX))
         PyErr_SetString(PyExc_ValueError, "a timer's id, deadline or message id is out of range");
-    if (PyErr_Occurred())
-        return NULL;
-    struct timer *timer = allocate_timer(actor_type, timer_field(self, object, TIMER_KEY), timer_field(self, object, TIMER_BODY));
+    Py_ssize_t key_bytes, body_bytes;
+    const uint8_t *key = PyErr_Occurred() ? NULL : bytes_of(timer_field(self, object, TIMER_KEY), &key_bytes);
+    const uint8_t *body = key ? bytes_of(timer_field(self, object, TIMER_BODY), &body_bytes) : NULL;
+    struct timer *timer = body ? allocate_timer(actor_type, key, (size_t)key_bytes, body, (size_t)body_bytes) : NULL;
     if (timer) {
         timer->id = id;
         timer->deadline_ns = deadline.high ? UINT64_MAX : deadline.low;
@@ -256,7 +253,7 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
     return timer;
 }
 
-static PyObject *timer_object(const struct timer_table *self, const struct timer *timer)
+PyObject *timer_object(const struct timer_table *self, const struct timer *timer)
 {
     PyObject *new_values[TIMER_FIELDS] = {
         id_object(&timer->id),
@@ -297,15 +294,12 @@ static int is_of_same_actor(const struct timer *left, const struct timer *right)
            are_equal(left->bytes, right->bytes, left->key_bytes);
 }
 
-int put_timer(struct timer_table *self, PyObject *object)
+int add_timer(struct timer_table *self, struct timer *timer)
 {
-    struct timer *timer = reserve_place(&self->pending) ? read_timer(self, object) : NULL;
-    if (!timer)
-        return 0;
     struct key key;
     struct record *record = find_id(self, &timer->id, &key);
     struct timer *replaced = timer_in(record);
-    int is_counted = count_kind(self, timer);
+    int is_counted = reserve_place(&self->pending) && count_kind(self, timer);
     if (!is_counted || !link_timer(self, timer, replaced && is_of_same_actor(replaced, timer) ? replaced->next : NULL)) {
         if (is_counted)
             uncount_kind(self, timer);
@@ -321,6 +315,12 @@ int put_timer(struct timer_table *self, PyObject *object)
         return PyErr_NoMemory() != NULL;
     }
     return 1;
+}
+
+int put_timer(struct timer_table *self, PyObject *object)
+{
+    struct timer *timer = read_timer(self, object);
+    return timer && add_timer(self, timer);
 }
 
 void remove_timer(struct timer_table *self, struct timer *timer)
@@ -383,8 +383,10 @@ static PyObject *timers_page(PyObject *self, PyObject *arguments)
 static PyObject *timers_of_actor(PyObject *self, PyObject *arguments)
 {
     long actor_type;
-    PyObject *key_object;
-    struct timer *named = PyArg_ParseTuple(arguments, "lS", &actor_type, &key_object) ? allocate_timer(actor_type, key_object, NULL) : NULL;
+    const uint8_t *name;
+    Py_ssize_t name_bytes;
+    int is_read = PyArg_ParseTuple(arguments, "ly#", &actor_type, &name, &name_bytes);
+    struct timer *named = is_read ? allocate_timer(actor_type, name, (size_t)name_bytes, name, 0) : NULL;
     if (!named)
         return NULL;
     struct key key;
@@ -494,6 +496,8 @@ static void timers_end(PyObject *self)
 static PyMethodDef methods[] = {
     {"get", (PyCFunction)(void (*)(void))timers_get, METH_FASTCALL, "(id, default=None)"},
     {"put", timers_put, METH_O, "Add a timer, or replace the one with its id."},
+    {"load", load_timers, METH_VARARGS,
+     "(a snapshot's record, set of message ids): add its timers, and return those with other messages. None: nothing was added."},
     {"take", timers_take, METH_O, "(id): remove and return a timer; None if there is none."},
     {"page", timers_page, METH_VARARGS, "(position, count): the next timers in the order of insertion, and the position after them."},
     {"of_actor", timers_of_actor, METH_VARARGS, "(actor type, key): its timers, oldest first."},

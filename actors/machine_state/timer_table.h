@@ -62,3 +62,13 @@ struct timer *find_timer(struct timer_table *self, PyObject *id);
 /* Add a `Timer`. If there is one with its id, it takes that one's place in the order of insertion. */
 int put_timer(struct timer_table *self, PyObject *timer);
 void remove_timer(struct timer_table *self, struct timer *timer);
+
+/* The caller sets the id, the deadline and the message id. */
+struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_bytes, const uint8_t *body, size_t body_bytes);
+/* As `put_timer`. The table owns the timer from here on, also after a failure. */
+int add_timer(struct timer_table *self, struct timer *timer);
+/* A new `Timer`. */
+PyObject *timer_object(const struct timer_table *self, const struct timer *timer);
+
+/* timer_records.c */
+PyObject *load_timers(PyObject *self, PyObject *arguments);

@@ -276,7 +276,8 @@ class Reader:
         timers, versions = self.state.timers, self._timer_versions
         current = {id for id in versions if versions[id] == self.app.versions.get(id, 0)}
         put = timers.by_id.put
-        for timer in records.decode_timers(payload):
+        others = timers.by_id.load(payload, current)  # These need a second look.
+        for timer in records.decode_timers(payload) if others is None else others:
             id = timer.message_id
             if id in current:
                 put(timer)
@@ -284,7 +285,7 @@ class Reader:
                 effect = decode_effect(timer.body)
                 self.app.decode_effect(timer.actor_type, effect)
                 self._effects.add(effect.message_id)
-                timers.restore(timer)
+                timers.restore(timer, effect)
             else:
                 put(evolve(timer, body=self.app.lift(id, versions[id], timer.body)))
 

@@ -13,6 +13,8 @@ from leftfold.actors.machine_state.timers import Timer, Timers
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import UNKNOWN_FIELDS_REFUSED
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.snapshot.format import decode_timers
 from leftfold.actors.testing import CommandFailed, Folded
 
 
@@ -104,6 +106,35 @@ def test_an_effect_may_give_up_after_the_end_of_log_time() -> None:
     timers.set(late := timer(timers.reserve(), 2**64 - 2))
 
     assert timers.by_id[late.id] == late and not timers.due(2**63 - 1, 1)
+
+
+@pytest.mark.parametrize("count", [0, 1, 15, 16, 300])
+def test_a_record_is_loaded_as_msgspec_decodes_it(count: int) -> None:
+    rng, table = random.Random(count), Timers().by_id
+    written = [
+        Timer(
+            (id + 1) << rng.choice([0, 12, 30, 55]) | id,
+            rng.getrandbits(rng.choice([6, 15, 40, 64])),
+            rng.randrange(1 << 16),
+            rng.randbytes(rng.choice([0, 8, 300])),
+            rng.choice([0, 7, 40_000]),
+            rng.randbytes(rng.choice([1, 70_000])),
+        )
+        for id in range(count)
+    ]
+    written = list({each.id: each for each in written}.values())
+    record = memoryview(encode_body(written))
+
+    assert table.load(record, {7}) == [each for each in written if each.message_id != 7]
+    assert list(table.values()) == decode_timers(record)
+
+
+def test_any_other_record_is_left_to_msgspec() -> None:
+    table, record = Timers().by_id, encode_body([timer(1, 5), timer(2, 5)])
+    others = [record[:end] for end in range(len(record))] + [record + b"\0"]
+    others += [encode_body([timer(1, 5), timer(id, 5)]) for id in (-1, 2**70)]
+
+    assert all(table.load(memoryview(other), set()) is None for other in others) and not table
 
 
 def test_any_number_that_equals_an_id_finds_its_timer() -> None:

@@ -4,8 +4,11 @@ import warnings
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
+from unittest import mock
 
 from leftfold import ActorFailed, Folded
+from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine.upgrade import preparation
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.testing import BrokenInvariant, Scenario, carry
 from leftfold.tools.simulation.replay_worker import AppName, Log, save
@@ -108,9 +111,27 @@ class InProcess(World):
 
     def upgrade(self):
         self.load_next_version()
-        self.scenario.upgrade(self.modules[-1].app)
+        scenario = self.scenario
+        chunks, first = list(scenario.machine.snapshot(verify=False)), len(scenario.log)
+        scenario.upgrade(self.modules[-1].app)
+        self.check_prepared(chunks, scenario.log[first:])
         self.far = None
         self.advance()
+
+    def check_prepared(self, chunks, entries):
+        """A replica that has prepared its state in slices reaches the same one."""
+        machine, load = self.scenario.machine, self.scenario.app_of
+        twin = Machine.restore(
+            self.modules[-2].app, machine.limits, machine.seed, chunks, load=load
+        )
+        with mock.patch.object(preparation, "SMALL_ACTORS", 0):
+            prepared = twin.begin_preparing(entries[0].body)
+        while prepared and prepared.backlog:
+            twin.prepare_slice(2)
+            expect("failure of the preparation", prepared.failure, "")
+        for entry in entries:
+            twin.apply_entry(twin.state.index + 1, entry.time_ns, entry.kind, entry.body)
+        expect("prepared state", list(twin.snapshot()), list(machine.snapshot()))
 
     @cached_property
     def directory(self):

@@ -1,0 +1,85 @@
+/* Reads a snapshot's record of timers straight into the table, without making an object of each.
+ *
+ * It knows only the layout that the writer produces, and leaves any other to msgspec (snapshot/reader.py).
+ */
+#include "msgpack_reader.h"
+#include "timer_table.h"
+
+struct stored_timer {
+    uint64_t numbers[TIMER_FIELDS]; /* for the key and the body, their lengths */
+    const uint8_t *key, *body;
+};
+
+static int read_stored(struct reader *reader, struct stored_timer *stored)
+{
+    static const char *const names[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body"};
+    static const int sorted[TIMER_FIELDS] = {TIMER_ACTOR_TYPE, TIMER_BODY, TIMER_DEADLINE, TIMER_ID, TIMER_KEY, TIMER_MESSAGE_ID};
+    const uint8_t *head = next(reader, 1);
+    if (!head || *head != 0x80 + TIMER_FIELDS)
+        return 0;
+    for (int at = 0; at < TIMER_FIELDS; at++) {
+        int field = sorted[at];
+        uint64_t *number = &stored->numbers[field];
+        const uint8_t *name = (head = next(reader, 1)) ? next_str(reader, *head, number) : NULL;
+        if (!name || *number != strlen(names[field]) || !are_equal(name, (const uint8_t *)names[field], *number) || !(head = next(reader, 1)))
+            return 0;
+        int is_read = field == TIMER_KEY    ? (stored->key = next_bytes(reader, *head, number)) != NULL
+                      : field == TIMER_BODY ? (stored->body = next_bytes(reader, *head, number)) != NULL
+                                            : next_int(reader, *head, number) && (*head == 0xcf || (int64_t)*number >= 0);
+        if (!is_read)
+            return 0;
+    }
+    return (stored->numbers[TIMER_ACTOR_TYPE] | stored->numbers[TIMER_KEY] | stored->numbers[TIMER_MESSAGE_ID]) <= UINT16_MAX;
+}
+
+/* Whether the reader holds exactly one array of timers. It is left at the first. */
+static int is_known(struct reader *reader)
+{
+    const uint8_t *head = next(reader, 1);
+    uint64_t count = head ? *head & 0x0f : 0;
+    if (!head || !(*head >> 4 == 9 || (*head == 0xdc && next_number(reader, 2, &count))))
+        return 0;
+    struct reader trial = *reader;
+    struct stored_timer stored;
+    while (count && read_stored(&trial, &stored))
+        count--;
+    return !count && trial.at == trial.end;
+}
+
+static struct timer *add_stored(struct timer_table *self, const struct stored_timer *stored)
+{
+    const uint64_t *numbers = stored->numbers;
+    struct timer *timer = allocate_timer((long)numbers[TIMER_ACTOR_TYPE], stored->key, numbers[TIMER_KEY], stored->body, numbers[TIMER_BODY]);
+    if (!timer)
+        return NULL;
+    timer->id = (struct timer_id){numbers[TIMER_ID], 0};
+    timer->deadline_ns = numbers[TIMER_DEADLINE];
+    timer->message_id = (uint16_t)numbers[TIMER_MESSAGE_ID];
+    return add_timer(self, timer) ? timer : NULL;
+}
+
+PyObject *load_timers(PyObject *object, PyObject *arguments)
+{
+    struct timer_table *self = (struct timer_table *)object;
+    Py_buffer payload;
+    PyObject *usual;
+    if (!PyArg_ParseTuple(arguments, "y*O!", &payload, &PySet_Type, &usual))
+        return NULL;
+    struct reader reader = {payload.buf, (const uint8_t *)payload.buf + payload.len};
+    PyObject *new_others = is_known(&reader) ? PyList_New(0) : Py_NewRef(Py_None);
+    struct stored_timer stored;
+    for (int last_usual = -1; new_others && new_others != Py_None && read_stored(&reader, &stored);) {
+        const struct timer *timer = add_stored(self, &stored);
+        if (timer && timer->message_id == last_usual)
+            continue;
+        PyObject *new_timer = timer ? timer_object(self, timer) : NULL;
+        int is_usual = new_timer ? PySet_Contains(usual, timer_field(self, new_timer, TIMER_MESSAGE_ID)) : -1;
+        if (is_usual > 0)
+            last_usual = timer->message_id;
+        else if (is_usual < 0 || PyList_Append(new_others, new_timer) < 0)
+            Py_CLEAR(new_others);
+        Py_XDECREF(new_timer);
+    }
+    PyBuffer_Release(&payload);
+    return new_others;
+}
