@@ -53,14 +53,12 @@ class JobDriver:
             self._report(machine)
         if not is_active:
             return b""
-        must_wait = awaited_hold(state) is not None
-        situation = must_wait, len(jobs.running), self._report_due_ns
+        situation = awaited_hold(state), len(jobs.running), self._report_due_ns
         if situation == self._situation and not self._owes_offer:
             return b""
-        self._situation, offer = situation, Offer()
-        if not must_wait:
-            plans = (self._pacer.plan(machine.app, state, must_free=must) for must in (False, True))
-            offer = Offer(*map(encode_batch, plans))
+        self._situation = situation
+        plans = (self._pacer.plan(machine.app, state, must_free=must) for must in (False, True))
+        offer = Offer(*map(encode_batch, plans))
         if offer == self._offer and not self._owes_offer:
             return b""
         self._offer, self._owes_offer = offer, False

@@ -77,9 +77,12 @@ def test_a_job_waits_for_an_exporter():
         assert not leader.machine.state.streams.holds["slow"].dropped
         assert leader.counter("job_visits_left", "logic") == progress(leader)[0].left
 
+        cancelled = cluster.ask("cup", Market.settle("away"))
+        cluster.ask("cup", Market.stop())
+        cluster.run_until(lambda: cancelled in leader.machine.state.jobs.ended)
         cluster.ask(NO_KEY, ReleaseHold("slow"))
 
-        cluster.run_until(lambda: progress(leader)[0].done == 5_000)
+        cluster.run_until(lambda: max(job.done for job in progress(leader)) == 5_000)
 
 
 def test_only_a_job_that_frees_memory_runs_while_that_is_full():
@@ -98,3 +101,17 @@ def test_only_a_job_that_frees_memory_runs_while_that_is_full():
 
         cluster.run_until(lambda: not leader.machine.state.jobs.running)
         assert cluster.query(0, Bet.paid()) == 1
+
+
+def test_a_job_waits_while_the_disk_is_full():
+    with Cluster("apps.betting:app", size=1, peer_address="") as cluster:
+        cluster.ask("cup", Market.place(0, 9_000))
+        cluster.ask("cup", Market.settle("home"))
+        compaction = cluster[1].consensus.compaction
+        compaction.refusal = b"The disk is full."
+        cluster.run(2)
+        assert progress(cluster[1])[0].left
+
+        compaction.refusal = None
+
+        cluster.run_until(lambda: not progress(cluster[1])[0].left)

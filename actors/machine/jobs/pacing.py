@@ -1,5 +1,5 @@
-"""Chooses the next batch of the running jobs: short enough that other clients hardly wait, and none at
-all while an exporter is far behind.
+"""Chooses the next batch of the running jobs: short enough that other clients hardly wait, and with no
+visits while an exporter is far behind.
 
 Nothing here is state. The leader writes its choice into the log, so it may depend on a clock.
 """
@@ -41,16 +41,15 @@ class Pacer:
     """By message id."""
 
     def plan(self, app: App, state: State, *, must_free: bool = False) -> Batch:
-        """The jobs whose turn it is. `must_free`: only those that may run while memory is full."""
+        """The jobs whose turn it is. `must_free`: only those that may run while memory is full. One
+        that has no actors left, as after a cancellation, never waits."""
         batch: Batch = []
+        must_wait = awaited_hold(state) is not None
         share, room = 0.0, BATCH_STEPS_MAX
         for job in state.jobs.running.values():
             id = job.command.message_id
-            if (
-                must_free
-                and job.waiting
-                and not (app.commands.get(id) or app.timers[id]).method.frees
-            ):
+            method = (app.commands.get(id) or app.timers[id]).method
+            if job.waiting and (must_wait or (must_free and not method.frees)):
                 continue
             pace = self._paces.get(id, FIRST_STEPS)
             steps = min(job.steps_left, ceil((1 - share) * pace), room)
