@@ -6,6 +6,7 @@ command has a module of the same name in commands/, which is imported only when 
 """
 
 import contextlib
+import inspect
 import os
 import sys
 from collections.abc import Sequence
@@ -170,13 +171,6 @@ cli = App(
     result_action="return_value",
     suppress_keyboard_interrupt=False,
 )
-EXIT_CODES = {
-    "status": "Exit codes: 0, clients are served; 3, the replica is not running; 4, it is running "
-    "but not serving (starting, stopping, stuck or without a leader); 1, there is no replica.",
-    "run": "Exit codes: 0, stopped; 1, an operator has to act, and the message says how; 3, the "
-    "same command repeatedly crashed the logic process.",
-}
-"""The epilogue of a command's help."""
 GROUPS = {"bench": "benches", "log": "logs", "schema": "schemas"}
 """Commands that have subcommands: the name of the group in the command's file."""
 
@@ -193,8 +187,6 @@ for _rank, (_task, _commands) in enumerate(TASKS.items()):
             help=_help,
             group=_group,
             sort_key=_position,
-            # A command with subcommands takes no such argument, not even None.
-            **({"help_epilogue": EXIT_CODES[_name]} if _name in EXIT_CODES else {}),
         )
 cli.register_install_completion_command()  # pyright: ignore[reportUnknownMemberType]
 _options = Group("Options", sort_key=len(TASKS))
@@ -222,6 +214,9 @@ def call(arguments: Sequence[str]) -> int:
 def _dispatch(arguments: Sequence[str]) -> int:
     if arguments and arguments[0] in dict(COMMANDS) and not _runs_here(arguments[0]):
         return _report_error(_linux_message(arguments[0]), EXIT_OPERATOR)
+    if arguments and arguments[0] in dict(COMMANDS) and (run := cli[arguments[0]].default_command):
+        # The summaries in TASKS let `leftfold --help` list the commands without importing them.
+        cli[arguments[0]].help = inspect.getdoc(run)
     try:
         tokens = _with_checked_app(respell(cli, arguments))
         outcome = cli(tokens, exit_on_error=False, print_error=False)

@@ -17,6 +17,7 @@ from ..errors import OperatorError
 from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.release import Release
+from ..replica.config import ELECTION_MS
 from ..replica.host_address import host_and_port
 from ..replica.identity import Identity
 from ..replica.reporting import reporting
@@ -60,6 +61,7 @@ class AdminRequests:
     lag_handover: LagHandover | None = None
     memory: MemoryRoom | None = None
     forgetting: ForgettingSchedule | None = None
+    election_ms: int = ELECTION_MS
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
@@ -248,6 +250,7 @@ class AdminRequests:
             "hash_seed": self.identity.hash_seed,
             "limits": dict(self.identity.limits),
             "app": self.identity.app,
+            "election_ms": self.election_ms,
             "next_id": membership.last_id + 1,
             "build": str(Build.read(active.names)),
             "rules": active.rules,

@@ -132,15 +132,23 @@ class ForgettingSchedule:
     def oldest_copy(self) -> Copy | None:
         """The date of the oldest copy, and what keeps it; None without a period. If it is overdue,
         a cause is named rather than the files that it has left behind."""
-        absent = self.state.absent.items() if self.period_ns else ()
-        copies = self._own_copies() + [
-            Copy(time_ns, Keeper.ABSENT_MEMBER, f"replica {id}") for id, time_ns in absent
-        ]
+        copies = self._copies()
         if not copies:
             return None
+        return min(self._causes(copies) or copies)._replace(time_ns=min(copies).time_ns)
+
+    def _copies(self) -> list[Copy]:
+        absent = self.state.absent.items() if self.period_ns else ()
+        return self._own_copies() + [
+            Copy(time_ns, Keeper.ABSENT_MEMBER, f"replica {id}") for id, time_ns in absent
+        ]
+
+    def _causes(self, copies: list[Copy]) -> list[Copy]:
+        """The overdue copies that only an operator can remove, oldest first."""
         overdue_ns = self.clock.wall_ns() - self.period_ns
-        causes = [copy for copy in copies if copy.keeper > Keeper.LOG and copy.time_ns < overdue_ns]
-        return min(causes or copies)._replace(time_ns=min(copies).time_ns)
+        return sorted(
+            each for each in copies if each.keeper > Keeper.LOG and each.time_ns < overdue_ns
+        )
 
     def status(self) -> dict[str, Any] | None:
         """For `leftfold status`."""
@@ -153,6 +161,10 @@ class ForgettingSchedule:
             "overdue": copy.time_ns < self.clock.wall_ns() - self.period_ns,
             "kept_by": copy.keeper.label,
             "detail": copy.detail,
+            "also_kept_by": [
+                {"kept_by": other.keeper.label, "detail": other.detail}
+                for other in self._causes(self._copies())[1:]
+            ],
         }
 
     def _own_copies(self) -> list[Copy]:

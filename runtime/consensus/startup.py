@@ -284,6 +284,7 @@ class Startup:
                 lag_handover,
                 memory,
                 forgetting,
+                config.election_ms,
             ),
             skips=skips,
             repair=peers.repair,

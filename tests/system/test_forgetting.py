@@ -321,3 +321,5 @@ def test_erasures_are_applied_again_by_the_manual(tmp_path: Path):
         with pytest.raises(NoSuchActor):
             client.query("gone-key", Person.read())
         assert client.query("kept-key", Person.read()) == "kept-field"
+        type_in(export.replace("erasures.jsonl", "erasures-2.jsonl"), restored.port)
+    assert "gone-key" in (tmp_path / "erasures-2.jsonl").read_text()

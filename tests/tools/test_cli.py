@@ -39,7 +39,7 @@ def test_every_command_has_help(name: str, capsys: pytest.CaptureFixture[str]) -
     output = capsys.readouterr().out
     assert code == 0
     assert f"leftfold {name}" in output
-    assert any(heading in output for heading in ("Arguments", "Parameters", "Commands"))
+    assert any(heading in output for heading in ("Arguments", "Parameters", "Commands", "General"))
     for nothing in ('""', "()", "False", "None"):
         assert f"[default: {nothing}]" not in output
 
@@ -354,3 +354,20 @@ def test_every_command_accepts_every_spelling_of_directory_and_address() -> None
             checked.add(command)
 
     assert checked >= {"run", "status", "log stat", "bench bank", "join", "import", "members"}
+
+
+@pytest.mark.parametrize("name", dict(COMMANDS))
+def test_the_help_of_a_command_shows_its_whole_description(name, capsys):
+    assert call([name, "--help"]) == 0
+    shown = re.findall(r"[a-z]+", capsys.readouterr().out)
+    function = cli.cli[name].default_command
+    description = function.__doc__ if function else ""
+    last_paragraph = description.partition("Parameters\n")[0].strip().rpartition("\n\n")[2]
+    assert " ".join(re.findall(r"[a-z]+", last_paragraph)) in " ".join(shown)
+
+
+def test_the_options_of_run_are_grouped(capsys):
+    assert call(["run", "--help"]) == 0
+    shown = capsys.readouterr().out
+    assert re.findall(r"╭─ (\w+)", shown)[:3] == ["General", "Serving", "Cluster"]
+    assert "Parameters" not in shown and "--accept-clock-step" in shown.rpartition("╭")[2]

@@ -2,10 +2,13 @@
 
 The cryptography is pyrage's, an optional dependency. Whoever takes a backup has only public keys and
 cannot read the result, so a backup is verified before it comes here. Decryption authenticates piece
-by piece: its output may be used only once it has returned. No message quotes a key.
+by piece: its output may be used only once it has returned. No message quotes a secret key, or
+what was given as a public key and is none.
 """
 
+from base64 import b64decode, b64encode
 from collections.abc import Sequence
+from hashlib import sha256
 from importlib import import_module
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -15,6 +18,8 @@ from ...runtime.replica.durable_files import create_private
 
 SUFFIX = ".age"
 MAGICS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
+RSA_4096_CHARACTERS = 716
+"""The length of such a public key in base64."""
 PIECE_BYTES, TAG_BYTES, NONCE_BYTES = 64 * 1024, 16, 16
 
 
@@ -36,11 +41,29 @@ def parse_recipients(keys: Sequence[str]) -> list[Any]:
         try:
             recipients.append(kind.Recipient.from_str(key.strip()))
         except pyrage.RecipientError:
+            if key.startswith("ssh-rsa ") and len(key.split(" ")[1]) > RSA_4096_CHARACTERS:
+                raise OperatorError(
+                    f"Key {number} to encrypt to is an RSA key of more than 4,096 bits, which pyrage "
+                    "does not support: use a shorter one, an ssh-ed25519 key or an age key."
+                ) from None
             raise OperatorError(
                 f"Key {number} to encrypt to is not a public key: give one that begins with age1, "
                 "as `age-keygen -y` prints it, or with ssh-ed25519 or ssh-rsa."
             ) from None
     return recipients
+
+
+def encryption_text(keys: Sequence[str]) -> str:
+    """Whether a backup is encrypted, and to which public keys. An SSH key is named as `ssh-keygen -l`
+    does."""
+    return f"encrypted to {', '.join(map(_name_of, keys))}" if keys else "not encrypted"
+
+
+def _name_of(key: str) -> str:
+    if not key.startswith("ssh-"):
+        return key.strip()
+    kind, encoded, *_ = key.split()
+    return f"{kind} SHA256:{b64encode(sha256(b64decode(encoded)).digest()).decode().rstrip('=')}"
 
 
 def encrypt(source: Path, recipients: Sequence[Any]) -> Path:
@@ -70,7 +93,8 @@ def decrypt(source: BinaryIO, target: BinaryIO, name: str, key_files: Sequence[P
     """Decrypt the backup of this name. Raises OperatorError, and OSError if a file fails."""
     if not key_files:
         raise OperatorError(
-            f"{name} is encrypted: name the file of its secret key with --identity."
+            f"{name} is encrypted: name the file of its secret key with --identity. If the replica's "
+            "directory is at hand, `leftfold backup --no-encryption` needs no key."
         )
     pyrage = _pyrage()
     identities = [identity for path in key_files for identity in _read_identities(path)]
@@ -89,6 +113,11 @@ def _read_identities(path: Path) -> list[Any]:
     pyrage = _pyrage()
     try:
         content = path.read_bytes()
+        if b"-----BEGIN PRIVATE KEY-----" in content:
+            raise OperatorError(
+                f"{path} holds a key in the format PKCS#8, which pyrage does not read: convert a copy "
+                "with `ssh-keygen -p -N '' -f COPY`, or decrypt the backup with `age --decrypt` first."
+            )
         if b"PRIVATE KEY-----" in content:
             return [pyrage.ssh.Identity.from_buffer(content)]
         lines = (line.strip() for line in content.decode("utf-8-sig").splitlines())

@@ -17,7 +17,8 @@ from typing import Any
 from attrs import frozen
 
 from ...runtime.errors import OperatorError
-from ..terminal.periods import parse_period
+from ..terminal.periods import parse_period, period_text
+from .encryption import encryption_text
 
 TIME = r"(\d{8}T\d{6}\.\d{3}Z)"
 NAME = re.compile(
@@ -100,6 +101,15 @@ class Retention:
         max_age_s = None if max_age is None else parse_period(max_age, "maximum age")
         return cls(tuple(rules), max_age_s)
 
+    def warning(self, every_s: int) -> str:
+        """What is probably a mistake, given the interval between backups; or an empty string."""
+        if self.max_age_s is None or self.max_age_s >= every_s:
+            return ""
+        return (
+            f"Backups expire after {period_text(self.max_age_s)}, but one is taken only every "
+            f"{period_text(every_s)}, so only the last is kept. For months, write mo instead of m."
+        )
+
     def expired(self, backups: Sequence[StoredBackup]) -> list[StoredBackup]:
         """The backups of one cluster that no rule keeps."""
         verified = [backup for backup in backups if backup.verified]
@@ -175,5 +185,6 @@ def describe_backup(fields: dict[str, Any]) -> str:
     """The log message for a backup that was added to a series."""
     return (
         f"Backup up to entry {fields['last']} in {fields['target']}: {fields['bytes']:,} bytes, "
-        f"replayed to state {fields['state_digest']}; {len(fields['removed'])} expired."
+        f"{encryption_text(fields['encrypted_to'])}, replayed to state {fields['state_digest']}; "
+        f"{len(fields['removed'])} expired."
     )

@@ -36,7 +36,8 @@ from ...runtime.errors import CorruptSnapshot, JournalFailed, OperatorError
 from ...runtime.journal.segments import segment_name
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
-from ..backups.encryption import SUFFIX, encrypt, parse_recipients
+from ..backups.encryption import SUFFIX, encrypt, encryption_text, parse_recipients
+from ..backups.remembered_keys import remembered_keys
 from ..backups.schedule import Schedule, UnverifiedBackup
 from ..backups.series import Retention, StoredBackup, backups_among, describe_backup
 from ..backups.stores import Folder, Store, open_store
@@ -71,6 +72,7 @@ def backup(
     keep: str | None = None,
     max_age: str | None = None,
     encrypt_to: tuple[str, ...] = (),
+    no_encryption: bool = False,
     json: bool = False,
     end_with: Pid = None,
 ) -> None:
@@ -104,7 +106,9 @@ def backup(
     encrypt_to
         Encrypt the backup to this public key (age1... or an SSH key), in the age format. May be
         repeated: each of the secret keys can decrypt it. Name a file NAME.tar.age. Default: the
-        replica's setting `backup-encrypt-to`, from its variable or from leftfold.toml.
+        setting `backup-encrypt-to`, from its variable, leftfold.toml or the replica's last start.
+    no_encryption
+        Write a plain backup in spite of that setting, to restore it here without the secret key.
     json
         Print what was written as one JSON object (on stderr if the target is -).
     end_with
@@ -112,9 +116,11 @@ def backup(
     """
     if end_with is not None:
         die_with_parent(end_with)
-    elif not encrypt_to:  # A replica passes its own keys to its sidecar.
-        encrypt_to = tuple(configured_backup_keys())
+    if no_encryption and encrypt_to:
+        raise OperatorError("Give either --encrypt-to or --no-encryption.")
     directory = choose_replica(directory)
+    if not (encrypt_to or no_encryption or end_with):  # A replica passes its keys to its sidecar.
+        encrypt_to = tuple(configured_backup_keys()) or remembered_keys(directory)
     recipients = parse_recipients(encrypt_to)
     if (every, keep, max_age) != (None, None, None) or "://" in target:
         if from_:
@@ -122,7 +128,7 @@ def backup(
                 "Each backup of a series reaches back to the one before it: omit --from."
             )
         retention = Retention.parse("all" if keep is None else keep, max_age)
-        _series(directory, target, every, retention, recipients, json)
+        _series(directory, target, every, retention, encrypt_to, json)
         return
     if target == STDOUT and sys.stdout.isatty():
         raise OperatorError(
@@ -144,6 +150,7 @@ def backup(
         "first": manifest.first,
         "last": manifest.last,
         "snapshot": manifest.snapshot,
+        "encrypted_to": encrypt_to,
     }
     if json:
         print(msgspec.json.encode(fields).decode(), file=output)
@@ -152,7 +159,7 @@ def backup(
         time_text(time_ns_of(history, index)) for index in (manifest.first, manifest.last)
     )
     print(
-        f"Copied {len(manifest.members)} files, {manifest.size:,} bytes; "
+        f"Copied {len(manifest.members)} files, {manifest.size:,} bytes, {encryption_text(encrypt_to)}; "
         f"restores to any entry from {manifest.first} to {manifest.last}, {begins} to {ends}.",
         file=output,
     )
@@ -199,15 +206,15 @@ def _series(
     target: str,
     every: str | None,
     retention: Retention,
-    recipients: Sequence[Any],
+    keys: Sequence[str],
     json: bool,
 ) -> None:
     """Add one backup to a series, or one in each period."""
-    store = open_store(target)
+    store, recipients = open_store(target), parse_recipients(keys)
 
     def take() -> int:
         added = add_backup(directory, store, retention, recipients)
-        fields = {"event": "backup", "target": target} | added
+        fields = {"event": "backup", "target": target, "encrypted_to": keys} | added
         print(msgspec.json.encode(fields).decode() if json else describe_backup(fields), flush=True)
         return int(fields["last"])
 
@@ -219,6 +226,8 @@ def _series(
         return
     remove_abandoned(SCRATCH)  # It is not encrypted, and this replica may take no other backup.
     schedule = Schedule(directory, store, parse_period(every), take, warn, retention)
+    if warning := retention.warning(schedule.every_s):
+        warn(warning)
     with contextlib.suppress(KeyboardInterrupt), sigterm_as_interrupt():
         schedule.start(time.time())
         if not json:

@@ -11,8 +11,9 @@ import json as json_module
 import os
 import secrets
 import shutil
+import sys
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from cyclopts import Parameter
 
@@ -21,8 +22,10 @@ from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import ROLES
 from ..deployment.files import IMAGE_USER, Deployment
 from ..deployment.services import FIX_MEMBERS, services_of
+from ..replicas.run_settings import SHARED, configured
 from ..replicas.temporary_directory import sibling_directory
 from .certificates import REPLICAS, certificates
+from .run import run
 
 SECRETS = f"*.key\n*.token\ntoken\ntokens\nenvironment\n{FIX_MEMBERS}\n"
 NO_MEMBERS = '# The acceptors reload this file when it changes.\n# [BANK]\n# password = "..."'
@@ -53,6 +56,8 @@ def deploy(
 ) -> None:
     """Print or write the files for a new cluster: systemd, Compose or Kubernetes.
 
+    It carries over the settings of leftfold.toml and LEFTFOLD_*, and names those that it leaves out.
+
     Parameters
     ----------
     platform
@@ -68,8 +73,8 @@ def deploy(
         With systemd: the name or IP address of a machine. Repeat it for each machine. Default:
         NAME-1 to NAME-3.
     backup
-        Where hourly backups go: s3://BUCKET/PREFIX, or a directory (systemd only). Default: next to
-        the data.
+        Where backups go: s3://BUCKET/PREFIX, or a directory (systemd only). Default: the setting
+        `backup`, or else next to the data.
     image
         With Kubernetes: the image that you build from the Containerfile. Default: NAME:1.
     namespace
@@ -93,9 +98,16 @@ def deploy(
     hosts = host or tuple(f"{name}-{number}" for number in (1, 2, 3))
     if platform == "kubernetes":
         hosts = tuple(f"{name}-{number}.{name}.{namespace}.svc" for number in range(3))
-    tables = SettingsFile.find().tables
-    services = tuple(services_of(tables, {"web": web, "fix": fix}))
-    deployment = Deployment(app, name, hosts, backup, services, tables.get("run", {}))
+    file = SettingsFile.find()
+    file.app_values()  # It refuses a value that no setting can have.
+    settings = configured(run, file)
+    services = tuple(services_of(file.tables, {"web": web, "fix": fix}))
+    backup = backup or _carried_backup(file, platform)
+    shared = {name: settings[name] for name in SHARED if name in settings and name != "backup"}
+    deployment = Deployment(
+        app, name, hosts, backup, services, shared, app_settings=file.table("app")
+    )
+    left_out = _left_out(settings, deployment)
     match platform:
         case "systemd":
             files = deployment.systemd()
@@ -106,14 +118,37 @@ def deploy(
     if to is not None:
         _write(to, files, deployment, platform)
     if json:
-        print(json_module.dumps({"cluster": deployment.cluster, "hosts": hosts, "files": files}))
-    elif to is None:
+        fields = {"cluster": deployment.cluster, "hosts": hosts, "files": files}
+        print(json_module.dumps(fields | {"left_out": left_out}))
+        return
+    if left_out:
+        print(
+            f"leftfold: These settings are not carried over, since they are secret or belong to "
+            f"this machine: {', '.join(left_out)}.",
+            file=sys.stderr,
+        )
+    if to is None:
         print("\n".join(f"# ==> {path} <==\n{text}" for path, text in files.items()), end="")
     else:
         print(f"Wrote to {to}: {', '.join(files)}.")
         print(f"Clients need ca.pem and token from {to}/certificates. Keep ca.key there secret.")
         print("Operators, web servers, workers and readers each have a ROLE.token there.")
         print(NEXT_STEPS[platform].format(name=name, to=to, requirement=deployment.requirement))
+
+
+def _carried_backup(file: SettingsFile, platform: str) -> str:
+    """The project's backup target, if the replicas can reach it. A relative path is a developer's."""
+    target = os.environ.get("LEFTFOLD_BACKUP") or file.table("run").get("backup", "")
+    is_reachable = target.startswith("s3://") or (platform == "systemd" and target.startswith("/"))
+    return target if is_reachable else ""
+
+
+def _left_out(settings: dict[str, Any], deployment: Deployment) -> list[str]:
+    """The project's settings that the deployment lacks or replaces."""
+    carried = {"app", *deployment.run_settings}
+    carried |= {"backup"} if settings.get("backup") == deployment.backup else set[str]()
+    names = [name for name in settings if name not in carried]
+    return names + [f"{one.name}.{name}" for one in deployment.services for name in one.left_out]
 
 
 def _write(folder: Path, files: dict[str, str], deployment: Deployment, platform: str) -> None:

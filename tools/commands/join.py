@@ -1,7 +1,7 @@
 """`leftfold join`: start a new replica with an empty directory, and add it to a running cluster."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 from cyclopts import Parameter
 
@@ -10,10 +10,12 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import host_and_port, parse_address
 from ...runtime.replica.identity import IDENTITY_NAME
+from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import secret_for, unnamed
 from ..replicas.find_leader import find_leader
 from ..replicas.replica_tokens import find_tokens
-from ..terminal.option_ranges import Pid, Port, ReplicaId
+from ..replicas.run_settings import SHARED, configured
+from ..terminal.option_ranges import ElectionMs, Pid, Port, ReplicaId
 from .run import run
 from .run_membership import join_cluster
 
@@ -34,6 +36,7 @@ def join(
     insecure_i_know: bool = False,
     learner: bool = False,
     replace: ReplicaId | None = None,
+    election_ms: ElectionMs | None = None,
     json: bool = False,
     end_with: Pid = None,
 ) -> int:
@@ -42,6 +45,8 @@ def join(
     The new replica gets the next unused id, copies state and log from the leader, and votes once it
     has caught up. Start it with `leftfold run` from then on. A replica whose directory was lost
     is replaced in the same way: `--replace` with its old id removes the lost member first.
+
+    Backups, limits and `forget-after` come from leftfold.toml and LEFTFOLD_*, as for `leftfold run`.
 
     Parameters
     ----------
@@ -74,6 +79,8 @@ def join(
         promote`.
     replace
         The id of a permanently lost member, which is removed first.
+    election_ms
+        The election timeout. Default: the cluster's.
     json
         Print each event as one JSON object on stdout.
     end_with
@@ -84,6 +91,10 @@ def join(
             f"{directory} already holds a replica: start it with `leftfold run`, or name an empty "
             "directory."
         )
+    settings = {} if end_with else configured(run, SettingsFile.find())
+    shared: dict[str, Any] = {
+        name.replace("-", "_"): value for name, value in settings.items() if name in SHARED
+    }
     peer_host, _ = host_and_port(peer_address)
     tokens, file_tokens, from_file = find_tokens(token, token_file)
     authority = tls_authority or Credentials.from_environment().authority
@@ -103,7 +114,8 @@ def join(
         file_tokens=file_tokens,
         insecure=insecure_i_know,
     )
-    join_cluster(config, tuple(cluster.split(",")), replace, learner=learner)
+    clusters_ms = join_cluster(config, tuple(cluster.split(",")), replace, learner=learner)
+    shared["election_ms"] = election_ms or shared.get("election_ms") or clusters_ms
     return run(
         membership["app"],
         directory=directory,
@@ -118,4 +130,5 @@ def join(
         insecure_i_know=insecure_i_know,
         json=json,
         end_with=end_with,
+        **shared,
     )

@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-from cyclopts import Parameter
+from attrs import evolve
+from cyclopts import Group, Parameter
 
 from ...runtime.builds.load_app import settings_of
 from ...runtime.errors import OperatorError
@@ -25,6 +26,7 @@ from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.sd_notify import Notifier
 from ...runtime.supervisor.supervisor import Supervisor
 from ...shm import die_with_parent
+from ..backups.remembered_keys import KEYS_NAME, remember_keys, remembered_keys
 from ..history.log_position import parse_command
 from ..replicas.backup_record import RECORD_NAME
 from ..replicas.configured_app import configured_app
@@ -45,60 +47,71 @@ if TYPE_CHECKING:
 EXIT_OPERATOR = 1
 GIB = 1024 * MIB
 TIB = 1024 * GIB
+GENERAL = Parameter(group=Group("General", sort_key=1))
+CLIENTS = Parameter(group=Group("Serving", sort_key=2))
+CLUSTER = Parameter(group=Group("Cluster", sort_key=3))
+SECURITY = Parameter(group=Group("Security", sort_key=4))
+DATA = Parameter(group=Group("Backups and retention", sort_key=5))
+LIMITS = Parameter(group=Group("Limits", sort_key=6))
+RECOVERY = Parameter(group=Group("Recovery", sort_key=7))
+DEBUG = Parameter(group=Group("Debugging", sort_key=8))
+OBSOLETE = Parameter(group=Group("Obsolete", sort_key=9))
 
 
 def run(
-    app: str,
+    app: Annotated[str, GENERAL],
     /,
     *,
-    config: Path | None = None,
-    alone: bool = False,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
-    host: str | None = None,
-    port: Port | None = None,
-    resp: Port | None = None,
-    skip: tuple[str, ...] = (),
-    retry: bool = False,
-    accept_clock_step: bool = False,
-    accept_build: bool = False,
-    accept_difference: Annotated[int, between(1, 1 << 62)] | None = None,
-    old_sources: Path | None = None,
-    placement: str = "",
-    handler_budget_ms: Annotated[int, between(1, 1_000 * DAY_S)] = 1_000,
-    query_budget_ms: Annotated[int, between(1, 1_000 * DAY_S)] = 5_000,
-    drain_s: Seconds = 10.0,
-    snapshot_log_mib: Annotated[float, between(0.001, TIB / MIB)] = SNAPSHOT_LOG_BYTES / MIB,
-    snapshot_at_stop: Annotated[bool, Parameter(negative="--no-snapshot-at-stop")] = True,
-    disk_max_gib: Annotated[float, between(0.25, TIB / GIB)] | None = None,
-    memory_max_gib: Annotated[float, between(0.25, 64 * TIB / GIB)] | None = None,
-    forget_after: str | None = None,
-    peer_address: str | None = None,
-    cluster: str = "",
-    replica: ReplicaId | None = None,
-    member: tuple[str, ...] = (),
-    join: tuple[str, ...] = (),
-    replace: ReplicaId | None = None,
-    any_build: bool = False,
-    election_ms: ElectionMs | None = None,
-    raft_trace: str = "",
-    fast_path: Annotated[bool, Parameter(negative="--no-fast-path")] = True,
-    tls_certificate: str | None = None,
-    tls_key: str | None = None,
-    tls_authority: str | None = None,
-    token: tuple[str, ...] = (),
-    token_file: Path | None = None,
-    insecure_i_know: bool = False,
-    health: Port | None = None,
-    web: Port | None = None,
-    caller: str | None = None,
-    backup: str | None = None,
-    backup_every: str = "1h",
-    backup_keep: str = "24h,7d,4w",
-    backup_max_age: str | None = None,
-    backup_encrypt_to: tuple[str, ...] = (),
-    json: bool = False,
-    follower_logs: bool = False,
-    end_with: Pid = None,
+    config: Annotated[Path | None, GENERAL] = None,
+    alone: Annotated[bool, GENERAL] = False,
+    directory: Annotated[Path, Parameter(name=["--dir", "-d"]), GENERAL] = DEFAULT_DIRECTORY,
+    json: Annotated[bool, GENERAL] = False,
+    end_with: Annotated[Pid, GENERAL] = None,
+    host: Annotated[str | None, CLIENTS] = None,
+    port: Annotated[Port | None, CLIENTS] = None,
+    resp: Annotated[Port | None, CLIENTS] = None,
+    health: Annotated[Port | None, CLIENTS] = None,
+    web: Annotated[Port | None, CLIENTS] = None,
+    caller: Annotated[str | None, CLIENTS] = None,
+    peer_address: Annotated[str | None, CLUSTER] = None,
+    cluster: Annotated[str, CLUSTER] = "",
+    replica: Annotated[ReplicaId | None, CLUSTER] = None,
+    member: Annotated[tuple[str, ...], CLUSTER] = (),
+    join: Annotated[tuple[str, ...], CLUSTER] = (),
+    replace: Annotated[ReplicaId | None, CLUSTER] = None,
+    election_ms: Annotated[ElectionMs | None, CLUSTER] = None,
+    tls_certificate: Annotated[str | None, SECURITY] = None,
+    tls_key: Annotated[str | None, SECURITY] = None,
+    tls_authority: Annotated[str | None, SECURITY] = None,
+    token: Annotated[tuple[str, ...], SECURITY] = (),
+    token_file: Annotated[Path | None, SECURITY] = None,
+    insecure_i_know: Annotated[bool, SECURITY] = False,
+    backup: Annotated[str | None, DATA] = None,
+    backup_every: Annotated[str, DATA] = "1h",
+    backup_keep: Annotated[str, DATA] = "24h,7d,4w",
+    backup_max_age: Annotated[str | None, DATA] = None,
+    backup_encrypt_to: Annotated[tuple[str, ...], DATA] = (),
+    forget_after: Annotated[str | None, DATA] = None,
+    snapshot_log_mib: Annotated[float, between(0.001, TIB / MIB), DATA] = SNAPSHOT_LOG_BYTES / MIB,
+    snapshot_at_stop: Annotated[bool, Parameter(negative="--no-snapshot-at-stop"), DATA] = True,
+    memory_max_gib: Annotated[
+        Annotated[float, between(0.25, 64 * TIB / GIB)] | None, LIMITS
+    ] = None,
+    disk_max_gib: Annotated[Annotated[float, between(0.25, TIB / GIB)] | None, LIMITS] = None,
+    handler_budget_ms: Annotated[int, between(1, 1_000 * DAY_S), LIMITS] = 1_000,
+    query_budget_ms: Annotated[int, between(1, 1_000 * DAY_S), LIMITS] = 5_000,
+    drain_s: Annotated[Seconds, LIMITS] = 10.0,
+    placement: Annotated[str, LIMITS] = "",
+    skip: Annotated[tuple[str, ...], RECOVERY] = (),
+    retry: Annotated[bool, RECOVERY] = False,
+    accept_build: Annotated[bool, RECOVERY] = False,
+    old_sources: Annotated[Path | None, RECOVERY] = None,
+    accept_difference: Annotated[Annotated[int, between(1, 1 << 62)] | None, RECOVERY] = None,
+    any_build: Annotated[bool, RECOVERY] = False,
+    follower_logs: Annotated[bool, DEBUG] = False,
+    raft_trace: Annotated[str, DEBUG] = "",
+    fast_path: Annotated[bool, Parameter(negative="--no-fast-path"), DEBUG] = True,
+    accept_clock_step: Annotated[bool, OBSOLETE] = False,
     listed: Annotated[bool, Parameter(show=False, negative="--unlisted")] = True,
 ) -> int:
     """Run a replica of an app in the foreground, until Ctrl-C.
@@ -199,7 +212,8 @@ def run(
     election_ms
         The election timeout: a follower that hears nothing from its leader starts an election after
         one to two times this long. Raise it on a slow network, and use the same value on all
-        replicas, since each withholds its vote for that long. Default: 240.
+        replicas, since each withholds its vote for that long. Default: 240, or with --join the
+        cluster's.
     raft_trace
         Log every Raft step to this file as a JSON line. A relative path is resolved against the
         replica's directory.
@@ -241,7 +255,7 @@ def run(
     backup_max_age
         With --backup: remove backups of this age, such as 14d, except the last good one.
     backup_encrypt_to
-        With --backup: encrypt the backups to this public key. May be repeated.
+        Encrypt backups to this public key, including those of `leftfold backup`. May be repeated.
     json
         Print each event as one JSON object on stdout.
     end_with
@@ -322,10 +336,16 @@ def run(
     if backup:
         from ..backups.sidecar import backup_arguments
 
+        if not backup_encrypt_to and (backup_encrypt_to := remembered_keys(directory)):
+            warnings.append(
+                "This start has no backup-encrypt-to, so backups are encrypted to the keys of an "
+                f"earlier one. For plain backups, remove {directory / KEYS_NAME}."
+            )
         backups = backup_arguments(
             directory, backup, backup_every, backup_keep, backup_max_age, backup_encrypt_to
         )
     else:
+        warnings += _without_backups(directory, backup_max_age, backup_encrypt_to)
         with contextlib.suppress(OSError):  # Otherwise they would be reported as overdue.
             (directory / RECORD_NAME).unlink()
     has_fix = end_with is None and not alone and "fix" in config_file.tables
@@ -333,7 +353,8 @@ def run(
         with contextlib.suppress(OSError):  # Otherwise an earlier acceptor would count as down.
             (directory / FIX_RECORD_NAME).unlink()
     if join and not is_member(directory):
-        join_cluster(start, join, replace)
+        clusters_ms = join_cluster(start, join, replace)
+        start = evolve(start, election_ms=options.election_ms or clusters_ms)
     if caller and web is None and "web" not in config_file.tables:
         raise OperatorError("--caller is an option of the web server: add --web PORT.")
     if member and not cluster and not (directory / IDENTITY_NAME).exists():
@@ -383,6 +404,8 @@ def run(
                 output.put(event, fields)
                 if event == "ready" and not started:
                     started = True
+                    if warning := remember_keys(directory, backup_encrypt_to):
+                        output.put("warning", {"sentence": warning})
                     for sidecar in sidecars(tuple(fields["address"])):
                         stack.enter_context(sidecar)
 
@@ -393,3 +416,15 @@ def run(
         return EXIT_OPERATOR
     finally:
         output.close()
+
+
+def _without_backups(directory: Path, max_age: str | None, keys: tuple[str, ...]) -> Iterator[str]:
+    """Warnings for a start without --backup. Raises OperatorError if a key is not valid."""
+    if keys:
+        from ..backups.encryption import parse_recipients
+
+        parse_recipients(keys)
+    if (directory / RECORD_NAME).exists():
+        yield "The last start took backups, and this one takes none: `backup` is not set."
+    elif max_age is not None:
+        yield "backup-max-age has no effect, since `backup` is not set."

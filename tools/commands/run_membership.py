@@ -15,7 +15,7 @@ from ...actors.limits import Limits
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.listeners import require_addresses
 from ...runtime.protocol.slots import CONTROL_MEMBERS
-from ...runtime.replica.config import ReplicaConfig
+from ...runtime.replica.config import ELECTION_MS, ReplicaConfig
 from ...runtime.replica.durable_files import sync_directory, write_new
 from ...runtime.replica.host_address import host_and_port
 from ...runtime.replica.identity import (
@@ -109,10 +109,10 @@ def is_member(directory: Path) -> bool:
 
 def join_cluster(
     config: ReplicaConfig, seeds: tuple[str, ...], replace: int | None, *, learner: bool = False
-) -> None:
+) -> int:
     """Have the leader add this replica, after removing member `replace`. Raises OperatorError.
 
-    `seeds` holds the client addresses of existing members.
+    `seeds` holds the client addresses of existing members. Returns the leader's election timeout.
     """
     # Imported here, because other starts need no client.
     from ...runtime.client.credentials import Credentials
@@ -179,6 +179,7 @@ def join_cluster(
         replace_identity(directory, identity)
     else:
         open_identity(directory, membership["app"], identity)
+    return membership.get("election_ms", ELECTION_MS)  # Older releases do not say.
 
 
 def _remove_journal(directory: Path) -> None:

@@ -10,11 +10,12 @@ import os
 import re
 import secrets
 from collections.abc import Mapping
+from math import ceil
 from pathlib import Path
 from string import Template
-from typing import Any
+from typing import Any, cast
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text, host_and_port
@@ -23,10 +24,13 @@ from .services import FIX, FIX_MEMBERS, Service
 HERE = Path(__file__).parent
 IMAGE_USER = 10001
 EXTRAS = "age,s3,prometheus"
-PRIVACY_SETTINGS = ("backup-max-age", "backup-encrypt-to", "forget-after")
-"""The settings of [run] that are carried over, since without them data would be exposed or kept."""
+BACKUP_DEFAULTS = {"backup-every": "1h", "backup-keep": "24h,7d,4w"}
+POD_MEMORY_GIB = 1
+STATE_COPIES, OTHER_PROCESSES_MIB = 3, 512
+"""What a pod needs: see templates/kubernetes.yaml."""
 LABEL = re.compile(r"[a-z]([a-z0-9-]{0,29}[a-z0-9])?")
 """Names that are valid for a user, a unit, a host and a service alike."""
+BACKUP_TARGET = re.compile(r"(s3://|/)[\w./=+-]+")
 FROM_ENVIRONMENT = "# Each replica has its address and its certificate in LEFTFOLD_* variables."
 
 
@@ -46,7 +50,8 @@ class Deployment:
     backup: str
     services: tuple[Service, ...] = ()
     run_settings: Mapping[str, Any] = field(factory=dict[str, Any])
-    """The project's own [run]."""
+    """Those of the project's [run] that are carried over, apart from `backup`."""
+    app_settings: Mapping[str, Any] = field(factory=dict[str, Any], kw_only=True)
     cluster: str = field(factory=lambda: secrets.token_hex(16))
 
     def __attrs_post_init__(self) -> None:
@@ -61,7 +66,7 @@ class Deployment:
             host_and_port(address_text((host, 7800)))
             if self.hosts.count(host) > 1:
                 raise OperatorError(f"{host} was given twice: name each machine once.")
-        if self.backup and not re.fullmatch(r"(s3://|/)[\w./=+-]+", self.backup):
+        if self.backup and not BACKUP_TARGET.fullmatch(self.backup):
             raise OperatorError(
                 f"{self.backup!r} is not a valid backup location: write s3://BUCKET/PREFIX, or an "
                 "absolute path without spaces."
@@ -131,8 +136,11 @@ class Deployment:
         )
         keys += f"\n      - certificates/{FIX_MEMBERS}" if self.has_fix else ""
         domain = self.hosts[0].partition(".")[2]
-        return self._container("/data/backups") | {
-            "kubernetes.yaml": self._fill("kubernetes.yaml", image=json.dumps(image), domain=domain)
+        settings = {"memory-max-gib": POD_MEMORY_GIB, **self.run_settings}
+        memory_mib = ceil(STATE_COPIES * 1024 * settings["memory-max-gib"]) + OTHER_PROCESSES_MIB
+        values = {"image": json.dumps(image), "domain": domain, "memory": f"{memory_mib}Mi"}
+        return evolve(self, run_settings=settings)._container("/data/backups") | {
+            "kubernetes.yaml": self._fill("kubernetes.yaml", **values)
             + "".join(
                 self._fill("kubernetes-service.yaml", service=one.name, port=str(one.port))
                 for one in self.services
@@ -177,14 +185,30 @@ class Deployment:
             members=json.dumps(members),
             serving=json.dumps([address_text((host, 7700)) for host in self.hosts]),
             backup=f'"{self.backup or backups}"',
-            privacy="".join(
-                f"{name} = {json.dumps(self.run_settings[name], ensure_ascii=False)}\n"
-                for name in PRIVACY_SETTINGS
-                if name in self.run_settings
-            ),
+            shared=_toml_lines({**BACKUP_DEFAULTS, **self.run_settings}),
+            app_settings=_toml_lines(self.app_settings),
         )
         return text.replace('"0.0.0.0"', '"::"') if ":" in "".join(self.hosts) else text
 
     def _fill(self, template: str, **values: str) -> str:
         text = (HERE / "templates" / template).read_text()
         return FileTemplate(text).substitute(values, name=self.name)
+
+
+def _toml_lines(table: Mapping[str, Any]) -> str:
+    return "".join(f"{_toml_pair(name, value)}\n" for name, value in table.items())
+
+
+def _toml_pair(name: str, value: object) -> str:
+    is_bare = re.fullmatch(r"[A-Za-z0-9_-]+", name)
+    return f"{name if is_bare else _toml(name)} = {_toml(value)}"
+
+
+def _toml(value: object) -> str:
+    if isinstance(value, dict):
+        return (
+            "{" + ", ".join(_toml_pair(*pair) for pair in cast(dict[str, Any], value).items()) + "}"
+        )
+    if isinstance(value, list):
+        return f"[{', '.join(map(_toml, cast(list[Any], value)))}]"
+    return repr(value) if isinstance(value, float) else json.dumps(value, ensure_ascii=False)

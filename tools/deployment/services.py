@@ -37,6 +37,11 @@ class Service:
         own = self._own(app_directory, secrets)
         return "\n".join([f"\n[{self.name}]", *self._listening(in_container), *own, ""])
 
+    @property
+    def left_out(self) -> list[str]:
+        """The names of the settings that are not carried over."""
+        return [name for name in self.settings if name in LOCAL | SECRET]
+
     def _listening(self, in_container: bool) -> Iterator[str]:
         yield f"port = {self.port}"
         if in_container:

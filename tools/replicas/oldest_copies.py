@@ -33,7 +33,7 @@ def forgetting_lines(status: dict[str, Any] | None) -> Iterator[str]:
         return
     period, date = period_text(status["period_s"]), date_text(status["oldest_copy_s"])
     yield f"forgets after {period}: the oldest copy of deleted data dates from {date}"
-    if status["overdue"]:
-        keeper, detail = status["kept_by"], status["detail"] and f" ({status['detail']})"
+    for cause in (status, *status.get("also_kept_by", ())) if status["overdue"] else ():
+        keeper, detail = cause["kept_by"], cause["detail"] and f" ({cause['detail']})"
         remedy = next((text for kind, text in REMEDIES.items() if kind.label == keeper), "")
         yield f"forgetting is OVERDUE, held back by: {keeper}{detail}; {remedy}"

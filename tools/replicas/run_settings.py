@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, cast, get_args, get_origin
 
 from attrs import frozen
-from cyclopts import Argument, ArgumentCollection, Token
+from cyclopts import App, Argument, ArgumentCollection, Token
 
 from ...actors.settings import KINDS
 from ...runtime.errors import OperatorError
@@ -37,6 +37,13 @@ PATHS = (
     "report-to",
 )
 """In the config file, these are relative to its folder, wherever the replica is started."""
+SHARED = (
+    *("backup", "backup-every", "backup-keep", "backup-max-age", "backup-encrypt-to"),
+    *("forget-after", "snapshot-log-mib", "snapshot-at-stop", "memory-max-gib", "disk-max-gib"),
+    *("handler-budget-ms", "query-budget-ms", "drain-s", "placement", "election-ms"),
+    *("any-build", "follower-logs", "fast-path"),
+)
+"""The settings that suit every replica of an app, wherever it runs and whichever cluster it is in."""
 TOKENS = {"token", "token-file"}
 """Two forms of one setting: an overridden token must not stay valid along with the new one."""
 BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
@@ -79,6 +86,13 @@ def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
     for name, setting in server_settings_of(table, options, file).items():
         if name not in explicit and not (name in TOKENS and explicit & TOKENS):
             _set(name, options[name], setting)
+
+
+def configured(run: Callable[..., object], file: SettingsFile) -> dict[str, Any]:
+    """The values that `leftfold run` would take from the environment and this file, for a command
+    that starts or deploys a replica in its place. Raises OperatorError."""
+    options = options_of(App(default_command=run).assemble_argument_collection())
+    return {name: setting.value for name, setting in settings_of(options, file).items()}
 
 
 def server_settings_of(

@@ -20,8 +20,9 @@ from services.s3 import mock_bucket
 
 from leftfold.runtime.replica.identity import load_identity
 from leftfold.tools.backups import encryption, stores
+from leftfold.tools.backups.remembered_keys import remember_keys
 from leftfold.tools.backups.schedule import Schedule
-from leftfold.tools.backups.series import StoredBackup
+from leftfold.tools.backups.series import Retention, StoredBackup
 from leftfold.tools.cli import call
 from leftfold.tools.history.log_reader import open_history
 
@@ -246,3 +247,31 @@ def test_a_manual_backup_fails_if_the_replicas_keys_are_unusable():
 
     assert call(["backup", "data", "one.tar"]) != 0
     assert everything() == before
+
+
+@needs_pyrage
+def test_a_backup_finds_the_keys_of_the_last_start_and_says_what_it_has_used(capsys):
+    key = new_key(Path("a"))
+    assert not remember_keys(Path("data"), [key]) and not remember_keys(Path("data"), [])
+
+    assert call(["backup", "data", "one.tar"]) == 0
+    assert f"bytes, encrypted to {key};" in capsys.readouterr().out
+    assert not restores("one.tar") and "--no-encryption" in capsys.readouterr().err
+
+    assert call(["backup", "data", "two.tar", "--no-encryption"]) == 0
+    assert "bytes, not encrypted;" in capsys.readouterr().out and restores("two.tar")
+
+
+@needs_pyrage
+def test_keys_that_only_age_takes_are_named_for_what_they_are(capsys):
+    assert call(["backup", "data", "a.tar", "--encrypt-to", f"ssh-rsa {'A' * 1400} me"]) == 1
+    assert "more than 4,096 bits" in capsys.readouterr().err
+    assert call(["backup", "data", "b.tar", "--encrypt-to", new_key(Path("a"))]) == 0
+    Path("pkcs8").write_text("-----BEGIN PRIVATE KEY-----\n")
+    assert not restores("b.tar", "--identity", "pkcs8") and "PKCS#8" in capsys.readouterr().err
+
+
+def test_ages_take_the_units_of_keep_and_a_mistaken_one_is_noticed():
+    ages = [Retention.parse("all", age) for age in ("6m", "2w", "6mo", "1y")]
+    assert [age.max_age_s // 86_400 for age in ages] == [0, 14, 180, 365]
+    assert ["write mo" in age.warning(3_600) for age in ages] == [True, False, False, False]

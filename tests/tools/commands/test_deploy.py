@@ -174,3 +174,26 @@ def test_encryption_and_the_periods_of_forgetting_are_carried_over(platform, cap
     assert (run["port"], run["forget-after"], run["backup-max-age"]) == (7700, "14d", "7d")
     assert run["backup-encrypt-to"] == ["age1a", "ssh-ed25519 AAAA ops@bank"]
     assert platform == "systemd" or "leftfold[age," in files["Containerfile"]
+
+
+@pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
+def test_every_setting_is_carried_over_or_named(platform, capsys, monkeypatch):
+    run = {"backup": "s3://b/p", "backup-every": "15m", "memory-max-gib": 4, "fast-path": False}
+    lines = [f"{name} = {json.dumps(value)}" for name, value in run.items()]
+    app = 'rate = 1.5\nfees = {"a b" = [1, 2]}'
+    text = "\n".join(["[run]", "resp = 6379", *lines, "[web]", "port = 1", "[app]", app])
+    Path("leftfold.toml").write_text(text)
+    monkeypatch.setenv("LEFTFOLD_BACKUP_ENCRYPT_TO", "age1a")
+
+    assert call(["deploy", platform, "bank:app", "--json"]) == 0
+
+    written = json.loads(capsys.readouterr().out)
+    files = written["files"]
+    config = tomllib.loads(next(files[name] for name in files if name.endswith("leftfold.toml")))
+    assert config["run"].items() >= run.items() and config["run"]["backup-encrypt-to"] == ["age1a"]
+    assert config["app"] == tomllib.loads(app) and written["left_out"] == ["resp", "web.port"]
+    assert platform != "kubernetes" or "limits: {memory: 12800Mi}" in files["kubernetes.yaml"]
+
+    Path("leftfold.toml").write_text('[run]\nbackup = "local"')
+    assert call(["deploy", platform, "bank:app"]) == 0
+    assert capsys.readouterr().err.endswith("belong to this machine: backup.\n")

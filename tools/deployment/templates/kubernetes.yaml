@@ -89,9 +89,12 @@ spec:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2
             timeoutSeconds: 2
-          # All state is in memory, with a second copy during a snapshot or a backup's verification.
+          # If any process runs out of memory, Kubernetes kills the whole container. So this is three
+          # times `memory-max-gib` in leftfold.toml, for the copies of the state in a snapshot and in
+          # a backup's verification, and 512 MiB for the other processes. Change both together.
           resources:
-            requests: {cpu: "1", memory: 1Gi}
+            requests: {cpu: "1", memory: @memory}
+            limits: {memory: @memory}
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false

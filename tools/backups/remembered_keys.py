@@ -1,0 +1,39 @@
+"""The public keys of a replica's `backup-encrypt-to`, as a file in its directory.
+
+The setting may come from a flag, a variable or a config file that only the service knows of. So each
+start records it where `leftfold backup` finds it, wherever and by whomever that is run.
+"""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.durable_files import replace
+
+KEYS_NAME = "backup-keys.txt"
+
+
+def remembered_keys(directory: Path) -> tuple[str, ...]:
+    """Those of the replica's last start that had any. Raises OperatorError."""
+    try:
+        return tuple(filter(None, (directory / KEYS_NAME).read_text().splitlines()))
+    except (FileNotFoundError, NotADirectoryError):
+        return ()
+    except OSError as error:
+        raise OperatorError(
+            f"Cannot read the keys for backups in {directory / KEYS_NAME}: {error.strerror}. Run "
+            "this as the replica's user."
+        ) from None
+
+
+def remember_keys(directory: Path, keys: Sequence[str]) -> str:
+    """Record the keys of this start, if it has any. Returns a warning, or an empty string."""
+    path = directory / KEYS_NAME
+    try:
+        if keys and remembered_keys(directory) != tuple(key.strip() for key in keys):
+            replace(path, "".join(f"{key.strip()}\n" for key in keys).encode())
+    except (OSError, OperatorError) as error:
+        return (
+            f"`leftfold backup` will not find this replica's keys: cannot write {path} ({error})."
+        )
+    return ""
