@@ -23,8 +23,6 @@ from typing import Any, cast
 
 COLLECT_OBJECTS = 50_000
 """The number of new objects that triggers a garbage collection."""
-SERVING_OBJECTS = 700
-"""The same in a server, where each collection delays requests."""
 CACHE = os.path.dirname(cache_from_source(__file__))
 PACKAGES = (" leftfold.", " cyclopts.")
 """The packages whose methods are cached. Their number is bounded, unlike applications' classes."""
@@ -34,12 +32,6 @@ def shorten_start() -> None:
     """Call this before the program's imports."""
     gc.set_threshold(COLLECT_OBJECTS)
     cache_methods()
-
-
-def end_start() -> None:
-    """Call this when a server is ready. Its collections become short, and skip what it has imported."""
-    gc.freeze()
-    gc.set_threshold(SERVING_OBJECTS)
 
 
 def cache_methods() -> None:

@@ -167,6 +167,8 @@ class Executor(ABC):
             if target.route.guard
         }
         """What only some callers may send. execution.c leaves these to this file."""
+        self.leaving = {id for id, target in self.commands.items() if target.route.method.leaves}
+        """The commands for leaving, which it leaves to this file too."""
         self._timers = targets.of(app.timers)
         imports = {id: route for id, route in app.commands.items() if route.message in app.imports}
         self._imports = self.commands | targets.of(imports, known_fields=True)
@@ -317,6 +319,8 @@ class Executor(ABC):
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return self.refuse_body(error)
         if key not in target.instances or self._state.quarantined:
+            if route.method.leaves and key not in target.instances and not target.actor.is_keyless:
+                return self._text(Status.REJECTED, f"there is no such {target.actor.name} to leave")
             refusal = self.refusal_for(target.actor, key)
             if refusal is not None:
                 return refusal

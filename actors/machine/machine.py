@@ -44,6 +44,7 @@ from ..snapshot import comparison, reader, writer
 from ..snapshot.jobs import check_jobs_can_continue
 from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
+from ..system_messages.web_requests import WebLoad
 from . import adoption, quarantines, sweeps
 from .execution import SKIPPED_TEXT, Executor, Watch
 from .failures import Failures
@@ -198,7 +199,7 @@ class Machine:
             targets={
                 id: target
                 for id, target in self._executor.targets().items()
-                if id not in self._executor.guarded
+                if id not in self._executor.guarded and id not in self._executor.leaving
             },
             versions=self.app.versions,
             position=self._position,
@@ -591,6 +592,11 @@ class Machine:
     def check_counts(self) -> None:
         """Warn if the timers, actors or sessions have passed half of their limit."""
         self._counts.check(self.app, self.state, self.active_limits)
+
+    @property
+    def web_loads(self) -> dict[bytes, WebLoad]:
+        """What web servers have reported, which is not state."""
+        return self._executor.change_log.web_loads
 
     def collect_garbage(self, generation: int = 2) -> None:
         """Run the garbage collector, without letting a handler's finalizers change the state."""

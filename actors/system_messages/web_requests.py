@@ -143,12 +143,23 @@ class Changes:
     """The last log index at which a handler created an actor for a caller."""
 
 
+@system_message()
+class WebLoad:
+    """What one web server is serving."""
+
+    server: Digest
+    pages: Uint32
+    live_queries: Uint32
+
+
 @system_message(36, since=6)
 class ReadChanges(Command[Changes]):
     """A query: which actors the entries after this index have changed."""
 
     after: Count | None
     """None: the actors are of no interest, so the replica need not record them."""
+    load: WebLoad | None = None
+    """For the replica's metrics."""
 
 
 # The active build

@@ -17,6 +17,7 @@ culprits.py           finds the actor that caused a difference between replicas
 upgrade_reports.py    what a change of the build has done to the data and to older clients
 failure_reports.py    tells operators which handlers fail
 jobs.py               chooses the next batch of jobs, and reports their progress
+web_servers.py        counts the pages and live queries that web servers report
 quarantine_reports.py tells operators which actors are quarantined
 invariant_check.py    checks the app's invariants after a snapshot
 active_build.py       describes the active build to consensus

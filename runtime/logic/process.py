@@ -86,6 +86,7 @@ from .replay_digests import ReplayDigests
 from .reusable_memory import reusable_bytes
 from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
 from .upgrade_reports import report_upgrade
+from .web_servers import WebServers
 
 APPLY_RUN_BYTES = 512 * 1024
 COLLECT_EVERY_BYTES = 1024 * 1024
@@ -154,6 +155,7 @@ class Logic:
     skips: list[tuple[int, int]] = field(factory=list[tuple[int, int]], init=False)
     quarantine_reports: QuarantineReports = field(init=False)
     failure_reports: FailureReports = field(init=False)
+    web_servers: WebServers = field(init=False)
     jobs: JobDriver = field(init=False)
     watched: Ends = field(init=False)
     watched_restoring: Ends = field(init=False)
@@ -178,6 +180,7 @@ class Logic:
         self.failure_reports = FailureReports(
             self.report, on_near_limit=self.counters.counters["limits_half_used"].add
         )
+        self.web_servers = WebServers(self.counters, self.clock_ns)
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
         self._preparer = Preparer(self.offered)
         self.watched = (self.apply,)
@@ -199,6 +202,7 @@ class Logic:
         if not self.replaying and not self.verdict.is_wrong:
             self.quarantine_reports.poll(self.machine)
             self.failure_reports.poll(self.machine)
+            self.web_servers.poll(self.machine.web_loads)
             while self.machine.dropped_holds:
                 name, reason = self.machine.dropped_holds.popitem()
                 message = (

@@ -84,6 +84,7 @@ _SCHEMAS = {
             "snapshots",
             "quarantined",
             "broken_invariants",
+            *("web_pages", "web_live_queries"),
             "build_refused",
             "limits_half_used",
             *("jobs_running", "jobs_with_failures", "job_visits_left"),

@@ -182,8 +182,7 @@ class BrowserConnection:
         self._login.start()
         cleanup.callback(self._login.stop)
         cleanup.callback(self._leave)
-        self.socket.watch_silence()
-        cleanup.callback(self.socket.stop_watching)
+        cleanup.enter_context(server.silence.watching(self.socket))
         server.greeted(self)
         return True
 

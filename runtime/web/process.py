@@ -22,7 +22,7 @@ from ...actors.app import App
 from ...actors.protocol.rejection import without_details
 from ...actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
 from ...actors.schema.routes import encode_body
-from ...actors.system_messages.web_requests import Outcome, ReadChanges
+from ...actors.system_messages.web_requests import Outcome, ReadChanges, WebLoad
 from ..client.reconnect import Addresses, parse
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
@@ -43,6 +43,8 @@ from .logins import Logins
 from .presence import Presence
 from .quotas import Quotas
 from .routes import Routes
+from .short_pauses import collect_in_steps
+from .websocket import SilenceWatch
 
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 """The poll interval: its minimum, and its maximum with a stale live query and with no live query."""
@@ -71,6 +73,7 @@ class WebServer:
             self.limits.live_queries_max,
             charge=lambda watcher, size: watcher[0].charge_answer(size),
         )
+        self.silence = SilenceWatch(self.limits)
         self.patches = RecentPatches()
         self.logins = Logins(config, self.warn)
         self.quotas = Quotas(self.limits)
@@ -327,7 +330,8 @@ class WebServer:
             self._poll.clear()
             polled_s = loop.time()
             after = self.live.index if self.live else None
-            index, changes = await self.calls.system_query(ReadChanges(after))
+            load = WebLoad(self.live.session, len(self.browsers), len(self.live))
+            index, changes = await self.calls.system_query(ReadChanges(after, load))
             self.live.changed(index, changes)
             if changes is not None:
                 self.presence.cluster_has_wills(changes.has_wills)
@@ -394,7 +398,7 @@ class WebServer:
         """Serve until cancelled; `ready` is called with the host, the port and the second port, or 0.
         Raises OperatorError."""
         config = self.config
-        work = [self.link.run, self._follow_changes]
+        work = [self.link.run, self._follow_changes, self.silence.run, collect_in_steps]
         work += [self.presence.report_connected, self.presence.report_new]
         tls = None
         if config.tls_certificate:

@@ -10,9 +10,9 @@ transport: a server's frames are unmasked, and compression is off.
 
 import asyncio
 import contextlib
-import random
+import itertools
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from struct import Struct
 
 from aiohttp import WSCloseCode, WSMsgType, web
@@ -30,6 +30,7 @@ CORKED_BYTES_MAX = 4 * 1024
 
 SILENCE_CHECKS, PING_AT_CHECK = 6, 4
 """A browser is dropped at this many checks in a row without a message from it."""
+SILENCE_GROUPS = 100
 LAST_DATA_MS = Struct("52xI")
 """tcpi_last_data_recv, in the kernel's struct tcp_info."""
 
@@ -48,7 +49,6 @@ class WebSocket:
     _corked: bytearray | None = field(default=None, init=False)
     _silent_checks: int | None = field(default=None, init=False)
     """None unless the web server is waiting for a message."""
-    _silence_timer: asyncio.TimerHandle | None = field(default=None, init=False)
 
     @classmethod
     async def accept(cls, request: web.Request, limits: WebLimits) -> "WebSocket":
@@ -77,23 +77,6 @@ class WebSocket:
                     await asyncio.shield(self.draining)
             elif message.type is not WSMsgType.PONG:
                 return message.data if message.type in (WSMsgType.TEXT, WSMsgType.BINARY) else None
-
-    def watch_silence(self) -> None:
-        """Check at intervals, until `stop_watching`. The first is of random length, so that browsers
-        that have connected together are not all pinged at once."""
-        interval_s = self.limits.silence_s_max / SILENCE_CHECKS
-        later = asyncio.get_running_loop().call_later
-
-        def check() -> None:
-            self._silence_timer = later(interval_s, check)
-            self.check_silence()
-
-        self._silence_timer = later(interval_s * random.random(), check)
-
-    def stop_watching(self) -> None:
-        """The connection has ended."""
-        if self._silence_timer is not None:
-            self._silence_timer.cancel()
 
     def check_silence(self) -> None:
         """Call this SILENCE_CHECKS times in `silence_s_max`. A backlog has a limit of its own."""
@@ -162,3 +145,38 @@ class WebSocket:
                 await self.response.close(code=code, message=encoded)
                 return
         self.transport.abort()
+
+
+@define(eq=False)
+class SilenceWatch:
+    """Checks all connections for silence, one small group after another. So no check takes long, and
+    browsers that have connected together are pinged at different times."""
+
+    limits: WebLimits
+    _groups: list[set[WebSocket]] = field(
+        factory=lambda: [set[WebSocket]() for _ in range(SILENCE_GROUPS)], init=False
+    )
+    _count: int = field(default=0, init=False)
+
+    @contextlib.contextmanager
+    def watching(self, connection: WebSocket) -> Generator[None]:
+        """Include a connection during the block."""
+        self._count += 1
+        group = self._groups[self._count % SILENCE_GROUPS]
+        group.add(connection)
+        try:
+            yield
+        finally:
+            group.remove(connection)
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        step_s = self.limits.silence_s_max / SILENCE_CHECKS / SILENCE_GROUPS
+        now_s = asyncio.get_running_loop().time
+        due_s = now_s()
+        for group in itertools.cycle(self._groups):
+            # Time that the web server itself has lost is not made up for: it could not have listened.
+            due_s = max(due_s + step_s, now_s())
+            await asyncio.sleep(due_s - now_s())
+            for connection in group:
+                connection.check_silence()

@@ -19,7 +19,6 @@ from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
-from ...runtime.start_time import end_start
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
 from ...runtime.web.exposure import Exposure
 from ...shm import die_with_parent
@@ -200,7 +199,6 @@ def web(
         url = f"{'https' if tls_certificate else 'http'}://{address_text((host, port))}"
         plain = f", with plain HTTP on port {http_port}" if http_port else ""
         message = f"Ready on {url}, for {connect}{plain}."
-        end_start()
         for notice, fields in _notices(server.exposure, options):
             report("notice", notice, sentence=notice, **fields)
         where = {"url": url, "address": [host, port], "http_port": http_port or None}

@@ -20,6 +20,7 @@ WINDOW_NS_MIN, WINDOW_NS_MAX = 500_000_000, 10_000_000_000
 HANDLERS_SHOWN = 12
 HISTORY_S = 300
 SAMPLE_S = 1.0
+CHARTS = "commands_per_s", "latency_ns", "logic_percent", "connections", "pages", "live_queries"
 
 
 @define
@@ -45,7 +46,7 @@ class Live:
             self._sampled = now = take_reading(self.directory)
         except OperatorError:
             self._sampled = now = None
-        point: Row = dict.fromkeys(("commands_per_s", "latency_ns", "logic_percent", "connections"))
+        point: Row = dict.fromkeys(CHARTS)
         if before is not None and now is not None and now.alive:
             window = Window(before, now)
             latency_ns = sum(
@@ -58,7 +59,7 @@ class Live:
                 "latency_ns": latency_ns or None,
                 "logic_percent": window.cpu_percent(LOGIC),
                 "connections": now.counter(GATEWAY, "connections"),
-            }
+            } | _web_load(now)
         with self._lock:
             self._history.append((now_s, point))
 
@@ -130,4 +131,9 @@ class Live:
             "commands_per_s": window.rate(CONSENSUS, "commands"),
             "entries_per_s": window.rate(LOGIC, "entries"),
             "connections": now.counter(GATEWAY, "connections") if now.alive else 0,
-        }
+        } | _web_load(now)
+
+
+def _web_load(reading: Reading) -> Row:
+    names = "pages", "live_queries"
+    return {name: reading.counter(LOGIC, f"web_{name}") if reading.alive else 0 for name in names}

@@ -27,7 +27,6 @@ from .tracing import Tracer
 from .values import ABSENT, Row
 
 Position = tuple[int, int]
-COMPARED_BYTES_MAX = 2 << 20
 """A larger field is reported as changed, without its items."""
 
 
@@ -144,7 +143,7 @@ class TimeTravel:
         for (actor, key, name), was, now in zip(large, old, new, strict=True):
             if was != now:
                 rows: Iterator[Row] = iter([{"path": [name], "was": "…", "text": "(changed)"}])
-                if len(was) + len(now) <= 2 * COMPARED_BYTES_MAX:
+                if len(was) + len(now) <= 2 * values.COMPARED_BYTES_MAX:
                     rows = values.differences(values.decoded(was), values.decoded(now), (name,))
                 shown = islice(rows, values.DIFFERENCES_MAX)
                 changes += [{"actor": actor, "key": key} | row for row in shown]

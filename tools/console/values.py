@@ -28,6 +28,8 @@ ROWS_MAX = 200
 TEXT_MAX = 400
 PREVIEW_ITEMS = 6
 DIFFERENCES_MAX = 100
+MARKED_ITEMS_MAX = 5
+COMPARED_BYTES_MAX = 2 << 20
 _decode_parts = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 OTHER_LABEL = re.compile(r"None|True|False|nan|-?inf|-?\d+[.e][-+.e\d]+|-?0x\w+|[\[{].*|.* \(\w+\)")
 """The label of a key that a union may hold beside strings, integers or bytes."""
@@ -191,8 +193,20 @@ def rows_of(
     for label in (*after, *removed):
         old, new = before.get(label, missing), after.get(label, missing)
         row: Row = {"label": label, "text": new[0], "size": new[1], "changed": old[2] != new[2]}
-        rows.append(row | ({"was": old[0]} if row["changed"] else {}))
+        if row["changed"]:
+            row |= {"was": old[0]} | (_changed_items(old[2], new[2]) if old[1] or new[1] else {})
+        rows.append(row)
     return rows
+
+
+def _changed_items(before: bytes, after: bytes) -> Row:
+    """The first differences within a container, so that the page need not mark all of it."""
+    if len(before) + len(after) > 2 * COMPARED_BYTES_MAX:
+        return {}
+    items = [*islice(differences(decoded(before), decoded(after), ()), MARKED_ITEMS_MAX + 1)]
+    if not items or not items[0]["path"]:
+        return {}
+    return {"items": items[:MARKED_ITEMS_MAX], "more_items": len(items) > MARKED_ITEMS_MAX}
 
 
 def differences(before: Any, after: Any, path: tuple[str, ...]) -> Iterator[Row]:

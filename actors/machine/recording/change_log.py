@@ -9,13 +9,14 @@ from typing import NamedTuple
 
 from attrs import define, field
 
-from ...system_messages.web_requests import actor_hash
+from ...system_messages.web_requests import WebLoad, actor_hash
 
 OBSERVED_MAX = 65_536
 """transaction.c stops adding to a set at this size."""
 REPORTED_MAX = 4_000
 """Beyond this many actors, only their types are reported."""
 BATCHES_MAX = 256
+WEB_SERVERS_MAX = 1_024
 
 
 class Batch(NamedTuple):
@@ -32,12 +33,19 @@ class ChangeLog:
 
     changed: set[tuple[int, bytes]] | None = None
     """What the executor has added since the last batch; None until the first request."""
+    web_loads: dict[bytes, WebLoad] = field(factory=dict[bytes, WebLoad], init=False)
+    """What its readers have said about themselves since the metrics last looked."""
     _known_after: int | None = field(default=None, init=False)
     _batches: deque[Batch] = field(factory=deque[Batch], init=False)
 
     def forget(self) -> None:
         """The state has changed outside of a transaction."""
         self._known_after = None
+
+    def note_load(self, load: WebLoad | None) -> None:
+        """A web server has asked for changes."""
+        if load is not None and len(self.web_loads) < WEB_SERVERS_MAX:
+            self.web_loads[load.server] = load
 
     def since(self, after: int, index: int) -> Batch | None:
         """The changes after an index, up to the current one; None if they are not known."""

@@ -5,6 +5,7 @@ effects.py        leases and results, for workers
 imports.py        stream positions and dead letters, for importers
 web_requests.py   idempotency keys, presence and live queries, for web servers
 pages.py          pages of an operator's lists
+access_verdicts.py  whether a page's user may call an actor, or receive its events
 parked_timers.py  lists, retries and discards timers and results that have failed
 jobs.py           lists, starts, cancels and retries jobs
 quarantined_actors.py  lists and releases quarantined actors

@@ -136,13 +136,6 @@ class WebRequests:
         route = self.app.commands.get(command.message_id)
         if route is not None and route.method.internal:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes this message from a client"
-        if route is not None and route.method.leaves and not route.actor.is_keyless:  # noqa: SIM102
-            if command.key not in self.state.actors[route.actor.id]:
-                return (
-                    Status.REJECTED,
-                    0,
-                    b"there is no such %s to leave" % route.actor.name.encode(),
-                )
         return self.executor.run_imported(command, cause, is_trusted=is_admitted)
 
     def _outcome(self, answer: Answer) -> Outcome:
@@ -185,6 +178,7 @@ class WebRequests:
         state, log = self.state, self.executor.change_log
         status = crc32(state.build), bool(state.wills.by_owner), self._creations.last_index
         batch = None
+        log.note_load(request.load)
         if request.after is not None:
             if log.changed is None:
                 log.changed = set()

@@ -81,7 +81,7 @@ class Client {
   tries = 0;
   behind = false;
   heard_ms = 0;
-  idle_ms = SILENCE_MS.idle * (1 - Math.random() / 3); // so that pages which heard the same event do not ping together
+  pace = 1 - Math.random() / 4; // shortens its timers, so that pages which heard the same event do not ping together
   slowness = 1;                 // multiplies the timeout; doubles after each connection that falls silent
   caller = undefined;           // as the web server names it; undefined until it has, and with an older one
   identified = false;           // whether the caller of a new request is known
@@ -112,7 +112,7 @@ class Client {
     if (this.closed) return;
     this.hasBegun = true;
     this.connect();
-    this.watchdog = setInterval(() => this.checkLiveness(), SILENCE_MS.asking / 2);
+    this.watchdog = setInterval(() => this.checkLiveness(), SILENCE_MS.asking / 2 * this.pace);
     globalThis.addEventListener?.("online", () => {
       this.tries = 0;
       if (this.socket) this.reconnect("the network is back");
@@ -248,7 +248,7 @@ class Client {
   checkLiveness() {
     const now = Date.now();
     const { numbered } = this.outbox, asking = numbered.size > 0 || this.queries.size > 0;
-    const silence_ms = asking ? SILENCE_MS.asking : this.idle_ms;
+    const silence_ms = asking ? SILENCE_MS.asking : SILENCE_MS.idle * this.pace;
     if (!this.socket) return;
     if (this.socket.readyState === WebSocket.CONNECTING) {
       if (now - this.began_ms > ATTEMPT_MS) this.reconnect("no answer in time");

@@ -7,12 +7,17 @@ from pathlib import Path
 
 import pytest
 from browsers.chromium import Page, browser
+from kanban import Board
+from kanban import app as kanban_app
 from planted import rounding
 from processes.console_server import console, save_log
 from processes.replica import DEADLINE_S, replica, wait_until
+from processes.web_server import plain_browser, web_server
 from samples.arrivals_log import NAME, STEPS, arrivals_log
 
 from leftfold import BlockingClient, Rejected
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.web.browser_protocol import LIVE
 from leftfold.testing import Folded
 from leftfold.tools.metrics.sample import HOPS
 
@@ -218,7 +223,7 @@ def test_the_live_tab_shows_rates_a_waterfall_and_recent_failures(page: Page, tm
         def shows_rates() -> bool:
             client.ask("alice", rounding.Deposit(1))
             cells = "document.querySelector('#live table').rows[1].cells"
-            name, state, role, _, commands, entries, _ = page.run(
+            name, state, role, _, commands, entries, *_ = page.run(
                 f"[...{cells}].map((cell) => cell.textContent)"
             )
             return (name, state, role) == ("data", "ready", "leader") and "0" not in (
@@ -249,4 +254,63 @@ def test_the_live_tab_shows_rates_a_waterfall_and_recent_failures(page: Page, tm
         # The tab is redrawn every second, which could come between a mouse's press and release.
         page.run(f"document.querySelector('{failures} button').click()")
         shows(page, "#detail h2", 'Split(cents=5, first="alice", second="carol")')
+        assert page.errors == []
+
+
+@pytest.mark.campaign
+def test_a_laptop_shows_changed_items_callers_and_all_values(page: Page, tmp_path: Path):
+    fold = Folded(kanban_app)
+    board = fold.at(Board, "launch", caller="ann")
+    board.fill(3)
+    board.move(0, "waiting for a review by somebody who has the time")
+    overflowing = """[...document.querySelectorAll('#detail .source, #detail .locals')]
+      .filter((each) => each.scrollWidth > each.clientWidth).length"""
+    with console(save_log(fold, "kanban:app", tmp_path / "data")) as running:
+        running.indexed()
+        page.call("Emulation.setDeviceMetricsOverride", **DESKTOP | {"width": 1280})
+        try:
+            page.go(running.url)
+            click(page, "#actors .row", "launch")
+            shows(page, "#history .row .caller", "ann")
+            click(page, "#fields .row", "cards")
+            shows(page, "#detail .source", "self.cards.pop")
+            marks = page.run(
+                "[...document.querySelectorAll('#fields mark')].map((mark) => mark.parentNode.textContent)"
+            )
+
+            assert marks == [
+                '0 \u203a column: "waiting for a review by somebody who has the time" "to do"'
+            ]
+            assert page.run(overflowing) == 0
+            assert page.run(
+                "[...document.querySelectorAll('.label')].every((label) => label.offsetHeight < 25)"
+            )
+        finally:
+            page.call("Emulation.setDeviceMetricsOverride", **DESKTOP)
+        assert page.errors == []
+
+
+@pytest.mark.campaign
+def test_the_live_tab_counts_pages_until_their_web_server_is_gone(page: Page, tmp_path: Path):
+    counts = "[...document.querySelector('#live table').rows[1].cells].slice(-2).map((cell) => cell.textContent).join()"
+    with (
+        replica(tmp_path / "data", "kanban:app") as served,
+        console(tmp_path / "data") as running,
+        web_server(tmp_path, f"127.0.0.1:{served.port}", app="kanban:app") as web,
+        plain_browser(web) as first,
+        plain_browser(web) as second,
+    ):
+        messages = first.hello()["schema"]["messages"]
+        second.hello()
+        (id,) = (int(id) for id, message in messages.items() if message["name"] == "count")
+        query = frames.query(id, first.session, 1, b"wall", b"\x80", 0)
+        first.connection.send(query[:4] + LIVE.to_bytes(2, "little") + query[6:])
+        page.go(running.url)
+        page.wait("document.querySelector('#app').textContent")  # It moves the buttons.
+        click(page, "nav button", "Live")
+        page.wait(f"{counts} === '2,1'")
+        shows(page, "#live .charts", "Live queries")
+        web.kill()
+
+        page.wait(f"{counts} === '0,0'")
         assert page.errors == []

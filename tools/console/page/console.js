@@ -142,18 +142,25 @@ const drawTitle = pane("#actor-title", async ({ actor, key, path }) => {
   return [close, h("h2", {}, crumb(`${actor} ${key}`, 0), path.map((label, at) => [" › ", crumb(label, at + 1)]))];
 });
 
+// A line may break between the labels of a path, but never within one.
+const labels = (path) => path.flatMap((label, at) => [at > 0 && " › ", h("span.label", { title: label }, label)]);
+const marked = (text, was) => [h("mark", {}, text ?? "(removed)"), was && " ", was && h("del", {}, was)];
+
 const drawFields = pane("#fields", async ({ field, ...query }) => {
   if (query.actor === null) return [];
   const { exists, rows, size, step } = await api("actor", query);
   $("#item-search").hidden = size < 20 && !query.search;
   if (!exists) return empty("It does not exist at this position.");
-  const row = ({ label, text, size, changed, was }) => h("div.field", {},
+  const item = ({ path, text, was }) => h("span.item", {}, labels(path), ": ", marked(text, was));
+  const value = ({ text, changed, was, items, more_items }) => (items
+    ? [items.map(item), more_items && h("span.item.dim", {}, "and more changes"), h("span.item", {}, text)].flat()
+    : changed ? marked(text, was) : text);
+  const row = ({ label, size, ...content }) => h("div.field", {},
     h("button.row.mono", {
       title: "Find the command that last changed this",
       ariaCurrent: label === field,
       onclick: () => findChange(label, query.at),
-    }, h("span.dim", {}, label),
-      h("span.grow", {}, changed ? [h("mark", {}, text ?? "(removed)"), was && [" ", h("del", {}, was)]] : text)),
+    }, h("span.dim", {}, label), h("span.grow", {}, value(content))),
     size > 0 && link(`${count(size)} ›`, () => openActor(query.actor, query.key, { path: [...query.path, label] })));
   return [
     rows.map(row),
@@ -173,6 +180,7 @@ function stepRow(step, isWide) {
     (isWide || step.key !== state.key) && h("span.actor", {},
       (isWide || step.actor !== state.actor) && h("span.dim", {}, `${step.actor} `), step.key),
     h("span.grow.mono", {}, !isWide && step.text.startsWith(`${step.actor}.`) ? step.text.slice(step.actor.length + 1) : step.text),
+    !isWide && step.caller && h("span.caller.dim", { title: step.caller }, step.caller),
     ARRIVALS[step.via] && h("span.fixed.dim", {}, ARRIVALS[step.via]),
     step.status !== "OK" && badge(step.status));
   row.dataset.step = step.step;
@@ -225,7 +233,7 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
       h("button", { onclick: () => go({ at: step - 1 }) }, "State before"),
       h("button", { onclick: () => go({ at: step }) }, "State after")),
     test,
-    part("Changes", detail.changes.map((change) => [actorLink(change), change.path.join(" › "),
+    part("Changes", detail.changes.map((change) => [actorLink(change), labels(change.path),
       [change.was && [h("del", {}, change.was), " → "], h("mark", {}, change.text ?? "(removed)")]])),
     part("Events", detail.events.map((event) => [actorLink(event), event.text,
       event.audience && h("span.dim", {}, `private, to ${event.audience.join(", ") || "nobody"}`)])),
@@ -318,10 +326,11 @@ const drawLive = pane("#live", async () => {
   const trend = (title, name, format) => chart(title, live.history, name, format, spanS);
   return [
     h("div.charts", {}, trend("Commands per second", "commands_per_s", count), trend("Latency of a batch", "latency_ns", duration),
-      trend("CPU of logic", "logic_percent", percent), trend("Connections", "connections", count)),
-    card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections"],
+      trend("CPU of logic", "logic_percent", percent), trend("Connections", "connections", count),
+      live.history.some(({ pages }) => pages) && [trend("Pages", "pages", count), trend("Live queries", "live_queries", count)]),
+    card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections", "Pages", "Live queries"],
       live.replicas.map((replica) => [replica.name, replica.state, replica.role || "–", replica.term,
-        count(replica.commands_per_s), count(replica.entries_per_s), count(replica.connections)]))),
+        count(replica.commands_per_s), count(replica.entries_per_s), count(replica.connections), count(replica.pages), count(replica.live_queries)]))),
     ...(live.jobs.length ? [card("Jobs", live.jobs.map((line) => h("p", {}, line)))] : []),
     card(`Latency of a batch, median, ${since}`, table("table.grid", ["Process", "Step", "", "Queued", "Working", "p99"],
       live.hops.map((hop) => [hop.process, hop.name, bar(hop), duration(hop.wait_p50_ns), duration(hop.work_p50_ns), duration(hop.work_p99_ns)]))),

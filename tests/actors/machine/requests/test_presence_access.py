@@ -1,9 +1,9 @@
 """The command for leaving passes its guard only for a user who had access, and pages learn of access."""
 
 import pytest
-from kanban import Board, Inbox, app
+from kanban import Board, Inbox, Wall, app
 
-from leftfold import Folded, Forbidden, command
+from leftfold import Folded, Forbidden, Rejected, command
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine_state.wills import WillOwner
@@ -87,6 +87,9 @@ def test_a_command_for_leaving_creates_no_actor():
     fold = Folded(app)
     set_will(fold, Board.leave())
     fold.advance(seconds=6)
+    for cls in (Board, Wall):
+        with pytest.raises(Rejected, match=f"there is no such {cls.__name__} to leave"):
+            fold.at(cls, "b", caller="bob").leave()
 
     assert fold.machine.state.actors_count == 0
     with pytest.raises(DefinitionError, match="never creates"):

@@ -1,0 +1,34 @@
+"""Collects the web server's garbage in small steps, since each collection delays every page.
+
+Python collects once enough more objects have been created than freed. A server frees as many as it
+creates, so its young generation grows unnoticed: each page replaces a few objects with every ping.
+Collecting that generation by the clock keeps it small. A full collection takes time in proportion to
+the pages, so it waits until the memory in use has doubled.
+"""
+
+import asyncio
+import gc
+import sys
+
+INTERVAL_S = 0.05
+INTERVALS_PER_CHECK = 100
+"""How often the memory is measured."""
+GROWTH_FACTOR = 2
+
+
+async def collect_in_steps() -> None:
+    """Replaces the automatic collections, until it is cancelled."""
+    gc.freeze()  # What has been imported stays.
+    gc.disable()
+    blocks_max = GROWTH_FACTOR * sys.getallocatedblocks()
+    try:
+        while True:
+            for _ in range(INTERVALS_PER_CHECK):
+                await asyncio.sleep(INTERVAL_S)
+                gc.collect(1)
+            if sys.getallocatedblocks() > blocks_max:
+                gc.collect()
+                blocks_max = GROWTH_FACTOR * sys.getallocatedblocks()
+    finally:
+        gc.enable()
+        gc.unfreeze()
