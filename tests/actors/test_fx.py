@@ -1,9 +1,12 @@
 """The FX venue, as its members see it over FIX."""
 
+from datetime import date, timedelta
 from decimal import Decimal
 
 import pytest
+from attrs import asdict, evolve
 from campaign_length import rounds
+from fix_engines.peers import FoldedPeer
 from hypothesis import strategies as st
 
 from leftfold import Folded
@@ -17,10 +20,13 @@ from leftfold.actors.fx.messages import (
     NewOrder,
     Quote,
     QuoteRequest,
+    ReplaceOrder,
     Side,
     Snapshot,
     Status,
+    StatusRequest,
 )
+from leftfold.runtime.fix.requests import Translator
 from leftfold.testing import FixMember, Scenario, simulate
 
 EUR, MILLION = "EUR/USD", Decimal(1_000_000)
@@ -174,13 +180,15 @@ def test_a_member_is_told_which_pairs_there_are():
 @pytest.mark.filterwarnings("ignore:simulate has not tested")
 def test_the_invariants_hold_in_histories_that_trade():
     one_of, ids = st.sampled_from, st.sampled_from("12")
+    order_ids, sides = one_of("12345678"), one_of(Side)
     prices, amounts = st.just(Decimal("1.085")), one_of([10 * MILLION, 20 * MILLION])
     common = {"symbol": st.just(EUR)}
     strategies = {
         Member.order: st.builds(
             NewOrder,
-            client_id=ids,
-            side=one_of(Side),
+            client_id=order_ids,
+            side=sides,
+            time_in_force=one_of("01134"),
             quantity=amounts,
             price=prices,
             quote_id=one_of(["", "", "A:1:1", "B:1:1"]),
@@ -199,13 +207,23 @@ def test_the_invariants_hold_in_histories_that_trade():
             offer=prices,
             **common,
         ),
-        CancelOrder: st.builds(CancelOrder, original_id=ids, client_id=ids, **common),
+        CancelOrder: st.builds(CancelOrder, original_id=order_ids, client_id=ids, **common),
+        Member.replace: st.builds(
+            ReplaceOrder,
+            original_id=order_ids,
+            client_id=order_ids,
+            side=sides,
+            quantity=amounts,
+            price=one_of([Decimal("1.084"), Decimal("1.086")]),
+            **common,
+        ).map(Member.replace),
+        Credit.set_limit: one_of([0, 25]).map(lambda limit: Credit.set_limit(limit * MILLION)),
     }
     keys = {Member: ["A", "B"], Pair: [EUR], Credit: [("A", "B")], Rfq: ["A:1"]}
     at_the_limit = []
 
     def notices_full_credit() -> None:
-        at_the_limit.extend(each.used() for each in Credit.all() if each.limit - each.used() < 2)
+        at_the_limit.extend(each.used() for each in Credit.all() if 0 <= each.limit - each.used() < 2)
 
     for seed in range(10):  # Few histories use up a credit limit.
         simulate(
@@ -246,3 +264,197 @@ def test_requests_for_quotes_do_not_collide_if_a_comp_id_has_a_colon(fold):
 
     received = [[type(each) for each in taker.receive()] for taker in takers]
     assert received == [[Quote]] * 3
+
+
+def outcomes(member):
+    return [(each.client_id, each.kind, each.status.value) for each in member.receive()]
+
+
+@pytest.mark.parametrize(
+    ("terms", "why"),
+    [
+        ({"currency": "USD"}, "are in EUR"),
+        ({"tenor": "6"}, "only spot"),
+        ({"value_date": date(2030, 1, 2)}, "for value 20231117"),
+        ({"instructions": "6"}, "would trade"),
+        ({"instructions": "G"}, "only ExecInst"),
+        ({"instructions": "6", "time_in_force": "3"}, "able to rest"),
+        ({"minimum": 2 * MILLION, "time_in_force": "3"}, "too little"),
+        ({"minimum": MILLION}, "immediate orders"),
+        ({"time_in_force": "4"}, "too little"),
+        ({"kind": "D"}, "needs a QuoteID"),
+    ],
+)
+def test_a_term_that_cannot_be_honored_rejects_the_order(fold, terms, why):
+    a, b = members(fold, "AB")
+    a.send(order("a", SELL, 1, "1.085"))
+
+    b.send(order("b", BUY, 2, "1.085", **terms))
+
+    (report,) = b.receive()
+    assert (report.status, report.filled) == (Status.REJECTED, 0) and why in report.text
+    assert outcomes(a) == [("a", "0", "0")]
+
+
+def test_an_order_with_a_tag_that_the_venue_does_not_know_is_rejected(fold):
+    bank = FoldedPeer(fold, Translator(Member, "VENUE"))
+    bank.log_on()
+
+    for more in ("111=5|", "21=1|60=20231114-22:13:20|"):
+        bank.send("D", f"11=a|55=EUR/USD|54=1|38=10|44=1.085|{more}")
+
+    assert bank.next(35, 371) == ("3", "111") and bank.next(35, 39) == ("8", "0")
+
+
+def test_fills_have_what_settlement_needs(fold):
+    fold.advance(timedelta(days=1))  # Wednesday evening in New York, so the trade is Thursday's.
+    a, b = members(fold, "AB")
+    a.send(order("a", SELL, 2, "1.085", instructions="6"))
+    terms = {"currency": "EUR", "tenor": "0", "value_date": date(2023, 11, 20), "minimum": MILLION}
+
+    b.send(order("b", BUY, 1, "1.085", time_in_force="4", **terms))
+
+    for member, other in ((a, "B"), (b, "A")):
+        fill = member.receive()[-1]
+        assert (fill.trade_id, fill.parties[0].id, fill.time) == ("EURUSD-1", other, fold.now)
+        assert (fill.currency, fill.counter_currency) == ("EUR", "USD")
+        assert fill.counter_amount == 1_085_000
+        assert (fill.trade_date, fill.value_date) == (date(2023, 11, 16), date(2023, 11, 20))
+
+
+def test_a_client_id_trades_once_a_day(fold):
+    a, b = members(fold, "AB")
+    a.send(order("a", SELL, 9, "1.085"))
+    b.send(order("b", BUY, 1, "1.085"))
+    b.receive()
+
+    b.send(order("b", BUY, 1, "1.085", is_resend=True))
+    b.send(order("b", BUY, 1, "1.271", symbol="GBP/USD"))
+    for id in "bx":
+        b.send(StatusRequest(client_id=id, symbol=EUR, side=BUY))
+    assert outcomes(b) == [("b", "I", "2"), ("b", "8", "8"), ("b", "I", "2"), ("x", "I", "8")]
+
+    b.disconnect()
+    fold.advance(timedelta(days=1))
+    b.log_on(reset=True)
+    b.receive()
+    b.send(order("b", BUY, 1, "1.085", is_resend=True))
+    b.send(order("b", BUY, 1, "1.085"))
+    assert outcomes(b) == [("b", "I", "2"), ("b", "0", "0")]
+
+
+def test_day_orders_expire_even_without_a_connection(fold):
+    for id, time_in_force in (("day", "0"), ("standing", "1")):
+        fold.at(Member, "A").order(order(id, BUY, 1, "1.08", time_in_force=time_in_force))
+
+    fold.advance(timedelta(days=1))
+
+    assert [each.request.client_id for each in fold.actor(Pair, EUR).bids] == ["standing"]
+    assert outcomes(*members(fold, "A"))[-1] == ("day", "C", "C")
+
+
+def replacement(original_id, *terms, **more):
+    return ReplaceOrder(original_id=original_id, **asdict(order(*terms, **more), recurse=False))
+
+
+@pytest.mark.parametrize(("millions", "first"), [(2, "new"), (4, "b")])
+def test_a_replaced_order_keeps_its_place_only_if_it_shrinks(fold, millions, first):
+    a, b, c = members(fold, "ABC")
+    a.send(order("old", SELL, 3, "1.085"))
+    b.send(order("b", SELL, 3, "1.085"))
+    c.send(order("c", BUY, 1, "1.085"))
+
+    a.send(replacement("old", "new", SELL, millions, "1.085"))
+
+    report = a.receive()[-1]
+    assert (report.kind, report.client_id, report.original_id) == ("5", "new", "old")
+    assert (report.filled, report.left) == (MILLION, (millions - 1) * MILLION)
+    assert fold.actor(Pair, EUR).offers[0].request.client_id == first
+
+
+def test_a_replacement_that_is_refused_leaves_the_order(fold):
+    a, b = members(fold, "AB")
+    a.send(order("old", SELL, 3, "1.085"))
+    b.send(order("b", BUY, 1, "1.085"))
+    b.send(order("bid", BUY, 1, "1.084"))
+    a.receive()
+
+    a.send(replacement("old", "old", SELL, 2, "1.085"))
+    a.send(replacement("old", "filled", SELL, 1, "1.085"))
+    a.send(replacement("old", "side", BUY, 2, "1.085"))
+    a.send(replacement("old", "far", SELL, 2, "2"))
+    a.send(replacement("old", "taking", SELL, 2, "1.084", instructions="6"))
+
+    assert [(each.response_to, each.status) for each in a.receive()] == [
+        ("2", Status.PARTLY_FILLED)
+    ] * 5
+    a.send(replacement("old", "new", SELL, 2, "1.084"))
+    a.send(replacement("new", "late", SELL, 5, "1.084"))
+    _, fill, reject = a.receive()
+    assert (fill.status, fill.last_price, reject.reason) == (Status.FILLED, Decimal("1.084"), "0")
+
+
+def test_the_book_does_not_stay_crossed(fold):
+    a, b = members(fold, "AB")
+    fold.at(Credit, ("A", "B")).set_limit(Decimal(0))
+    a.send(order("offer", SELL, 1, "1.085"))
+
+    a.send(order("bid", BUY, 1, "1.087"))
+    b.send(order("b", SELL, 1, "1.086"))
+
+    assert outcomes(a) == [("offer", "0", "0"), ("bid", "0", "0"), ("offer", "4", "4")]
+    assert "no credit" in b.receive()[-1].text
+
+
+def test_a_limit_that_is_cut_allows_only_closing_deals(fold, quoted):
+    dealer, taker, accept = quoted
+    dealer.send(order("d", BUY, 9, "1.085"))
+    taker.send(order("open", SELL, 3, "1.085"))
+
+    fold.at(Credit, ("D", "T")).set_limit(Decimal(0))
+
+    taker.send(order("more", SELL, 1, "1.085"))
+    taker.send(accept)
+    fold.advance(seconds=0.1)
+    dealer.send(order("offer", SELL, 9, "1.086"))
+    taker.send(order("close", BUY, 9, "1.086"))
+    assert fills(taker) == [("open", 3, "1.085"), ("t", 1, "1.0851"), ("close", 2, "1.086")]
+
+
+def test_a_limit_that_is_cut_during_last_look_stops_the_deal(fold, quoted):
+    _, taker, accept = quoted
+    taker.send(accept)
+
+    fold.at(Credit, ("D", "T")).set_limit(Decimal(0))
+    fold.advance(seconds=0.1)
+
+    assert taker.receive()[-1].text == "not enough credit"
+
+
+def dealer_quote(bid="1.0849", **more):
+    prices = {"bid": Decimal(bid), "offer": Decimal("1.0851")}
+    return Quote(request_id="T:r", quote_id="q2", symbol=EUR, **prices, **more)
+
+
+@pytest.mark.parametrize(("quantity", "traded"), [(MILLION, []), (MILLION / 2, [0.5])])
+def test_a_quote_is_good_only_for_its_size(fold, quoted, quantity, traded):
+    dealer, taker, accept = quoted
+    dealer.send(dealer_quote(offer_size=MILLION / 2))
+    (quote,) = taker.receive()
+    assert (quote.bid_size, quote.offer_size) == (MILLION, MILLION / 2)
+
+    taker.send(evolve(accept, quote_id=quote.quote_id, quantity=quantity))
+    fold.advance(seconds=0.1)
+
+    assert [millions for _, millions, _ in fills(dealer)] == traded
+
+
+def test_a_quote_is_neither_crossed_nor_valid_beyond_its_request(fold, quoted):
+    dealer, taker, _ = quoted
+    fold.advance(seconds=9)
+
+    for quote in (dealer_quote("1.0852"), dealer_quote(currency="USD"), dealer_quote()):
+        dealer.send(quote)
+
+    assert [each.type for each in dealer.receive()] == ["j", "j"]
+    assert [each.valid_until - fold.now for each in taker.receive()] == [timedelta(seconds=1)]

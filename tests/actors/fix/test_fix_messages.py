@@ -195,3 +195,26 @@ def test_handlers_that_conflict_are_refused():
         handlers_of(Twice)
     with pytest.raises(DefinitionError, match=r"needs @fix\.on too"):
         handlers_of(Unmarked)
+
+
+def test_a_class_reads_the_sessions_times_but_never_writes_them():
+    @fix.message("U1")
+    class Stamped:
+        sent: datetime = fix.tag(52)
+        at: datetime = fix.tag(60, microseconds=True)
+
+    layout, text = layout_of(Stamped), "20260302-09:30:00.123456"
+
+    assert layout.write(layout.read([(52, text), (60, text)])) == f"60={text}\x01"
+
+
+def test_a_class_that_lists_what_it_ignores_refuses_other_tags():
+    @fix.message("D", ignores=[60])
+    class Strict:
+        parties: list[Party] = fix.tag(453)
+
+    known = [(35, "D"), (50, "DESK"), (453, "1"), (448, "x"), (60, "now")]
+
+    assert len(layout_of(Strict).read(known).parties) == 1
+    with pytest.raises(Invalid, match="not defined for this message type: tag 15"):
+        layout_of(Strict).read([*known, (15, "USD")])

@@ -8,6 +8,7 @@ from leftfold import Folded
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.fix import gaps
 from leftfold.runtime.fix.config import FixConfig
+from leftfold.runtime.fix.conversation import Refused
 from leftfold.runtime.fix.dictionary import Dictionary
 from leftfold.runtime.fix.members import Members
 from leftfold.runtime.fix.requests import Translator
@@ -168,6 +169,37 @@ def test_a_mistake_among_the_members_is_named_without_the_password(tmp_path, tex
         Members(tmp_path / "members.toml")
 
     assert "hunter2" not in str(raised.value)
+
+
+def test_a_sub_id_can_have_a_session_and_a_certificate_can_replace_a_password(tmp_path):
+    text = '[BANK]\npassword = ""\n["BANK/DESK"]\ncertificate = "desk.example"'
+    (tmp_path / "members.toml").write_text(text)
+    admit = Members(tmp_path / "members.toml").admit
+
+    assert admit("BANK", "OTHER", "")[:3] == ("BANK", False, False)
+    assert admit("BANK", "DESK", "", ["desk.example"])[:3] == ("BANK/DESK", False, True)
+    for sub_id, names in [("DESK", None), ("DESK", ["BANK"]), ("", ["desk.example"]), ("", [])]:
+        with pytest.raises(Refused, match="certificate"):
+            admit("BANK", sub_id, "", names)
+
+
+def test_a_member_that_has_fallen_silent_can_log_on_elsewhere(fold):
+    first = FoldedPeer(fold, TRANSLATOR)
+    first.log_on(heartbeat_s=30)
+    assert [first.next(35) for _ in "12"] == [("0",), ("1",)]
+    began_s = first.time_s()
+
+    assert FoldedPeer(fold, TRANSLATOR, number=2).log_on()[35] == "A"
+
+    assert first.receive() is None and first.time_s() - began_s < 3
+
+
+def test_only_as_many_messages_go_as_the_rate_allows(bank):
+    talk = bank.conversation
+    talk.feed(b"".join(bank.message("D", f"11={id}|") for id in range(9)), 0, bank.time_s())
+    talk.close("It closed the connection")
+
+    assert [len(talk.next_batch(room=room)) for room in (0, 4)] == [0, 4]
 
 
 def test_other_machines_need_passwords_and_tls(tmp_path):
