@@ -95,7 +95,7 @@ class Member(fix.Session):
 
     @fix.on(NewOrder)
     def order(self, request: NewOrder) -> None:
-        check_id(request.client_id)
+        check_id(self.key, request.client_id)  # Its counterparties will see its key.
         check_quantity(request.quantity)
         if request.is_resend and self.last_report(request.client_id):
             return self.status(
@@ -277,6 +277,7 @@ class Pair(Actor[str]):
         member = Member.at(new.member)
         if not old or request.side is not old.request.side or request.quote_id or new.left <= 0:
             raise Rejected("a replacement has the same side, and more than the quantity filled")
+        self.check_price(request.price)
         member.today[original_id] = member.describe(old, Status.CANCELED, "replaced")
         member.report(new, kind="5", original_id=original_id)
         if new.may_rest and new.rank == old.rank and new.left <= old.left:

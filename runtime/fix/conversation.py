@@ -162,7 +162,7 @@ class Conversation:
 
     def feed(self, data: bytes, now_s: float, time_s: float) -> int:
         """Returns how many messages are complete. `now_s` is monotonic, and `time_s` since 1970."""
-        count, self._now_s = 0, now_s
+        count, is_heard, self._now_s = 0, False, now_s
         self.has_spoken |= bool(data)
         for received in self._parser.feed(data):
             if self.is_closing:
@@ -170,13 +170,15 @@ class Conversation:
             count += 1
             values = dict(reversed(received.fields)) if received else {}
             if received and not (received.fault and _is_garbled(received.fault, values)):
-                self.heard(now_s)
+                is_heard = True
                 self._receive(received, values, time_s)
             elif self.member:
                 self.report("garbled", "sent a garbled message, which was skipped")
             else:
                 self.report("garbled", "")
                 self.close("Its first message is garbled")
+        if is_heard:
+            self.heard(now_s)
         return count
 
     def heard(self, now_s: float) -> None:
@@ -186,10 +188,9 @@ class Conversation:
     def _receive(self, received: Frame, values: dict[int, str], time_s: float) -> None:
         if received.version != VERSION:
             return self.close("Incorrect BeginString", log_out=True)
-        number = values.get(Tag.MSG_SEQ_NUM, "")
-        if self._stage is Stage.STRANGER:
+        if not self._admission.key:
             return self._receive_logon(received, values, time_s)
-        if not is_integer(number):
+        if not is_integer(number := values.get(Tag.MSG_SEQ_NUM, "")):
             return self.close("MsgSeqNum is missing or not a number", log_out=True)
         header = Header(self.id, int(number), values.get(Tag.POSS_DUP_FLAG) == "Y")
         sender = self._outgoing.comp_id

@@ -7,6 +7,8 @@ cannot reach the log.
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from attrs import define, field
@@ -115,12 +117,18 @@ class Translator:
         if self.dictionary is not None and type not in self.dictionary.messages:
             raise Invalid(Reason.INVALID_TYPE)
         _check_order(frame.fields)
+        if Tag.SIGNATURE in values:
+            _check_trailer(frame.fields)
         if has_repeats:
             _check_repeats(frame.fields, type in ADMINISTRATIVE)
         if self.dictionary is not None:
             self.dictionary.check(type, frame.fields)
-        comp_ids = _value(values, Tag.SENDER_COMP_ID), _value(values, Tag.TARGET_COMP_ID)
-        if comp_ids != (sender, self.comp_id):
+        if (values.get(Tag.SENDER_COMP_ID), values.get(Tag.TARGET_COMP_ID)) != (
+            sender,
+            self.comp_id,
+        ):
+            for tag in (Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID):
+                _value(values, tag)  # One that is missing does not end the session.
             raise Invalid(Reason.COMP_ID)
         header.sent_us = round(_first_sent_s(type, values, time_s) * 1e6)
         if type in self.handlers:
@@ -196,22 +204,23 @@ def reversed_ids(values: dict[int, str], tags: dict[int, int]) -> dict[int, str]
 
 
 def _check_order(fields: list[tuple[int, str]]) -> None:
-    """The header comes first, then the body, and then the trailer."""
-    is_in_body = is_in_trailer = False
+    """The header comes before the body."""
+    is_in_body = False
     for tag, value in fields:
         if tag <= 0:
             raise Invalid(Reason.INVALID_TAG, tag)
         if not value:
             raise Invalid(Reason.NO_VALUE, tag)
-        if tag in HEADER_TAGS:
-            if is_in_body:
-                raise Invalid(Reason.OUT_OF_ORDER, tag)
-        elif tag in TRAILER_TAGS:
-            is_in_body = is_in_trailer = True
-        elif is_in_trailer:
-            raise Invalid(Reason.OUT_OF_ORDER, tag)
-        else:
+        if tag not in HEADER_TAGS:
             is_in_body = True
+        elif is_in_body:
+            raise Invalid(Reason.OUT_OF_ORDER, tag)
+
+
+def _check_trailer(fields: list[tuple[int, str]]) -> None:
+    for (before, _), (tag, _) in pairwise(fields):
+        if before in TRAILER_TAGS and tag not in TRAILER_TAGS:
+            raise Invalid(Reason.OUT_OF_ORDER, tag)
 
 
 def _check_repeats(fields: list[tuple[int, str]], is_administrative: bool) -> None:
@@ -224,13 +233,21 @@ def _check_repeats(fields: list[tuple[int, str]], is_administrative: bool) -> No
         seen.add(tag)
 
 
+@lru_cache(maxsize=64)
+def _read_time_s(text: str) -> float:
+    """A burst of messages has few distinct times."""
+    return read_timestamp(text).timestamp()
+
+
 def _first_sent_s(type: str, values: dict[int, str], time_s: float) -> float:
-    sent_s = _value(values, Tag.SENDING_TIME, read_timestamp).timestamp()
+    sent_s = _value(values, Tag.SENDING_TIME, _read_time_s)
     if abs(sent_s - time_s) > CLOCK_SKEW_MAX_S:
         raise Invalid(Reason.SENDING_TIME)
+    if Tag.POSS_DUP_FLAG not in values:
+        return sent_s
     if not _flag(values, Tag.POSS_DUP_FLAG) or type == SEQUENCE_RESET:
         return sent_s
-    if (first_s := _value(values, Tag.ORIG_SENDING_TIME, read_timestamp).timestamp()) > sent_s:
+    if (first_s := _value(values, Tag.ORIG_SENDING_TIME, _read_time_s)) > sent_s:
         raise Invalid(Reason.SENDING_TIME)
     return first_s
 

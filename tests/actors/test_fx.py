@@ -1,5 +1,7 @@
 """The FX venue, as its members see it over FIX."""
 
+import random
+from collections import Counter
 from datetime import date, timedelta
 from decimal import Decimal
 
@@ -9,7 +11,7 @@ from campaign_length import rounds
 from fix_engines.peers import FoldedPeer
 from hypothesis import strategies as st
 
-from leftfold import Folded
+from leftfold import App, Folded, command
 from leftfold.actors.fx import Credit, Member, Pair, Rfq, app
 from leftfold.actors.fx.messages import (
     CancelOrder,
@@ -176,6 +178,14 @@ def test_a_member_is_told_which_pairs_there_are():
     assert a.receive()[0][58].startswith("the pairs are EUR/USD")
 
 
+@command
+def cross(buyer_is_a: bool, is_large: bool) -> None:
+    """Two orders that meet, which random commands seldom are."""
+    for name, side in zip("AB" if buyer_is_a else "BA", Side, strict=True):
+        member = Member.at(name)
+        member.order(order(f"x{member.reports}", side, 30 if is_large else 10, "1.085"))
+
+
 @pytest.mark.campaign
 @pytest.mark.filterwarnings("ignore:simulate has not tested")
 def test_the_invariants_hold_in_histories_that_trade():
@@ -217,17 +227,17 @@ def test_the_invariants_hold_in_histories_that_trade():
             price=one_of([Decimal("1.084"), Decimal("1.086")]),
             **common,
         ).map(Member.replace),
-        Credit.set_limit: one_of([0, 25]).map(lambda limit: Credit.set_limit(limit * MILLION)),
+        Credit.set_limit: one_of([0, 5, 25]).map(lambda limit: Credit.set_limit(limit * MILLION)),
     }
     keys = {Member: ["A", "B"], Pair: [EUR], Credit: [("A", "B")], Rfq: ["A:1"]}
     at_the_limit = []
 
     def notices_full_credit() -> None:
-        at_the_limit.extend(each.used() for each in Credit.all() if 0 <= each.limit - each.used() < 2)
+        at_the_limit.extend(each.used() for each in Credit.all() if each.limit - each.used() < 2)
 
     for seed in range(10):  # Few histories use up a credit limit.
         simulate(
-            app,
+            App(actors=[Member, Pair, Credit, Rfq], functions=[cross]),
             seed=seed,
             histories=rounds(100) + 60,
             strategies=strategies,
@@ -239,6 +249,42 @@ def test_the_invariants_hold_in_histories_that_trade():
             break
 
     assert any(at_the_limit)
+
+
+@pytest.mark.campaign
+def test_the_invariants_hold_while_members_deal_on_quotes_and_limits_change():
+    rng, fold = random.Random(1), Scenario(app)
+    traders, traded = dict(zip("ABC", members(fold, "ABC"), strict=True)), Counter()
+    fold.at(Member, "A").make_dealer()
+    for step in range(150):
+        name, side, id = rng.choice("ABC"), rng.choice([*Side]), str(rng.randint(0, step))
+        terms = side, rng.randint(1, 9), f"1.08{rng.randint(3, 7)}"
+        wanted = [Instrument(symbol=EUR, quantity=5 * MILLION)]
+        traders[name].send(
+            rng.choice(
+                [
+                    order(str(step), *terms, time_in_force=rng.choice("0134")),
+                    order(id, *terms, is_resend=rng.random() < 0.5),
+                    replacement(id, str(step), *terms),
+                    QuoteRequest(request_id=str(step), instruments=wanted),
+                ]
+            )
+        )
+        if rng.random() < 0.1:
+            fold.at(Credit, ("A", rng.choice("BC"))).set_limit(rng.randint(0, 20) * MILLION)
+        fold.advance(seconds=0.04)
+        for name, trader in traders.items():
+            for each in trader.receive():
+                if type(each) is QuoteRequest:
+                    trader.send(evolve(dealer_quote(), request_id=each.request_id))
+                elif type(each) is Quote:
+                    price = each.offer if side is BUY else each.bid
+                    trader.send(order(f"q{step}", side, 5, price, quote_id=each.quote_id))
+                elif type(each) is ExecutionReport and each.kind == "F" and each.client_id != "q2":
+                    traded[name, each.client_id, each.order_id] += 1
+
+    assert len({key[:2] for key in traded}) == len(traded) > 10
+    assert any(id.startswith("q") for _, id, _ in traded)
 
 
 def test_an_overlong_id_of_a_quote_is_the_members_mistake(fold):

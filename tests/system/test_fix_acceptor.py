@@ -1,5 +1,6 @@
 """`leftfold fix` as a process, with real replicas and sockets."""
 
+import contextlib
 import json
 import os
 import re
@@ -96,6 +97,94 @@ def test_passwords_are_checked_over_tls_and_reloaded(desk, tmp_path):
             assert bob.log_on("554=hunter2|")[35] == "A"
         server.wait_for("warning", "The password of ANN is wrong")
     assert "hunter" not in server.log.read_text()
+
+
+def test_a_member_needs_its_own_certificate_and_all_messages_are_logged(desk, tmp_path):
+    def tls(name=None):
+        context = ssl.create_default_context(cafile=authority.certificate)
+        if name:
+            files = authority.issue(name, f"{name}.example")
+            context.load_cert_chain(files.certificate, files.key)
+        return context
+
+    authority, members, logs = (
+        Authority(tmp_path, "ca"),
+        tmp_path / "members.toml",
+        tmp_path / "log",
+    )
+    files = authority.issue("venue", "127.0.0.1")
+    members.write_text('[CAT]\npassword = "hunter2"\ncertificate = "cat.example"')
+    options = ("--members", members, "--tls-certificate", files.certificate, "--tls-key", files.key)
+    options += ("--tls-client-authority", authority.certificate, "--message-log", logs)
+    with acceptor(tmp_path, desk, *options) as server:
+        for name in (None, "dog"):
+            with (
+                contextlib.suppress(OSError),
+                SocketPeer(server.port, tls(name), name="CAT") as peer,
+            ):
+                assert peer.log_on("554=hunter2|") is None
+        server.wait_for("warning", "not issued to cat.example")
+        with SocketPeer(server.port, tls("cat"), name="CAT") as cat:
+            assert cat.log_on("554=hunter2|")[35] == "A"
+            cat.write(invalid := cat.message("D", "55=X|"))
+            reject = cat.raw()
+
+    lines = [line.split(b" ", 4) for line in next(logs.iterdir()).read_bytes().splitlines()]
+    assert [line[1] + line[3] for line in lines] == [b"in-", *[b"inCAT", b"outCAT"] * 2]
+    assert [line[4] for line in lines[3:]] == [invalid, reject] and b"554=***" in lines[1][4]
+
+
+def test_a_message_log_that_cannot_be_written_stops_no_trading(desk, tmp_path):
+    with acceptor(tmp_path, desk, "--message-log", tmp_path / "log") as server:
+        (tmp_path / "log").rmdir()
+        with SocketPeer(server.port, name="UNLOGGED") as peer:
+            peer.log_on()
+            server.wait_for("warning", "is losing messages")
+
+            peer.send("D", "11=a|")
+            assert peer.next(11) == ("a",)
+
+
+def test_an_operator_lists_and_changes_sessions(desk, tmp_path):
+    def call(*words):
+        result = leftfold("call", "Member", "OPS", *words, "--reason", "asked", "--connect", desk)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+    def sessions(*options):
+        return leftfold("fix", DESK, "--sessions", "--connect", desk, *options, cwd=APPS).stdout
+
+    with acceptor(tmp_path, desk) as server:
+        with SocketPeer(server.port, name="OPS") as peer:
+            peer.log_on()
+            assert re.search(r"^OPS +logged on +2 +2 ", sessions(), re.MULTILINE)
+            call("fix_set_numbers", "next_in=7", "next_out=9")
+            assert peer.next(35) == ("5",)
+        with SocketPeer(server.port, name="OPS", number=7) as peer:
+            assert peer.log_on()[34] == "9"
+            peer.send("D", "11=a|")
+            peer.next()
+            call("fix_log_out", "reason=bye")
+            assert peer.next(35, 58) == ("5", "bye")
+        assert call("fix_reset").strip() == "1"
+
+        (row,) = [
+            row for row in json.loads(sessions("--json"))["sessions"] if row["member"] == "OPS"
+        ]
+        assert (row["next_in"], row["next_out"], row["is_logged_on"]) == (1, 1, False)
+        for text in ("to 7 in and 9 out", "logged it out", "may have missed: 1"):
+            assert server.wait_for("notice", text)["member"] == "OPS"
+
+
+def test_a_low_rate_also_holds_for_messages_that_arrive_together(desk, tmp_path):
+    with acceptor(tmp_path, desk, "--rate", 10) as server:
+        with SocketPeer(server.port, name="BURST") as peer:
+            peer.log_on()
+            began_s = time.monotonic()
+            peer.write(b"".join(peer.message("D", f"11={id}|") for id in range(20)))
+
+            assert [peer.next(11)[0] for _ in range(20)] == [*map(str, range(20))]
+        assert time.monotonic() - began_s > 0.9
 
 
 def test_a_dead_acceptor_disconnects_its_members_and_a_live_one_does_not(desk, tmp_path):

@@ -5,8 +5,10 @@ import json
 import shutil
 import signal
 import subprocess
+import time
 from pathlib import Path
 
+import fix_daily
 import pytest
 from fix_desk import Member
 from fix_engines.acceptors import DESK, RunningAcceptor, acceptor
@@ -133,6 +135,53 @@ def test_quickfix_trades_through_twenty_kills_and_a_rolling_upgrade(program, mem
         assert {record[1][0] for record in initiator.records("report")} == {"1", "2"}
         assert initiator.records("gap") and initiator.records("resend")
         cluster.agree()
+
+
+@needs_quickfix
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_quickfix_trades_through_ten_ends_of_day(program, members, tmp_path):
+    """Its own reset and the death of the leader each come this many seconds after our end of day."""
+    day_s, code = 20, release(tmp_path, 1)
+    resets_s = [-5, 5, -1, 1, 0, -3, 3, -0.1, 0.1, 5]
+    kills_s = [-5.2, -0.2, None, 0.01, -0.5, 7, None, -1, 6.1, None]
+    source = (APPS / "fix_daily.py").read_text().replace("DAY_S = 0", f"DAY_S = {day_s}")
+    (code / "fix_daily.py").write_text(source)
+    cluster = Cluster(tmp_path, "fix_daily:app", app_directory=str(code))
+    addresses = ",".join(map(address_text, cluster.addresses))
+    with contextlib.ExitStack() as stack:
+        stack.callback(cluster.end)
+        cluster.start_all()
+        options = {"app": "fix_daily:app", "cwd": code}
+        server = acceptor(tmp_path, addresses, *members, "--grace-s", 60, **options)
+        port = stack.enter_context(server).port
+        first = int(time.time() + 10) // day_s + 1
+        ends = [day * day_s for day in range(first, first + len(resets_s))]
+        times = [*map(sum, zip(ends, resets_s, strict=True)), ends[-1] + 9]
+        initiator = stack.enter_context(Initiator(program, tmp_path, [port, port], times))
+        for end, kill_s in zip(ends, kills_s, strict=True):
+            if kill_s is not None:
+                leader = cluster.leader()
+                time.sleep(max(0, end + kill_s - time.time()))
+                cluster.kill(leader)
+                cluster.start(leader)
+                cluster.wait_ready(leader)
+        time.sleep(max(0, times[-1] + 1 - time.time()))
+
+        def executions() -> set[tuple[str, str]]:
+            reports = [*initiator.records("report"), *initiator.records("again")]
+            return {(id, execution) for id, execution, _ in reports}
+
+        orders = [id for (id,) in initiator.records("order")]
+        wait_until(lambda: len(executions()) >= len(orders), "a report for each order")
+        assert sorted(id for id, _ in executions()) == sorted(orders)
+        unmarked = [id for id, _, _ in initiator.records("report")]
+        assert len(unmarked) == len({*unmarked}) and initiator.records("again")
+        assert len(initiator.records("reset")) == 10 and not initiator.records("problem")
+        with BlockingClient.connect(addresses) as client:
+            taken, days = client.query("BANK", fix_daily.Member.summary())
+        assert taken == orders and days >= 10
+        print(f"{len(orders)} orders, {len(initiator.records('again'))} possible resends")
 
 
 @pytest.mark.long

@@ -150,3 +150,11 @@ def test_a_change_to_a_bundled_app_must_declare_whether_it_is_compatible(
         f"the same, write {digest.hexdigest()} here. "
         "If not, also raise its number in code_hash.SHIPPED."
     )
+
+
+def test_a_named_build_changes_with_the_fix_sessions_that_it_uses() -> None:
+    from fix_quiet import Member
+
+    from leftfold import App
+
+    assert build_of(App(actors=[Member], build="7")).names == ("7-fix2",)

@@ -1,6 +1,5 @@
-"""The desk of fix_desk.py, with trading days. FIX_DAY_S makes each only that many seconds long."""
+"""The desk of fix_desk.py, with trading days. A copy with DAY_S has days of that many seconds."""
 
-import os
 from datetime import UTC, datetime, time, timedelta
 
 import fix_desk
@@ -9,7 +8,7 @@ from fix_desk import NewOrder, Report
 from leftfold import App, command, fix, query
 from leftfold.actors.fix.hours import TradingDay
 
-DAY_S = int(os.environ.get("FIX_DAY_S", "0"))
+DAY_S = 0
 
 
 class ShortHours(fix.Hours):

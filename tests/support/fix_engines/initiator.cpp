@@ -1,9 +1,11 @@
 // An initiator that uses QuickFIX. It sends orders, and prints what its application gets to see.
 //
-//     initiator SETTINGS PASSWORD
+//     initiator SETTINGS PASSWORD [RESET... END]
 //
 // Each line of its input is a number of further orders, which it sends about a millisecond apart,
 // whether it is logged on or not. At the end of its input it logs out.
+//
+// Given Unix times, it instead trades by itself until END, and ends a day of its own at each RESET.
 
 #include <chrono>
 #include <iostream>
@@ -63,13 +65,46 @@ public:
         if (field(header, 35) != "8")
             record("problem " + message.toString());
         else
-            record("report " + field(message, 11) + " " + field(message, 17) + " " + field(header, 34));
+            record((field(header, 97) == "Y" ? "again " : "report ") + field(message, 11) + " " +
+                   field(message, 17) + " " + field(header, 34));
     }
 };
 
+static void send_order(const FIX::SessionID &session)
+{
+    static long sent;
+    const std::string id = std::to_string(sent++);
+    FIX44::NewOrderSingle order{FIX::ClOrdID(id), FIX::Side('1'), FIX::TransactTime(), FIX::OrdType('2')};
+    order.set(FIX::Symbol("EUR/USD"));
+    order.set(FIX::OrderQty(1000000));
+    order.set(FIX::Price(1.085));
+    record("order " + id);
+    FIX::Session::sendToTarget(order, session);
+}
+
+// One thread does everything, as when QuickFIX's own schedule calls reset(). That erases the orders
+// which it has stored, so there are none between the venue's Logout and the reset.
+static void trade_days(FIX::SocketInitiator &initiator, const FIX::SessionID &id, char **times)
+{
+    FIX::Session *session = FIX::Session::lookupSession(id);
+    for (bool is_new_day = false;; std::this_thread::sleep_for(std::chrono::milliseconds(25))) {
+        const std::chrono::duration<double> now = std::chrono::system_clock::now().time_since_epoch();
+        is_new_day = is_new_day && !session->isLoggedOn();
+        if (*times && (is_new_day || session->isLoggedOn()))
+            send_order(id);
+        if (*times && now.count() >= std::stod(*times) && *++times) {
+            session->reset();
+            is_new_day = true;
+            record("reset");
+        }
+        for (int turn = 0; turn < 3; turn++)
+            initiator.poll();
+    }
+}
+
 int main(int count, char **arguments)
 {
-    if (count != 3)
+    if (count < 3)
         return 2;
     Trader trader;
     trader.password = arguments[2];
@@ -77,16 +112,12 @@ int main(int count, char **arguments)
     FIX::FileStoreFactory store(settings);
     FIX::SocketInitiator initiator(trader, store, settings);
     const FIX::SessionID session = *settings.getSessions().begin();
+    if (count > 3)
+        trade_days(initiator, session, arguments + 3);
     initiator.start();
-    for (long sent = 0, more; std::cin >> more;) {
+    for (long more; std::cin >> more;) {
         for (; more > 0; more--) {
-            const std::string id = std::to_string(sent++);
-            FIX44::NewOrderSingle order{FIX::ClOrdID(id), FIX::Side('1'), FIX::TransactTime(), FIX::OrdType('2')};
-            order.set(FIX::Symbol("EUR/USD"));
-            order.set(FIX::OrderQty(1000000));
-            order.set(FIX::Price(1.085));
-            record("order " + id);
-            FIX::Session::sendToTarget(order, session);
+            send_order(session);
             std::this_thread::sleep_for(std::chrono::milliseconds(1));
         }
     }

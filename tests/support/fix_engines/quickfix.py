@@ -28,7 +28,7 @@ def build_initiator(directory: Path) -> Path:
 class Initiator:
     """A running initiator, and its own records."""
 
-    def __init__(self, program: Path, directory: Path, ports: list[int]) -> None:
+    def __init__(self, program: Path, directory: Path, ports: list[int], times=()) -> None:
         settings = SETTINGS.replace("=9878\n", "=FIRST\n").replace("=9879\n", f"={ports[1]}\n")
         settings = settings.replace("=FIRST\n", f"={ports[0]}\n")
         validation = f"DataDictionary={DICTIONARY}" if CASES else "UseDataDictionary=N"
@@ -39,7 +39,7 @@ class Initiator:
         self.log = directory / "initiator.log"
         with self.log.open("wb") as output:
             self.process = subprocess.Popen(
-                [program, "initiator.cfg", PASSWORD],
+                [program, "initiator.cfg", PASSWORD, *map(str, times)],
                 cwd=directory,
                 stdin=subprocess.PIPE,
                 stdout=output,
