@@ -121,7 +121,7 @@ SHIPPED_CODE = {
     "exchange": "b58a6db99a37b133",
     "cache": "590bbec48e90037e",
     "fix": "3e76d4441747d23c",
-    "fx": "cd6ba5d8f5b558e3",
+    "fx": "14adbdadb88d682f",
 }
 
 
