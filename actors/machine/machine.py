@@ -92,6 +92,7 @@ class Machine:
         watch: Watch | None = None,
         figures: memoryview | None = None,
         load: LoadBuild | None = None,
+        indexes: Indexes | None = None,
     ) -> None:
         """`position`: three words that name what runs: index, ordinal, message id.
 
@@ -101,6 +102,8 @@ class Machine:
 
         `load` gives the App of a build that the log activates. Without it, `app` applies all
         entries.
+
+        `indexes`: those of the machine that had `state` before, with the same App and rules.
         """
         self.app: App = app
         self.limits = limits or Limits()
@@ -143,7 +146,7 @@ class Machine:
         self._metrics = figures
         self._load = load
         self._checks_calls: bool | None = None
-        self._prepare()
+        self._prepare(indexes=indexes)
 
     def _prepare(self, limits: Limits | None = None, indexes: Indexes | None = None) -> None:
         """Create the executor for this App, this state and the active rules. With `indexes`, the

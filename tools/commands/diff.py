@@ -24,7 +24,7 @@ from rich.table import Table
 from ...actors.protocol.plain_text import json_for_terminals
 from ...runtime.errors import OperatorError
 from ..history.cluster_log import choose_replica, stored_directory
-from ..history.comparison import Side, decode, pairs
+from ..history.comparison import Side, decode, differing_actors
 from ..history.decoding import Line
 from ..history.fold import check_index
 from ..history.log_position import parse_position
@@ -255,7 +255,7 @@ def _states(a: Side, b: Side, at_a: Position, at_b: Position) -> dict[str, Any]:
         left_lines, right_lines = left.lines(), right.lines()
         heads = {"a": decode(next(left_lines)), "b": decode(next(right_lines))}
         differences = StateDifferences()
-        for line_a, line_b in pairs(left_lines, right_lines):
+        for line_a, line_b in differing_actors(left, right):
             differences.add(line_a, line_b)
     return heads | differences.to_dict()
 

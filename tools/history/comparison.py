@@ -6,15 +6,18 @@ import json
 import os
 import subprocess
 import tempfile
-from collections.abc import Generator, Iterable, Iterator
-from contextlib import contextmanager
+from base64 import b64decode
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
+import msgspec
 from attrs import define, field, frozen
 
 from ...runtime.errors import OperatorError
 from . import worker
+from .actor_digests import Digests, differing
 from .decoding import Line
 from .fold_worker import FROM_LOG, MARK
 from .log_reader import History
@@ -46,6 +49,7 @@ class Side:
                 *("fold_worker", self.history.identity, self.sources, errors.fileno()),
                 *(verb, directory, FROM_LOG if self.is_from_log else self.app),
                 *(str(self.sources), *arguments),
+                stdin=subprocess.PIPE,
             )
             trace = WorkerOutput(self, process, errors)
             try:
@@ -89,8 +93,19 @@ class WorkerOutput:
     def lines(self) -> Iterator[bytes]:
         """The lines that every other operation writes."""
         assert self.process.stdout is not None
-        yield from self.process.stdout
+        yield from iter(self.process.stdout.readline, b"")  # Dropping this leaves the pipe open.
         self._finish()
+
+    def digests(self) -> dict[str, Digests]:
+        """The digests that a worker writes before it describes any actor."""
+        line = next(self.lines(), b"")
+        return msgspec.msgpack.decode(b64decode(line), type=dict[str, Digests]) if line else {}
+
+    def ask_for(self, keys: Mapping[str, Collection[bytes]]) -> None:
+        """Answer the digests: these are the actors to describe."""
+        assert self.process.stdin is not None
+        with suppress(BrokenPipeError), self.process.stdin as stdin:  # `lines` says why it ended.
+            stdin.write(msgspec.msgpack.encode(keys))
 
     def _finish(self) -> None:
         self._finished = True
@@ -101,8 +116,8 @@ class WorkerOutput:
 
     def close(self) -> None:
         """Stop the worker, whatever it is doing."""
-        if self.process.stdout is not None:
-            self.process.stdout.close()
+        for pipe in filter(None, (self.process.stdout, self.process.stdin)):
+            pipe.close()
         if not self._finished:
             self.process.kill()
         self.process.wait()
@@ -116,6 +131,14 @@ def decode(line: bytes) -> Line:
 
 Actor = tuple[str, str]
 """The name or the id of the actor's type, and its key in hex: both sides are sorted by these."""
+
+
+def differing_actors(a: WorkerOutput, b: WorkerOutput) -> Iterator[tuple[Line | None, Line | None]]:
+    """`pairs` for two workers whose next lines are the digests of their actors."""
+    keys = differing(a.digests(), b.digests())
+    a.ask_for(keys)
+    b.ask_for(keys)
+    return pairs(a.lines(), b.lines())
 
 
 def pairs(a: Iterable[bytes], b: Iterable[bytes]) -> Iterator[tuple[Line | None, Line | None]]:

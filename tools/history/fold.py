@@ -136,7 +136,16 @@ def with_watch(
 ) -> Replay:
     """A machine that takes over this one's state, with another watch."""
     app, limits, seed, state = machine.app, machine.limits, machine.seed, machine.state
-    watched = Replay(app, limits, seed, strict=strict, state=state, watch=watch, load=load)
+    watched = Replay(
+        app,
+        limits,
+        seed,
+        strict=strict,
+        state=state,
+        watch=watch,
+        load=load,
+        indexes=machine.indexes,
+    )
     if isinstance(machine, Replay):
         watched.take_check_of(machine)
     for skipped in skips:

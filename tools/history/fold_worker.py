@@ -24,8 +24,13 @@ python -P -m leftfold.tools.history.fold_worker upgraded DIRECTORY APP SOURCES F
 python -P -m leftfold.tools.history.fold_worker upcast DIRECTORY APP SOURCES INDEX
     two JSON lines for each actor that APP upcasts: as it is at INDEX, and as APP reads it
 python -P -m leftfold.tools.history.fold_worker migrated DIRECTORY APP SOURCES INDEX
-    a JSON line with the migrations that APP would run at INDEX; if there are any, each actor
-    before them, an empty line, and each actor after them
+    a JSON line with the migrations that APP would run at INDEX; if there are any, one with the time
+    that they took, and each actor after them
+python -P -m leftfold.tools.history.fold_worker unmigrated DIRECTORY APP SOURCES INDEX
+    each actor before them
+
+Only the actors that differ between two sides are wanted. So wherever a side's actors are sorted, it
+first writes a line with their digests (actor_digests.py), and reads from stdin which ones to write.
 
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
@@ -37,7 +42,8 @@ import struct
 import sys
 import time
 import zlib
-from collections.abc import Iterable, Iterator
+from base64 import b64encode
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -58,6 +64,7 @@ from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.builds.app_build import build_of
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
+from .actor_digests import digests_of, type_name
 from .builds import Builds, builds_of
 from .checked_replay import Replay
 from .decoding import Line, lines_of
@@ -65,7 +72,7 @@ from .fold import advance_to, apply, begin, check_index, entries_between, fold
 from .later_work import LaterWork
 from .log_reader import BUILD_KINDS, History, open_history
 from .outputs import by_ordinal, describe
-from .worker import take_stdout
+from .worker import take_stdin, take_stdout
 
 MARK = struct.Struct("<QII")
 """The index, a crc of the entry (kind, log time and body), and a digest of outputs and later work."""
@@ -78,9 +85,10 @@ def main() -> int:
     """Write the result of one operation. On failure, print the error and return 1."""
     operation, directory, name, sources, *rest = sys.argv[1:]
     result = take_stdout()
+    take_stdin()
     try:
         history = open_history(Path(directory))
-        if operation in ("baseline", "upgraded", "upcast", "migrated"):
+        if operation in ("baseline", "upgraded", "upcast", "migrated", "unmigrated"):
             builds = builds_of(history, None, Path(sources), local_name=name)
         else:
             builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
@@ -100,9 +108,12 @@ def main() -> int:
             "upgraded": upgraded,
             "upcast": upcast,
             "migrated": migrated,
+            "unmigrated": unmigrated,
         }
         for chunk in operations[operation](history, builds, *numbers):
             result.write(chunk)
+            if not chunk:  # The worker is about to wait for the reader.
+                result.flush()
         result.flush()
     except OperatorError as error:
         print(error, file=sys.stderr)
@@ -232,16 +243,26 @@ def actors(
             "difference": machine.difference() or None,
         }
     )
-    yield from actors_of(machine, by_id)
+    yield from _wanted_actors(machine, by_id)
 
 
-def actors_of(machine: Machine, by_id: bool = False) -> Iterator[bytes]:
-    """Every actor, sorted by type and key. The type is its name, or with `by_id` its id."""
-    app = machine.app
-    for name, encoded, type_id in sorted(_keys(machine, by_id)):
-        key = app.decode_key(type_id, encoded)
-        described = _line(machine.describe(app.actor_types[type_id].cls, key))
-        yield f"{name}\t{encoded.hex()}\t".encode() + described
+def _wanted_actors(machine: Machine, by_id: bool = False) -> Iterator[bytes]:
+    yield b64encode(msgspec.msgpack.encode(digests_of(machine, by_id=by_id))) + b"\n"
+    yield b""
+    if wanted := take_stdin().read():
+        yield from actors_of(machine, msgspec.msgpack.decode(wanted), by_id)
+
+
+def actors_of(
+    machine: Machine, keys: Mapping[str, Collection[bytes]], by_id: bool = False
+) -> Iterator[bytes]:
+    """Those of these actors that exist, sorted by type and key. The type is its name, or with `by_id`
+    its id."""
+    app, actors = machine.app, machine.state.actors
+    for name, id in sorted((type_name(machine, id, by_id), id) for id in actors):
+        for encoded in sorted(key for key in keys.get(name, ()) if key in actors[id]):
+            described = machine.describe(app.actor_types[id].cls, app.decode_key(id, encoded))
+            yield f"{name}\t{encoded.hex()}\t".encode() + _line(described)
 
 
 def baseline(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
@@ -265,7 +286,7 @@ def baseline(history: History, builds: Builds, first: int, last: int) -> Iterato
         raise OperatorError(f"{refused}.") from None
     machine, handover = _hand_over(machine, history, builds.local_app)
     _check_activation(history, builds, last)
-    yield from actors_of(_migrate(machine, history, handover)[0])
+    yield from _wanted_actors(_migrate(machine, history, handover)[0])
 
 
 def _check_activation(history: History, builds: Builds, index: int) -> None:
@@ -317,14 +338,14 @@ def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterato
         machine.check_calls(True)  # As they will be for a new build.
     machine, _ = _migrate(machine, history, handover)  # Only the current state has to suit them.
     yield from _continue(machine, builds.local_record, history, first, last)
-    yield from actors_of(machine)
+    yield from _wanted_actors(machine)
 
 
 def upcast(history: History, builds: Builds, index: int) -> Iterator[bytes]:
     """Each actor whose version the app in `sources` raises, before and after its upcasters."""
     old = fold(history, builds.app, index, load=builds.load)
     new = _take_over(old, history, builds.local_app)
-    for _, encoded, type_id in sorted(_keys(old, by_id=False)):
+    for _, encoded, type_id in sorted(_keys(old)):
         if old.app.actor_types[type_id].version != new.app.actor_types[type_id].version:
             for machine in (old, new):
                 key = machine.app.decode_key(type_id, encoded)
@@ -339,15 +360,19 @@ def migrated(history: History, builds: Builds, index: int) -> Iterator[bytes]:
     if not pending:
         return
     machine, handover = _hand_over(old, history, builds.local_app)
-    yield from actors_of(machine)
-    yield b"\n"
     gc.disable()  # As on a replica.
     began_s = time.process_time()
     machine, failure = _migrate(machine, history, handover)
     if failure:
         raise OperatorError(f"{failure}.")
     yield _line({"seconds": round(time.process_time() - began_s, 3)})
-    yield from actors_of(machine)
+    yield from _wanted_actors(machine)
+
+
+def unmigrated(history: History, builds: Builds, index: int) -> Iterator[bytes]:
+    """The actors that those migrations would find."""
+    old = fold(history, builds.app, index, load=builds.load)
+    yield from _wanted_actors(_take_over(old, history, builds.local_app))
 
 
 def _migrate(machine: Machine, history: History, handover: Handover) -> tuple[Machine, str]:
@@ -415,11 +440,11 @@ def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, H
     return successor, handover
 
 
-def _keys(machine: Machine, by_id: bool) -> Iterator[tuple[str, bytes, int]]:
+def _keys(machine: Machine) -> Iterator[tuple[str, bytes, int]]:
     for type_id, instances in machine.state.actors.items():
         actor = machine.app.actor_types[type_id]
         for encoded in () if actor.is_keyless else instances:
-            yield f"{type_id:05}" if by_id else actor.name, encoded, type_id
+            yield actor.name, encoded, type_id
 
 
 def _exact(value: object) -> bytes:

@@ -30,6 +30,7 @@ from ...runtime.builds.build_loader import BuildLoader
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, read_outputs_note
 from . import worker
+from .actor_digests import differing, digests_of
 from .answer_difference import Difference
 from .builds import Builds, builds_of
 from .comparison import pairs
@@ -139,7 +140,8 @@ def _compare(history: History, builds: Builds, first: int, last: int) -> ReplayC
             stored = begin(history, builds.app, index, load=builds.load)
             if stored.state.index == index:  # Otherwise that snapshot is damaged.
                 result.snapshot, recorded[index] = index, stored.digest
-                for actors in pairs(actors_of(stored), actors_of(machine)):
+                keys = differing(digests_of(stored), digests_of(machine))
+                for actors in pairs(actors_of(stored, keys), actors_of(machine, keys)):
                     result.state.add(*actors)
         if index not in recorded:
             continue

@@ -14,7 +14,6 @@ from collections import deque
 from collections.abc import Iterator
 from itertools import takewhile
 from pathlib import Path
-from tempfile import TemporaryFile
 
 import attrs
 from attrs import define, field
@@ -31,7 +30,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from ..terminal.progress_bar import Advance, progress
 from .answer_difference import Answer, Difference, differences, read_answers
-from .comparison import Side, decode, pairs
+from .comparison import Side, decode, differing_actors
 from .decoding import Line
 from .log_reader import History
 from .replay_check import ReplayCheck, check_replay
@@ -178,7 +177,7 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             result.answers += 1
             if result.answers <= SHOWN_MAX:
                 result.shown.append(difference)
-        for old_line, new_line in pairs(*reversed(lines)):
+        for old_line, new_line in differing_actors(old, new):
             result.state.add(old_line, new_line)
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
     if result.raises_a_version:
@@ -209,14 +208,15 @@ def _compare_upcast(side: Side, result: UpgradeCheck) -> None:
 
 
 def _try_migrations(side: Side, result: UpgradeCheck) -> None:
-    with side.trace("migrated", result.last) as output, TemporaryFile() as before:
-        lines = output.lines()
+    with side.trace("migrated", result.last) as after:
+        lines = after.lines()
         result.migrations = decode(next(lines, b"{}")).get("migrations", [])
-        before.writelines(takewhile(b"\n".__ne__, lines))
-        before.seek(0)
-        result.migration_seconds = decode(next(lines, b"{}")).get("seconds", 0.0)
-        for old_line, new_line in pairs(before, lines):
-            result.migrated.add(old_line, new_line)
+        if not result.migrations:
+            return
+        with side.trace("unmigrated", result.last) as before:
+            result.migration_seconds = decode(next(lines, b"{}")).get("seconds", 0.0)
+            for old_line, new_line in differing_actors(before, after):
+                result.migrated.add(old_line, new_line)
 
 
 def _counted(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:

@@ -8,6 +8,7 @@ sources, and writes no compiled files there.
 import os
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 from typing import BinaryIO
 
@@ -30,7 +31,12 @@ def command_for(module: str, folder: str = "history") -> list[str]:
 
 
 def start(
-    module: str, identity: Identity, sources: Path, errors: int, *arguments: str
+    module: str,
+    identity: Identity,
+    sources: Path,
+    errors: int,
+    *arguments: str,
+    stdin: int = subprocess.DEVNULL,
 ) -> "subprocess.Popen[bytes]":
     """Start one of the modules in this folder as a program, in the directory of the sources.
 
@@ -40,7 +46,7 @@ def start(
         [*command_for(module), *arguments],
         env=environment_of(identity) | {"PYTHONDONTWRITEBYTECODE": "1"},
         cwd=sources,
-        stdin=subprocess.DEVNULL,
+        stdin=stdin,
         stdout=subprocess.PIPE,
         stderr=errors,
     )
@@ -52,6 +58,15 @@ def take_stdout() -> BinaryIO:
     with open(os.devnull, "wb") as nowhere:
         os.dup2(nowhere.fileno(), sys.stdout.fileno())
     return result
+
+
+@cache
+def take_stdin() -> BinaryIO:
+    """In the worker: the stream from its parent. The app reads nothing from it."""
+    stream = open(os.dup(sys.stdin.fileno()), "rb")  # noqa: SIM115 - as above.
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), sys.stdin.fileno())
+    return stream
 
 
 def error_text(process: "subprocess.Popen[bytes]", errors: bytes) -> str:

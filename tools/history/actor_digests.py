@@ -1,0 +1,68 @@
+"""Finds the few actors that differ between two states, so that only those need to be described.
+
+Describing an actor as JSON costs ten times as much as encoding it. Actors whose encodings are equal
+are equal. The others may still be, as when a set has another order, so the descriptions decide.
+"""
+
+from collections.abc import Collection
+from hashlib import blake2b
+from typing import NamedTuple
+
+from ...actors.codec.integers import encode
+from ...actors.machine.machine import Machine
+
+DIGEST_BYTES = 12
+UNKNOWN = bytes(DIGEST_BYTES)
+"""In place of the digest of an actor that must always be described."""
+
+
+class Digests(NamedTuple):
+    """The actors of one type."""
+
+    keys: list[bytes]
+    digests: bytes
+    """Concatenated."""
+
+    def by_key(self) -> dict[bytes, bytes]:
+        """Each actor's digest."""
+        starts = range(0, len(self.digests), DIGEST_BYTES)
+        digests = (self.digests[at : at + DIGEST_BYTES] for at in starts)
+        return dict(zip(self.keys, digests, strict=True))
+
+
+def type_name(machine: Machine, id: int, by_id: bool) -> str:
+    """What identifies an actor type on both sides."""
+    return f"{id:05}" if by_id else machine.app.actor_types[id].name
+
+
+def digests_of(machine: Machine, *, by_id: bool = False) -> dict[str, Digests]:
+    """By `type_name`. They cover the app's schema, which gives the encodings their meaning."""
+    salt = blake2b(machine.app.schema_json(), digest_size=16).digest()
+    quarantined, result = machine.state.quarantined, dict[str, Digests]()
+
+    def digest(instance: object) -> bytes:
+        try:
+            return blake2b(encode(instance), digest_size=DIGEST_BYTES, salt=salt).digest()
+        except Exception:  # noqa: BLE001 (a value that no snapshot can hold)
+            return UNKNOWN
+
+    for id, instances in machine.state.actors.items():
+        if not machine.app.actor_types[id].is_keyless:
+            keys, digests = [*instances], [*map(digest, instances.values())]
+            for at, key in enumerate(keys if quarantined else ()):
+                if (id, key) in quarantined:
+                    digests[at] = UNKNOWN
+            result[type_name(machine, id, by_id)] = Digests(keys, b"".join(digests))
+    return result
+
+
+def differing(a: dict[str, Digests], b: dict[str, Digests]) -> dict[str, Collection[bytes]]:
+    """By type, the keys of the actors that one side lacks, or that may differ."""
+    none, result = Digests([], b""), dict[str, Collection[bytes]]()
+    for name in a.keys() | b.keys():
+        first, second = a.get(name, none), b.get(name, none)
+        if first != second or UNKNOWN in first.digests:
+            ours, theirs = first.by_key(), second.by_key()
+            changed = [key for key, one in ours.items() if theirs.get(key) != one or one == UNKNOWN]
+            result[name] = [*changed, *(theirs.keys() - ours.keys())]
+    return result
