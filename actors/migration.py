@@ -58,14 +58,16 @@ def migration(
     """
 
     def decorate(function: Any) -> Any:
-        method: Any = command(internal=True, was=was)(function)
+        method: object = cast(Any, command(internal=True, was=was))(function)
         if type(method) is not _native.Method or attrs.fields(method.message):
             raise DefinitionError(
                 f"{function.__qualname__}: a @migration is a function outside of any class, whose only "
                 "parameter may be a Context"
             )
-        method.message.__migration__ = MigrationMark(_source_of(inspect.unwrap(function)), again)
-        return cast(Any, method)
+        cast(Any, method.message).__migration__ = MigrationMark(
+            _source_of(inspect.unwrap(function)), again
+        )
+        return method
 
     return decorate if function is None else decorate(function)
 

@@ -197,5 +197,5 @@ def _is_same(value: object, default: object) -> bool:
     if isinstance(value, set | frozenset | float | Decimal) and value == default:
         return True
     with suppress(TypeError, ValueError, OverflowError, RecursionError):
-        return encode_body(value) == encode_body(default)
+        return encode_body(cast(object, value)) == encode_body(default)
     return False

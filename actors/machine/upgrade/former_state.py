@@ -32,6 +32,9 @@ from ...table import Table
 from .dropped_values import Losses
 from .handover import Handover
 
+MAPPINGS: tuple[Any, ...] = (Counter, OrderedDict, Table, dict)
+COLLECTIONS: tuple[Any, ...] = (list, tuple, set, frozenset, deque)
+
 
 @contextmanager
 def serving_former_state(handover: Handover | None) -> Generator[None]:
@@ -65,7 +68,8 @@ class FormerState:
     def fields_of(self, actor: Any) -> FormerFields:
         """See `former`."""
         handover, (new, key) = self._handover, self._identify(actor)
-        stored = handover.state.actors.get(new.id, {}).get(key)
+        instances = handover.state.actors.get(new.id)
+        stored = instances.get(key) if instances else None
         if stored is None:
             raise ContextMisuse(f"{named(new, key)} did not exist in the previous build")
         old, losses = handover.old.actor_types[new.id], handover.losses.get(new.id)
@@ -130,7 +134,7 @@ class FormerState:
 
     def _copier(self, cls: type) -> Callable[[Any], object]:
         copy, heir = self._copy, self._classes.get(cls.__name__)
-        if issubclass(cls, Enum):
+        if Enum in cls.__mro__:
             members = cast(Any, heir) if heir and issubclass(heir, Enum) else None
             return lambda member: _member_of(members, member.value)
         if is_record(cls):
@@ -141,11 +145,11 @@ class FormerState:
         if hasattr(cls, "_fields"):
             make = cast(Any, heir) if hasattr(heir, "_fields") else cls
             return lambda items: make(*map(copy, items))
-        for mapping in (Counter, OrderedDict, Table, dict):
-            if issubclass(cls, mapping):
+        for mapping in MAPPINGS:
+            if mapping in cls.__mro__:
                 return lambda items: mapping({copy(key): copy(item) for key, item in items.items()})
-        for collection in (list, tuple, set, frozenset, deque):
-            if issubclass(cls, collection):
+        for collection in COLLECTIONS:
+            if collection in cls.__mro__:
                 return lambda items: collection(map(copy, items))
         return lambda scalar: scalar
 

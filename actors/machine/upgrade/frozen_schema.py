@@ -53,7 +53,8 @@ def _weighed(
 ) -> Incompatibility:
     """A dropped field is an error unless a migration sees to it, and so is a timer's method."""
     was, now = (schema[f"{finding.kind}s"].get(str(finding.id)) for schema in (old, new))
-    taken, drops = was.get("taken", {}) if was else {}, DROPPED in finding.sentence
+    taken: Schema = was.get("taken", {}) if was else {}
+    drops = DROPPED in finding.sentence
     if taken.get("kind") == "on_timer" and (drops or finding.breaks):
         is_migrated = any(taken["actor"] in each.actor_types for each in starting.values())
         return evolve(finding, breaks=not is_migrated)
