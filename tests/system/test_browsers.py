@@ -347,7 +347,12 @@ def test_a_page_continues_with_a_new_cluster_and_reports_unknown_outcomes(
             *(tmp_path, f"127.0.0.1:{port}", "--static", str(pages)), app=ECHOING
         ) as server:
             page = open_page(chromium, server)
+            page.run(
+                "window.told = []; echo.on('Counted', ({ click }) => told.push(click), "
+                "{ last: 9, reset: () => told.push('reset'), gap: () => told.push('gap') }); null"
+            )
             page.run("click(1)")
+            page.wait("told.length")
             running.end()
             page.run("window.last = click(2).catch(error => error.name); null")
             with replica(tmp_path / "two", ECHOING, port=port):
@@ -355,6 +360,7 @@ def test_a_page_continues_with_a_new_cluster_and_reports_unknown_outcomes(
                 page.wait("states.at(-1)[0] === 'live'")
                 page.run("click(3)")
                 page.wait("clicks.join() === '3' && seen.join() === '1,3'")
+                page.wait("told.join() === '1,reset,gap,3'")
                 assert page.run("errors") == []
 
 

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from browsers.chromium import browser
+from browsers.chromium import browser, stopped
 from documentation.browsers_guide import examples, lamps, save_files
 from paths import APPS
 from processes.replica import replica
@@ -76,6 +76,30 @@ import { Lot } from "./lot.jsx";
 
 window.bid = cents => fetch("/ask/Lot/lamp/bid", { method: "POST", body: JSON.stringify({ cents }) });
 createRoot(document.querySelector("main")).render(<Lot id="lamp" />);
+"""
+BOARD = """
+import { StrictMode } from "react";
+import { createRoot } from "react-dom/client";
+import { connect } from "leftfold";
+import { usePaginated } from "leftfold/react";
+
+const board = connect({ token: "ann" }).Board("react");
+board.ask("fill", { count: 5 });
+board.paginate("first", {}, cards => { document.title = cards?.[0].title ?? ""; });
+const archive = () => board.ask("move", { id: 1, column: "archive" }, {
+  optimistic: update => update(board, "first", cards => cards && cards.filter(({ id }) => id !== 1)),
+}).catch(() => {});
+
+function Cards() {
+  const { data, hasMore, loadMore } = usePaginated(board, "first", {}, { pageSize: 3 });
+  return <>
+    <p id="shown">{data?.map(({ id }) => id).join("")}{hasMore && "+"}</p>
+    <button id="more" onClick={loadMore} />
+    <button id="archive" onClick={archive} />
+  </>;
+}
+
+createRoot(document.querySelector("main")!).render(<StrictMode><Cards /></StrictMode>);
 """
 OPTIONS = {
     "strict": True,
@@ -175,5 +199,37 @@ def test_the_component_of_the_guide_shows_the_price(project: Path, tmp_path: Pat
         page.wait("document.body.innerText.trim() === '300 (live)'")
         page.run("bid(400)")  # The subscription is certain to precede this bid.
         page.wait("document.title === 'a guest leads'")
+
+        assert page.errors == []
+
+
+@pytest.mark.campaign
+def test_a_paginated_list_has_types_loads_more_and_shows_optimistic_updates(
+    project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (root := project / "board").mkdir()
+    (root / "main.tsx").write_text(BOARD)
+    (root / "index.html").write_text('<main></main><script type="module" src="/main.tsx"></script>')
+    monkeypatch.chdir(APPS)
+    assert call(["types", "kanban:app", "--output", str(root / "app.d.ts")]) == 0
+    options = OPTIONS | {"paths": {"leftfold": ["./app.d.ts"]}}
+    (root / "tsconfig.json").write_text(json.dumps({"compilerOptions": options}))
+    succeed(project, "node_modules/.bin/tsc", "--project", "board")
+    succeed(project, "node_modules/.bin/vite", "build", "board")
+
+    flags = "--static", str(root / "dist"), "--caller", "kanban:who"
+    with (
+        replica(tmp_path / "data", "kanban:app") as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", *flags, app="kanban:app") as server,
+        browser() as chromium,
+    ):
+        page = chromium.open(server.url)
+        page.wait("shown.textContent === '012+' && document.title === 'Card number 0'")
+        page.run("more.click()")
+        page.wait("shown.textContent === '01234'")
+        with stopped(server.process.pid):
+            page.run("archive.click()")
+            page.wait("shown.textContent === '0234'")
+        page.wait("shown.textContent === '01234'")
 
         assert page.errors == []
