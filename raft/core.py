@@ -87,6 +87,12 @@ from .snapshot_transfer import Incoming, Stored, checksum
 
 OWN_DISK_TIMEOUTS = 4
 """How many election timeouts a committed entry may wait for the leader's own disk."""
+SUCCESSOR_TICKS = 2
+"""How far apart followers campaign once they suspect their leader. Their ticks are not in phase."""
+QUICK_ROUNDS = 3
+QUICK_ROUND_TICKS = (3, 8)
+"""How many of their pre-votes are repeated early, and the range of the wait. A pre-vote raises no
+term and waits for no disk, so repeating it disturbs nobody."""
 
 
 @frozen
@@ -194,6 +200,7 @@ class Raft:
         self._election_elapsed = 0
         self._heartbeat_elapsed = 0
         self._election_timeout = self._draw_election_timeout()
+        self._quick_rounds = 0  # How many are left, while this replica suspects its leader.
 
         # Leadership.
         self._peers: dict[int, Progress] = {}
@@ -355,6 +362,17 @@ class Raft:
         self._election_elapsed += 1
         if self._election_elapsed >= self._election_timeout:
             self._pre_campaign()
+
+    def suspect_leader(self) -> None:
+        """There is a sign that the leader has failed: campaign soon, in the order of the ids.
+
+        Only timing changes. If the leader is alive, those who still hear from it refuse to vote.
+        """
+        if self.role is FOLLOWER and self.leader_id:
+            rank = sum(id < self.id for id in self.membership.electors - {self.leader_id})
+            self._election_elapsed = self.config.election_ticks
+            self._election_timeout = self._election_elapsed + 1 + rank * SUCCESSOR_TICKS
+            self._quick_rounds = QUICK_ROUNDS
 
     def step(self, message: Message) -> None:
         """A peer's message has arrived. Any may be lost, delayed, duplicated or reordered."""
@@ -1014,6 +1032,10 @@ class Raft:
         self._asked_term = (self.term if self.log.last else max(self.term, self._asked_term)) + 1
         self.leader_id = 0
         self._reset_timers()
+        if self._quick_rounds:
+            self._quick_rounds -= 1
+            quick_ticks = self._random.randrange(*QUICK_ROUND_TICKS)
+            self._election_timeout = min(self._election_timeout, quick_ticks)
         self._votes = {}
         if self._observer is not None:
             self._observe(EventKind.ROLE)
@@ -1036,6 +1058,7 @@ class Raft:
         self.leader_id = 0
         self.term = max(self.term + 1, self._asked_term)
         self.voted_for = self.id
+        self._quick_rounds = 0
         self._reset_timers()
         self._votes = {}
         if self._observer is not None:
@@ -1108,6 +1131,10 @@ class Raft:
         reply = RequestVoteReply(self.id, message.source, reply_term, granted, message.pre_vote)
         if granted and message.pre_vote:
             self._pre_votes_granted[message.source] = message.term
+            if self._quick_rounds and (self.role is FOLLOWER or message.source < self.id):
+                # Give way, or the two would split the vote.
+                self._quick_rounds = 0
+                self._become_follower(self.term, 0)
         elif granted:
             self.voted_for = message.source
             self._reset_timers()
@@ -1139,7 +1166,7 @@ class Raft:
         if self.role is not FOLLOWER:
             self._become_follower(self.term, message.source)
         self.leader_id = message.source
-        self._election_elapsed = 0
+        self._election_elapsed = self._quick_rounds = 0
 
     def _on_append_entries(self, message: AppendEntries) -> None:
         self._follow(message)

@@ -22,7 +22,7 @@ from ..replica.host_address import address_text, parse_address
 
 Address = tuple[str, int]
 
-PAUSE_S = (0.01, 0.2)
+PAUSE_S = (0.004, 0.2)
 """The first and the longest pause after a round of attempts."""
 
 PAUSE_GROWTH = 1.5

@@ -309,26 +309,18 @@ class PeerMessages:
         return message.source == self.raft.leader_id and message.term == self.raft.term
 
     def _lose_link(self, replica: int) -> None:
-        """The link to a replica is gone. If it is the leader, shorten the election timeout to its
-        random part.
-
-        A leader whose connection broke has most likely failed. If it still runs, this costs
-        nothing: the others still receive its messages, and refuse to vote.
-        """
+        """The link to a replica is gone. A leader whose connection broke has most likely failed."""
         if replica == self.raft.leader_id:
-            self._shorten_timeout()
+            self.raft.suspect_leader()
 
     def _gain_link(self) -> None:
-        """At the first link after a restart, shorten the timeout as well: all replicas may have
-        been restarted, and then there is no leader to wait for."""
+        """At the first link after a restart, shorten the election timeout to its random part: all
+        replicas may have been restarted, and then there is no leader to wait for."""
         if not self._had_link and self.raft.log.last and not self.raft.leader_id:
-            self._shorten_timeout()
+            for _ in range(self.raft.config.election_ticks):
+                if self.raft.role is Role.FOLLOWER:
+                    self.raft.tick()
         self._had_link = True
-
-    def _shorten_timeout(self) -> None:
-        for _ in range(self.raft.config.election_ticks):
-            if self.raft.role is Role.FOLLOWER:
-                self.raft.tick()
 
     def _step(self, message: Message, now_ns: int) -> None:
         if (

@@ -93,7 +93,9 @@ class Chaos:
             self.change_members(id)
             return
         roll = rng.random()
-        if roll < 0.22:
+        if roll < 0.002:
+            cluster.raft(id).suspect_leader()
+        elif roll < 0.22:
             # Clocks drift: one runs ahead of the others, so its election timeout may expire early.
             for _ in range(rng.choice([1, 1, 1, 2, self.drift])):
                 cluster.tick(id)

@@ -1,0 +1,57 @@
+"""A dead leader is replaced within a few ticks, and no slow disk or bad link starts a storm."""
+
+import statistics
+
+import pytest
+from simulated_cluster import MS, Cluster, tallies
+
+
+def term_of(cluster):
+    return max(replica.counter("term") for replica in cluster.running)
+
+
+def wait_after_killing_the_leader_s(cluster):
+    add = tallies().Tally.add(1, b"")
+    cluster.ask(0, add)
+    cluster.run(cluster.rng.uniform(0.1, 0.2))
+    (leader := cluster.leader()).kill()
+    began_s = cluster.now_s
+    cluster.ask(0, add)
+    wait_s = cluster.now_s - began_s
+    leader.start()
+    cluster.wait_until_ready(leader)
+    cluster.run(0.5)
+    return wait_s
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_client_waits_for_a_few_ticks_after_the_leader_is_killed(size):
+    with Cluster(tallies(), size) as cluster:
+        cluster.leader()
+        term = term_of(cluster)
+        waits_s = [wait_after_killing_the_leader_s(cluster) for _ in range(10)]
+        assert statistics.median(waits_s) < 0.025 and max(waits_s) < 0.07, waits_s
+        assert term_of(cluster) == term + 10
+
+
+@pytest.mark.parametrize(("sync_ms", "delay_ms"), [(80, 0.2), (0.3, 40)])
+def test_one_election_is_enough_with_slow_disks_or_slow_links(sync_ms, delay_ms):
+    with Cluster(tallies(), election_ms=500) as cluster:
+        cluster.leader()
+        term, cluster.network.delay_ns = term_of(cluster), int(delay_ms * MS)
+        for replica in cluster:
+            replica.disk.sync_ns = int(sync_ms * MS)
+        for _ in range(5):
+            wait_after_killing_the_leader_s(cluster)
+        assert term_of(cluster) == term + 5
+
+
+def test_a_follower_whose_link_keeps_closing_deposes_nobody():
+    with Cluster(tallies()) as cluster:
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        term = term_of(cluster)
+        for _ in range(20):
+            cluster.run_until(lambda: follower.consensus.raft.leader_id == leader.id)
+            follower.generation.gateway._unlink(leader.id)
+            cluster.run(0.2)
+        assert cluster.leader() is leader and term_of(cluster) == term
