@@ -424,7 +424,9 @@ class BlockingClient(ClusterClient):
             now_s = time.monotonic()
             if now_s >= deadline:
                 return None
-            self._pump(min(deadline, now_s + HOLD_S))
+            # A backoff or a handshake may take longer than a turn, and would then never finish.
+            is_settled = self._socket is not None and self.session.refusal is None
+            self._pump(min(deadline, now_s + HOLD_S) if is_settled else deadline)
             received = subscriptions.next_events(subscription)
         # Prefetch the next page, unless the session has ended: `_pump` could then raise its error
         # before these events are yielded.

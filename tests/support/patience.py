@@ -19,20 +19,28 @@ SHORT_S = 0.2
 
 
 def assert_times_out(
-    attempt: Callable[[float], object], error: type[Exception], *patterns: str
+    attempt: Callable[[float], object],
+    error: type[Exception],
+    *patterns: str,
+    lasting: pytest.MonkeyPatch | None = None,
 ) -> None:
     """Assert that `attempt(timeout_s)` gives up with this error, and that its message matches each
-    pattern. Once the client has tried every address, its clock skips most of the timeout."""
+    pattern. Once the client has tried every address, its clock skips most of the timeout.
+
+    The clock is set back afterwards. A client that outlives the call needs `lasting` to prevent that.
+    """
     monotonic, pause_s = time.monotonic, Addresses.pause_s
-    began_s, skipped_s = monotonic(), 0.0
+    skipped_s = next_skip_s = 0.0
 
     def pause_and_skip(addresses: Addresses) -> float:
-        nonlocal skipped_s
-        skipped_s = skipped_s or max(0.0, began_s + LONG_S - SHORT_S - monotonic())
+        nonlocal skipped_s, next_skip_s
+        # A client that was retrying already may skip before the call has set its deadline.
+        if monotonic() >= next_skip_s:
+            skipped_s, next_skip_s = skipped_s + LONG_S - SHORT_S, monotonic() + SHORT_S
         return pause_s(addresses)
 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(error) as raised:
-        patch.setattr(time, "monotonic", lambda: monotonic() + skipped_s)
+        (lasting or patch).setattr(time, "monotonic", lambda: monotonic() + skipped_s)
         patch.setattr(Addresses, "pause_s", pause_and_skip)
         attempt(LONG_S)
     for pattern in patterns:

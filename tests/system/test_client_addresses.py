@@ -35,6 +35,7 @@ from leftfold.runtime.client.errors import (
 )
 from leftfold.runtime.client.liveness import PING_S, SILENCE_S, Liveness
 from leftfold.runtime.client.reconnect import COLD_S, PAUSE_S, Addresses, parse
+from leftfold.runtime.client.turns import HOLD_S
 from leftfold.runtime.errors import OperatorError
 
 PATIENCE_S = 0.15
@@ -375,7 +376,7 @@ def test_a_slow_replica_is_waited_for_only_if_there_is_no_other(kind: str) -> No
 
 
 def test_a_client_retries_while_replicas_are_not_ready_or_are_stopping(
-    cluster: ScriptedCluster, kind: str
+    cluster: ScriptedCluster, kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second, _ = cluster.replicas
     with EitherClient(kind, first.text) as alone:
@@ -387,6 +388,7 @@ def test_a_client_retries_while_replicas_are_not_ready_or_are_stopping(
             lambda deadline_s: alone.call("resolve", unknown.value, deadline_s=deadline_s),
             Unknown,
             "an election is under way",
+            lasting=monkeypatch,
         )
         first.refuses = None
         assert alone.ask(100) == 111
@@ -491,6 +493,20 @@ def test_an_idle_subscriber_leaves_a_replica_that_stopped_answering() -> None:
             cluster.leader = second
             client.ask("a", cells.Write(2))
             assert next(stream).message.value == 2
+
+
+def test_a_blocking_subscriber_reconnects_after_a_backoff_of_any_length(monkeypatch) -> None:
+    with (
+        ScriptedCluster(cells.app, 1) as cluster,
+        BlockingClient.connect(cluster.text) as watcher,
+    ):
+        stream = watcher.events(actor=cells.Cell, silence_s=30)
+        monkeypatch.setattr(Addresses, "pause_s", lambda _: 2 * HOLD_S)
+        watcher._addresses._attempts = 1  # As after a failed attempt.
+        cluster.replicas[0].hang_up()
+        with BlockingClient.connect(cluster.text) as client:
+            client.ask("a", cells.Write(1))
+        assert next(stream).message.value == 1
 
 
 def test_a_subscriber_gets_an_error_for_events_that_are_no_longer_retained() -> None:
