@@ -110,6 +110,8 @@ def test_the_sanitizers_report_nothing(objects: list[Path], tmp_path: Path) -> N
     tests = (
         "machine/test_command_loop.py",
         "machine_state/test_sessions.py",
+        "machine_state/test_timers.py",
+        "machine/upgrade/test_preparation.py",
         "test_message.py",
         "codec/test_message_codec.py",
         "test_table.py",
