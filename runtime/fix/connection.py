@@ -228,7 +228,7 @@ class Connection(asyncio.BufferedProtocol):
             while not conversation.is_over:
                 self._has_work.clear()
                 now_s, may_resend = time.monotonic(), self._backlog_since_s is None
-                room = self._turns.available(now_s)
+                room = self._turns.available(now_s) if conversation.waiting else 0
                 if not (batch := conversation.next_batch(may_resend=may_resend, room=room)):
                     await self._has_work.wait()
                     continue

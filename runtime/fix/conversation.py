@@ -257,7 +257,8 @@ class Conversation:
         """Empty if there is nothing to do. `may_resend`: the member has read what was written.
         `room`: how many of its waiting messages may go."""
         self.in_flight = ()
-        if self.is_over:
+        is_idle = not (self.waiting or self._gaps.early or self._urgent or self._outgoing.resends)
+        if (is_idle and self._deferred is None and self._last is None) or self.is_over:
             return []
         if self.waiting and self.waiting[0].type == LOGOUT:
             self._defer_early_logout()
