@@ -120,7 +120,8 @@ class UpgradeRefused(ActorsError, AssertionError):
 def _error_class(status: int) -> type[CommandFailed]:
     from ..runtime.client.errors import FAILURES  # Applications do without the client.
 
-    return type("CommandFailed", (CommandFailed, *filter(None, [FAILURES.get(status)])), {})
+    bases = (CommandFailed, *filter(None, [FAILURES.get(status)]))
+    return type(bases[-1].__name__, bases, {})
 
 
 _shown: dict[Any, Any] = {}
@@ -292,9 +293,9 @@ class Folded:
             rows += self.ask_system(requests.ListDropped(len(rows))).rows
         return rows
 
-    def retry_dropped(self) -> None:
-        """Deliver those again, as an operator would."""
-        self.ask_system(requests.RetryDropped(None))
+    def retry_dropped(self, *, timers: bool = False) -> None:
+        """Deliver those again, as an operator would; or with `timers`, the timers that were dropped."""
+        self.ask_system((requests.RetryDroppedTimers if timers else requests.RetryDropped)(None))
         self.advance()
 
     def upgrade(self, app: App) -> None:
@@ -408,7 +409,8 @@ class Folded:
         """Advance log time and fire due timers, with a TIME entry at each deadline and at the end.
 
         Jobs run to their end on the way, and take no time. If a timer's method fails, time stops
-        there, the timer is parked, and CommandFailed is raised.
+        there, the timer is parked, and CommandFailed is raised. An effect that has no result by the
+        end of its retry period gets `GaveUp`, so `finish` it first.
         """
         before = self.machine.failures.counts.total()
         end_ns = (

@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 import attrs
+from msgspec import UNSET
 
 from .. import _native
 from ..access import OWNER, USERS, Guard
@@ -31,9 +32,10 @@ from ..errors import Rejected, StrictViolation
 from ..limit_warnings import ACTORS_REMEDY, REPLY_REMEDY, near_limit
 from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from ..machine_state.jobs import StoredJob
+from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
-from ..machine_state.timers import Timer
+from ..machine_state.timers import Dropped, Timer
 from ..post import POST, EncodedCommand, Post, hold_name
 from ..protocol.build_record import environment_of
 from ..protocol.entry_rules import RUNNING_ENTRY, EntryRules
@@ -346,7 +348,9 @@ class Executor(ABC):
         """Keep a timer or an effect whose method has failed or rejected it, for a retry."""
         timers = self._state.timers
         if failure is not None and failure.code is Code.DROPPED:
-            timers.drop(timer, failure.replicated)
+            is_result = timer.message_id == EFFECT
+            version = UNSET if is_result else self._app.versions.get(timer.message_id, 0)
+            timers.drop(Dropped(timer, failure.replicated, version))
         elif failure is not None and timer.id in timers.schedules:
             timers.park_run(timer, failure.replicated, self.context.position, self.timers_max)
         elif failure is not None:

@@ -382,6 +382,8 @@ class Machine:
             state.migrations = handover.applied
         if not new.jobs:
             state.jobs = Jobs()
+        if not new.dropped_timers_kept:
+            state.timers.dropped_timers.clear()
         if not new.old_data_forgotten:
             state.forgetting = Forgetting()
         if new.transactions and not old.transactions:

@@ -96,10 +96,8 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
         return None
     instances, name = state.actors.setdefault(actor.id, Table()), (actor.id, record.key)
     quarantine = record.quarantine
-    dropped = state.timers.dropped  # Replicas may disagree about which of its results are here.
-    for timer in [item.timer for item in dropped.values()]:
-        if (timer.actor_type, timer.key) == name:
-            del dropped[timer.id]
+    # Replicas may disagree about which of its timers and results were dropped.
+    state.timers.forget_dropped(lambda timer: (timer.actor_type, timer.key) == name)
     # It moves to the end, since it may not have been there on each replica.
     instance = instances.pop(record.key, None)
     if instance is None:

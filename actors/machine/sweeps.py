@@ -31,9 +31,7 @@ def apply(state: State, sweep: Sweep) -> None:
     cutoff_ns = now_ns - sweep.period_ns // KEPT_SHARE
     state.events.expire(cutoff_ns)
     state.jobs.expire(cutoff_ns)
-    dropped = state.timers.dropped
-    for id in [id for id, item in dropped.items() if item.timer.deadline_ns <= cutoff_ns]:
-        del dropped[id]
+    state.timers.forget_dropped(lambda timer: timer.deadline_ns <= cutoff_ns)
     oldest_ns = _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns)
     mark = forgetting.swept = _mark(state, state.index, oldest_ns)
     progress_ns = max(now_ns - marks[-1].time_ns, oldest_ns - marks[-1].oldest_ns)
@@ -106,6 +104,6 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
         _, forgetting.exporter = min(waiting, default=(None, ""))
     elif parked_ns <= cutoff_ns:
         forgetting.parked_timer = timer
-    dropped_ns = (item.timer.deadline_ns for item in state.timers.dropped.values())
+    dropped_ns = (item.timer.deadline_ns for item in state.timers.all_dropped())
     jobs_ns = (job.started_ns for job in state.jobs)
     return min(replies_ns, events_ns, parked_ns, *dropped_ns, *jobs_ns)

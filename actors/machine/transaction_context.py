@@ -250,7 +250,12 @@ class TransactionContext(Context):
         if subclasses := self._subclasses(cls):
             return any(self._exists(subclass, key) for subclass in subclasses)
         actor = self._actor_type(cls)
-        encoded = actor.encode_key(key, takes_enums=self._rules.enums_as_keys)
+        try:
+            encoded = actor.encode_key(key, takes_enums=self._rules.enums_as_keys)
+        except OverflowError:
+            if self._rules.huge_keys_missing:
+                return False
+            raise
         self._note_read(actor, encoded)
         return encoded in self._state.actors[actor.id]
 

@@ -246,7 +246,8 @@ class TransactionExecutor(Executor):
             return self._record(error, target, key, is_parked=True)
         self.note_failure(Status.REJECTED, error)
         method, position = target.route.method, self.context.position
-        is_kept = method.kind != "on_timer" and self._rules.dropped_results_kept
+        rules, is_timer = self._rules, method.kind == "on_timer"
+        is_kept = rules.dropped_timers_kept if is_timer else rules.dropped_results_kept
         drop = self._drops.add(
             position, Code.DROPPED, method.name, target.actor, key, error, is_kept
         )

@@ -36,7 +36,7 @@ PAGE_TIMERS = 256
 PARKED_RUNS_MAX = 100
 """Per schedule."""
 DROPPED_MAX = 1_000
-"""Beyond this many dropped results, the oldest is forgotten."""
+"""Beyond this many dropped results, or dropped timers, the oldest is forgotten."""
 
 
 @define(unsafe_hash=True, on_setattr=setters.NO_OP)
@@ -64,11 +64,13 @@ class Parked:
 
 @frozen
 class Dropped:
-    """The result of an effect, or a returned post, whose method has rejected it. It is not among the
+    """A timer, an effect's result or a returned post whose method has rejected it. It is not among the
     timers any more, and runs again only if an operator asks for that."""
 
     timer: Timer
     failure: str
+    version: int | msgspec.UnsetType = msgspec.UNSET
+    """Of a timer's message, which no upgrade converts. A result holds its own."""
 
 
 @frozen
@@ -129,7 +131,9 @@ class Timers:
     parked: dict[int, Parked] = field(factory=dict[int, Parked])
     """By timer id. These timers stay in `by_id`, and are never due."""
     dropped: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
-    """By timer id, oldest first."""
+    """Results and returned posts, by timer id, oldest first."""
+    dropped_timers: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
+    """The same for timers, so that they never displace a result. A schedule has only its last run."""
 
     def __repr__(self) -> str:
         """It can reach a reply of an old cluster version, so it keeps its released form."""
@@ -179,11 +183,23 @@ class Timers:
             self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
         self.park(run, failure)
 
-    def drop(self, timer: Timer, failure: str) -> None:
-        """Remember the timer of a result, which was taken out."""
-        self.dropped[timer.id] = Dropped(timer, failure)
-        if len(self.dropped) > DROPPED_MAX:
-            del self.dropped[next(iter(self.dropped))]
+    def drop(self, item: Dropped) -> None:
+        """Remember a timer or a result, which was taken out."""
+        dropped = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
+        dropped.pop(item.timer.id, None)
+        dropped[item.timer.id] = item
+        if len(dropped) > DROPPED_MAX:
+            del dropped[next(iter(dropped))]
+
+    def all_dropped(self) -> list[Dropped]:
+        """The results, and then the timers."""
+        return [*self.dropped.values(), *self.dropped_timers.values()]
+
+    def forget_dropped(self, is_gone: Callable[[Timer], bool]) -> None:
+        """Remove some of them."""
+        for dropped in self.dropped, self.dropped_timers:
+            for id in [id for id, item in dropped.items() if is_gone(item.timer)]:
+                del dropped[id]
 
     def unpark(self, id: int) -> None:
         """Make a parked timer due again."""

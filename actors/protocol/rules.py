@@ -172,6 +172,13 @@ class Rules:
     JSON, and mixed directions or the first fields of a compound index examined all ties."""
     jobs = Rule(8)
     """A handler can start a job, and a TIME entry may be a batch of jobs (machine_state/jobs.py)."""
+    dropped_timers_kept = Rule(8)
+    """A timer whose method rejects is kept for an operator to retry. Before, it was forgotten."""
+    huge_keys_missing = Rule(8)
+    """`exists` is false for an integer that is too large to be a key. Before, it failed its command."""
+    late_errors_kept = Rule(8)
+    """An attempt's error is recorded even if its lease has ended, so that an effect without one is
+    known to have lost its worker. Before, it was ignored."""
     limits_adjustable = Rule(8)
     """A build may raise limits, a timer may be replaced at their limit, and the error of a limit names
     a remedy (limit_warnings.py). Before, limits were fixed with the cluster."""

@@ -298,9 +298,8 @@ class Reader:
         self.state.creations.update(records.decode_creations(payload))
 
     def _dropped(self, payload: memoryview) -> None:
-        self.state.timers.dropped |= {
-            item.timer.id: item for item in records.decode_dropped(payload)
-        }
+        for item in records.decode_dropped(payload):
+            self.state.timers.drop(item)
 
     def _schedules(self, payload: memoryview) -> None:
         schedules = records.decode_schedules(payload)

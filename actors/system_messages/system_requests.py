@@ -89,6 +89,9 @@ class Keys:
     keys: list[str]
     groups: tuple[ReadyGroup, ...] = ()
     """Instead of `keys`, for a request with `full_hosts`."""
+    suspects: tuple[ReadyGroup, ...] = ()
+    """For a request with `with_suspects`: the effects that may have killed their workers, one in each
+    group, the least tried first. They are not in `groups`."""
 
 
 @system_message(1, role="worker")
@@ -99,6 +102,7 @@ class ReadyEffects(Command[Keys]):
     most: Count
     full_hosts: list[str] | None = None
     """Leave out the effects for these hosts."""
+    with_suspects: bool = added(since=8, default=False)
 
 
 @system_message()
@@ -111,6 +115,8 @@ class LeaseEffect(Command[Lease]):
     """Begin an attempt, unless another worker was faster."""
 
     key: str
+    is_alone: bool = added(since=8, default=False)
+    """Whether its worker runs nothing else."""
 
 
 @system_message(3, role="worker")
@@ -248,6 +254,27 @@ class RetryDropped(Command[Affected]):
 
 @system_message(65, since=7)
 class DiscardDropped(Command[Affected]):
+    """Forget one of those; with None, all."""
+
+    id: int | None
+
+
+@system_message(110, since=8)
+class ListDroppedTimers(Command[ParkedRows]):
+    """A query: a page of the timers that were rejected, oldest first."""
+
+    skip: Count = 0
+
+
+@system_message(111, since=8)
+class RetryDroppedTimers(Command[Affected]):
+    """Fire one of those again; with None, all that can be."""
+
+    id: int | None
+
+
+@system_message(112, since=8)
+class DiscardDroppedTimers(Command[Affected]):
     """Forget one of those; with None, all."""
 
     id: int | None

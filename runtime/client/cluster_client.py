@@ -230,7 +230,7 @@ class ClusterClient:
         if self._recorder is not None:
             request.recording = self._recorder.invoke(key, message)
         if self._is_traced and is_single:
-            tracing.trace_call(request, message)
+            tracing.trace_call(request, message, self._addresses.current)
         return request
 
     def _batch(self, caller: str | None) -> Batch:

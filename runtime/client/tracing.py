@@ -40,6 +40,11 @@ def start(
     return trace.get_tracer("leftfold").start_span(name, parent, trace.SpanKind[kind], attributes)
 
 
+def rpc_attributes(message: type) -> dict[str, Any]:
+    """OpenTelemetry's conventional attributes for a call with a message of this class."""
+    return {"rpc.system": "leftfold", "rpc.method": message.__qualname__}
+
+
 def end(span: Any, error: BaseException | None = None) -> None:
     """End a span, unless it has ended."""
     if not span.is_recording():
@@ -132,10 +137,13 @@ class TracedCall:
             end(self.span, error)
 
 
-def trace_call(request: Request, message: object) -> None:
+def trace_call(request: Request, message: object, server: tuple[str, int] | None) -> None:
     """Give a single command or query its span. The polls of workers and exporters get none, and
     their commands only within another span."""
     is_system = getattr(message, "__message_id__", None) == SYSTEM
     if not is_system or (not request.is_query and _current_span().is_recording()):
-        span = start(type(message).__qualname__, "CLIENT", {})
+        attributes = rpc_attributes(type(message))
+        if server is not None:
+            attributes |= {"server.address": server[0], "server.port": server[1]}
+        span = start(type(message).__qualname__, "CLIENT", attributes)
         request.recording = TracedCall(span, request, request.recording)

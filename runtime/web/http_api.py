@@ -148,7 +148,9 @@ class HttpApi:
         key = b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
         try:
             async with asyncio.timeout(ANSWER_S_MAX):
-                with tracing.current(route.message.__qualname__, "SERVER", {}, request.headers):
+                name, attributes = route.message.__qualname__, tracing.rpc_attributes(route.message)
+                attributes["http.request.method"] = request.method
+                with tracing.current(name, "SERVER", attributes, request.headers):
                     if verb == "ask":
                         idempotency_key = request.headers.get("Idempotency-Key", "")
                         index, outcome = await self._ask(client, route, key, body, idempotency_key)

@@ -36,7 +36,9 @@ class PageSpans:
         else:
             return
         if route is not None and key not in self._open and len(self._open) < SPANS_MAX:
-            self._open[key] = tracing.start(route.message.__qualname__, "SERVER", {}, {})
+            self._open[key] = tracing.start(
+                route.message.__qualname__, "SERVER", tracing.rpc_attributes(route.message), {}
+            )
 
     def end(self, sent: Iterable[bytes]) -> None:
         """These frames are going to the page."""

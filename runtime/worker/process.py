@@ -35,6 +35,7 @@ from ...actors.protocol.failure import describe_error, shortened
 from ...actors.system_messages.system_requests import (
     FailEffect,
     FinishEffect,
+    Keys,
     LeaseEffect,
     ReadyEffects,
     ReadyGroup,
@@ -45,11 +46,14 @@ from ..client.service_client import Poll, ServiceClient
 from ..redaction import redact
 from .cancellations import Cancellations
 from .slots import Slot, Slots
+from .trials import Trials
 
 Function = Callable[[Any, str], Any]
 
 JITTER = 0.25
 """Backoffs vary by this fraction, so that effects that fail together do not retry together."""
+OVERDUE_S = 0.1
+"""By this long after its lease, a coroutine has been cancelled, and has reported that itself."""
 IDS_S = 1.0
 """How often a worker with newer code than the cluster's checks whether its effects have ids."""
 
@@ -69,6 +73,7 @@ class Worker:
         factory=dict[asyncio.Task[None], Slot], init=False
     )
     _slots: Slots = field(init=False)
+    _trials: Trials = field(factory=Trials, init=False)
     _ids: LogIds = field(init=False)
     _cancellations: Cancellations = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
@@ -133,26 +138,47 @@ class Worker:
                 await asyncio.wait(self._attempts, return_when=asyncio.FIRST_COMPLETED)
                 continue
             ready = await self.cluster.query(
-                ReadyEffects(classes, self.concurrency, slots.full_hosts())
+                ReadyEffects(classes, self.concurrency, slots.full_hosts(), with_suspects=True)
             )
-            taken = [*slots.take(ready.groups or [ReadyGroup(0, "", ready.keys)])]
+            taken, is_alone = self._take(ready)
             leases = await asyncio.gather(
-                *(self.cluster.ask(LeaseEffect(candidate.key)) for candidate in taken)
+                *(self.cluster.ask(LeaseEffect(candidate.key, is_alone)) for candidate in taken)
             )
             for slot, lease in zip(taken, leases, strict=True):
                 if lease.effect is None:
-                    slots.release(slot)
+                    self._release(slot)
                     continue
+                if slot.key == self._trials.running:
+                    warning = (
+                        f"{self._name(lease.effect)} may have killed its workers: trying it alone."
+                    )
+                    self.cluster.report("warning", warning)
                 if slots.by_key[slot.key] > 1:
                     warning = f"An earlier attempt of {self._name(lease.effect)} has not ended."
                     self.cluster.report("warning", warning)
                 self._attempts[asyncio.create_task(self._attempt(lease.effect))] = slot
             await poll.wait(found_work=bool(taken))
 
+    def _take(self, ready: Keys) -> tuple[list[Slot], bool]:
+        """The slots of the effects to begin, and whether that is one which runs alone."""
+        slots, trials, now_s = self._slots, self._trials, time.monotonic()
+        groups = ready.groups or [ReadyGroup(0, "", ready.keys)]
+        suspects = {group.keys[0]: group for group in ready.suspects}
+        has_others, busy = any(group.keys for group in groups), len(self._attempts)
+        if key := trials.choose([*suspects], has_others, busy, now_s):
+            if not (taken := [*slots.take([suspects[key]])]):
+                trials.end(key, now_s)
+            return taken, not busy
+        return [] if trials.holds_back_others(now_s) else [*slots.take(groups)], False
+
+    def _release(self, slot: Slot) -> None:
+        self._slots.release(slot)
+        self._trials.end(slot.key, time.monotonic())
+
     def _collect(self) -> None:
         """Forget the finished attempts. Raises any error that must stop the worker."""
         for task in [task for task in self._attempts if task.done()]:
-            self._slots.release(self._attempts.pop(task))
+            self._release(self._attempts.pop(task))
             if not task.cancelled():
                 task.result()
 
@@ -165,7 +191,11 @@ class Worker:
     async def _run_and_report(self, pending: PendingEffect) -> None:
         # In a task of its own, so that a function which cancels its task does not cancel the report.
         with self._cancellations.of(pending.key) as attempt:
-            outcome = await _in_own_task(self._outcome(pending, attempt))
+            overdue = asyncio.create_task(self._report_when_overdue(pending))
+            try:
+                outcome = await _in_own_task(self._outcome(pending, attempt))
+            finally:
+                overdue.cancel()
         if isinstance(outcome, BaseException) and attempt.is_cancelled:
             reason = shortened(redact(describe_error(outcome)))
             self.cluster.report(
@@ -186,6 +216,14 @@ class Worker:
             cls = self.app.messages.get(outcome.message_id, type(None))
             warning = f"{self._name(pending)} had already ended when its {cls.__name__} arrived."
             self.cluster.report("warning", warning)
+
+    async def _report_when_overdue(self, pending: PendingEffect) -> None:
+        """A thread that outlives its lease must not be taken for one that has killed its worker."""
+        lease_s = options_of(self.app.messages[pending.message_id]).lease_s
+        await asyncio.sleep(lease_s + OVERDUE_S)
+        self._trials.end(pending.key, time.monotonic())
+        reason = f"no result within the lease of {lease_s:g} s"
+        await self.cluster.ask(FailEffect(pending.key, pending.attempts, reason))
 
     async def _outcome(self, pending: PendingEffect, attempt: Attempt) -> Outcome:
         running_attempt.set(attempt)

@@ -12,11 +12,14 @@ from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.system_requests import (
     NO_KEY,
     DiscardDropped,
+    DiscardDroppedTimers,
     DiscardParked,
     ListDropped,
+    ListDroppedTimers,
     ListParked,
     ParkedRow,
     RetryDropped,
+    RetryDroppedTimers,
     RetryParked,
 )
 from ...runtime.client import BlockingClient, UnknownMessage
@@ -32,14 +35,14 @@ def parked(
     retry: str = "",
     discard: str = "",
     dropped: bool = False,
+    dropped_timers: bool = False,
     limit: Annotated[int, between(1, 1_000_000)] = 100,
     json: bool = False,
 ) -> int:
     """List the timers, effect results and returned posts whose handler failed, oldest first.
 
     They were rolled back, and block nothing. The next build of the app retries all of them.
-    Results and returned posts whose handler raised `Rejected` are listed as dropped. Only `--retry`
-    runs those again.
+    Those whose handler raised `Rejected` are listed as dropped. Only `--retry` runs those again.
 
     Parameters
     ----------
@@ -51,7 +54,9 @@ def parked(
     discard
         Remove the item with this id, or `all`. Its actor never receives it.
     dropped
-        With `--retry all` or `--discard all`: act on the dropped items instead of the parked ones.
+        With `--retry all` or `--discard all`: act on the dropped results instead of the parked items.
+    dropped_timers
+        The same for the dropped timers.
     limit
         The maximum number to list.
     json
@@ -59,25 +64,30 @@ def parked(
     """
     if retry and discard:
         raise OperatorError("Give either --retry or --discard.")
+    if dropped and dropped_timers:
+        raise OperatorError("Give either --dropped or --dropped-timers.")
     id = _parse_id(retry or discard or "all")
     with system_client(connect or default_addresses()) as client:
         most = 1 if retry or discard else limit
         rows, total = _list(client, lambda skip: ListParked(skip, most - skip), most)
         dropped_rows, dropped_total = _list(client, ListDropped, most)
+        timer_rows, timers_total = _list(client, ListDroppedTimers, most)
         if retry or discard:
             count = 0
-            if total and not (dropped and id is None):
+            if total and not ((dropped or dropped_timers) and id is None):
                 count = client.ask(NO_KEY, (RetryParked if retry else DiscardParked)(id)).count
             if dropped_total and not count and (dropped or id is not None):
                 count = client.ask(NO_KEY, (RetryDropped if retry else DiscardDropped)(id)).count
+            if timers_total and not count and (dropped_timers or id is not None):
+                request = (RetryDroppedTimers if retry else DiscardDroppedTimers)(id)
+                count = client.ask(NO_KEY, request).count
             if id is not None and not count:
                 raise OperatorError(f"Nothing with id {id} is parked: see `leftfold parked`.")
             verb = "retried" if retry else "discarded"
             print(json_module.dumps({verb: count}) if json else f"{verb.capitalize()} {count}.")
-            if dropped and retry and id is None and count < dropped_total and not json:
-                print(
-                    f"{dropped_total - count} cannot be delivered: retry one by its id to see why."
-                )
+            left = (dropped_total if dropped else timers_total if dropped_timers else 0) - count
+            if retry and id is None and left > 0 and not json:
+                print(f"{left} cannot be delivered: retry one by its id to see why.")
             return 0
     if json:
         listed = {"total": total, "parked": [*map(attrs.asdict, rows)]}
@@ -85,6 +95,11 @@ def parked(
             listed |= {
                 "dropped_total": dropped_total,
                 "dropped": [*map(attrs.asdict, dropped_rows)],
+            }
+        if timers_total:
+            listed |= {
+                "dropped_timers_total": timers_total,
+                "dropped_timers": [*map(attrs.asdict, timer_rows)],
             }
         print(json_module.dumps(listed, indent=2))
         return 0
@@ -94,6 +109,9 @@ def parked(
     if dropped_rows:
         print("Dropped, because their handlers raised Rejected:")
         _show(dropped_rows, dropped_total, "dropped")
+    if timer_rows:
+        print("Timers that were dropped, because their handlers raised Rejected:")
+        _show(timer_rows, timers_total, "dropped")
     return 0
 
 
@@ -104,7 +122,9 @@ def _parse_id(text: str) -> int | None:
 
 
 def _list(
-    client: BlockingClient, request: Callable[[int], ListParked | ListDropped], limit: int
+    client: BlockingClient,
+    request: Callable[[int], ListParked | ListDropped | ListDroppedTimers],
+    limit: int,
 ) -> tuple[list[ParkedRow], int]:
     rows: list[ParkedRow] = []
     while True:

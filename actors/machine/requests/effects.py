@@ -39,6 +39,9 @@ GROUPS_MAX = 100
 ROWS_MAX = 64
 """This many fit in one answer."""
 LEASE_ENDED = "no worker reported a result before the lease ended"
+TRIED_ALONE = "it is being tried alone, since its workers have died"
+DIED_ALONE = "its worker died while running only this effect"
+SUSPECTS_MAX = 20
 
 
 def _round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
@@ -70,7 +73,28 @@ class Effects:
         groups = (
             requests.ReadyGroup(id, host, [*islice(ready[id][host], most)]) for id, host in chosen
         )
-        return requests.Keys([], tuple(groups))
+        return (
+            self._with_suspects(groups) if request.with_suspects else requests.Keys([], (*groups,))
+        )
+
+    def _with_suspects(self, groups: Iterable[requests.ReadyGroup]) -> requests.Keys:
+        """Workers report every error, so an attempt that ended without one has lost its worker. Once
+        may be chance."""
+        timers, others = self.state.timers, list[requests.ReadyGroup]()
+        suspects: list[tuple[int, requests.ReadyGroup]] = []
+        for group in groups:
+            others.append(evolve(group, keys=[]))
+            ready = timers.effects.ready[group.message_id][group.host]
+            for key in islice(ready, KEYS_MAX):
+                effect = decode_effect(timers.by_id[timers.effects.by_key[key]].body)
+                if effect.attempts > 1 and effect.last_error in (LEASE_ENDED, DIED_ALONE):
+                    suspects.append((effect.attempts, evolve(group, keys=[key])))
+                elif len(others[-1].keys) == len(group.keys):
+                    break
+                else:
+                    others[-1].keys.append(key)
+        least_tried = sorted(suspects, key=lambda pair: pair[0])[:SUSPECTS_MAX]
+        return requests.Keys([], (*others,), tuple(group for _, group in least_tried))
 
     def find_cancelled(self, request: requests.FindCancelled) -> requests.Keys:
         """Deleting an actor removes its effects, so one that is gone counts as well."""
@@ -94,6 +118,7 @@ class Effects:
             self._keep(timer, evolve(effect, phase=Phase.PAUSED), effect.give_up_ns)
             return requests.Lease(None)
         effect = evolve(effect, phase=Phase.RUNNING, attempts=effect.attempts + 1)
+        effect = evolve(effect, last_error=TRIED_ALONE) if request.is_alone else effect
         lease_s = options_of(self.app.messages[effect.message_id]).lease_s
         self._keep(timer, effect, now_ns + round(lease_s * SECOND_NS))
         # Encoded as the active build writes it: a worker refuses fields that its class lacks.
@@ -139,6 +164,12 @@ class Effects:
                 timer, effect, timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
             )
         else:
+            is_late = effect.attempts == request.attempt and effect.last_error in (
+                LEASE_ENDED,
+                DIED_ALONE,
+            )
+            if is_late and self.executor.context._rules.late_errors_kept:  # pyright: ignore[reportPrivateUsage]
+                self._keep_error(timer, evolve(effect, last_error=error))
             return Done(False)
         return Done(True)
 
@@ -173,7 +204,8 @@ class Effects:
         if (timer.actor_type, timer.key) in self.state.quarantined:
             return  # Since an earlier timer of this entry. This one is woken with the actor.
         if effect.phase is Phase.RUNNING:
-            self._pause(timer, effect, LEASE_ENDED)
+            is_alone = effect.last_error == TRIED_ALONE
+            self._pause(timer, effect, DIED_ALONE if is_alone else LEASE_ENDED)
         elif effect.phase is Phase.FINISHED:
             self._deliver(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
         elif effect.give_up_ns <= self.state.time_ns:
@@ -200,6 +232,10 @@ class Effects:
         pause_ns = pause_ns or retry.pause_ns(effect.attempts)
         until_ns = min(self.state.time_ns + pause_ns, effect.give_up_ns)
         self._keep(timer, evolve(effect, phase=Phase.PAUSED, last_error=error), until_ns)
+
+    def _keep_error(self, timer: Timer, effect: PendingEffect) -> None:
+        if timer.id not in self.state.timers.parked:
+            self._keep(timer, effect, timer.deadline_ns)
 
     def _keep(self, timer: Timer, effect: PendingEffect, deadline_ns: int) -> None:
         self.state.timers.replace(evolve(timer, deadline_ns=deadline_ns, body=encode_body(effect)))

@@ -3,7 +3,7 @@
 Each of them is a timer whose method has failed and was rolled back (transaction_executor.py). A retry makes
 it due again, and it is parked again if it still fails.
 
-A result or a returned post whose method has raised `Rejected` is *dropped* instead. That may be what the
+One whose method has raised `Rejected` is *dropped* instead. That may be what the
 author meant, so no new build retries it, and it does not keep a build from removing its class.
 """
 
@@ -15,7 +15,7 @@ from ...app import App
 from ...errors import Rejected
 from ...machine_state.pending_effects import EFFECT, decode_effect
 from ...machine_state.state import State
-from ...machine_state.timers import Timer
+from ...machine_state.timers import Dropped, Timer
 from ...protocol.failure import shortened
 from ...snapshot.writer import named
 from ...system_messages import system_requests as requests
@@ -23,6 +23,12 @@ from ..execution import Executor
 from ..failures import Failures
 from ..lifetimes import is_returned_post
 from .pages import PAGE_ROWS, page_of
+
+ABOUT_TIMERS = (
+    requests.ListDroppedTimers,
+    requests.RetryDroppedTimers,
+    requests.DiscardDroppedTimers,
+)
 
 
 @define(eq=False)
@@ -43,9 +49,11 @@ class ParkedTimers:
         rows = self._rows(items, self.executor._failures)  # pyright: ignore[reportPrivateUsage]
         return requests.ParkedRows(rows, len(timers.parked))
 
-    def dropped_rows(self, request: requests.ListDropped) -> requests.ParkedRows:
-        """The same for dropped results."""
-        dropped = self.state.timers.dropped
+    def dropped_rows(
+        self, request: requests.ListDropped | requests.ListDroppedTimers
+    ) -> requests.ParkedRows:
+        """The same for dropped results, or dropped timers."""
+        dropped = self._dropped(request)
         page = page_of(dropped.values(), request.skip)
         items = ((item.timer, item.failure) for item in page)
         rows = self._rows(items, self.executor._drops)  # pyright: ignore[reportPrivateUsage]
@@ -65,37 +73,58 @@ class ParkedTimers:
             self.state.timers.take(id)
         return requests.Affected(len(ids))
 
-    def retry_dropped(self, request: requests.RetryDropped) -> requests.Affected:
+    def retry_dropped(
+        self, request: requests.RetryDropped | requests.RetryDroppedTimers
+    ) -> requests.Affected:
         """Make them due. Those that cannot be delivered stay, and asking for one is rejected."""
-        timers, count = self.state.timers, 0
-        for id in _chosen(request.id, timers.dropped):
-            if not (obstacle := self._obstacle(timers.dropped[id].timer)):
-                timers.restore(timers.dropped.pop(id).timer)
+        dropped, count = self._dropped(request), 0
+        for id in _chosen(request.id, dropped):
+            try:
+                self.state.timers.restore(self._deliverable(dropped[id]))
+            except Rejected:
+                if request.id is not None:
+                    raise
+            else:
+                del dropped[id]
                 count += 1
-            elif request.id is not None:
-                raise Rejected(obstacle)
         return requests.Affected(count)
 
-    def discard_dropped(self, request: requests.DiscardDropped) -> requests.Affected:
+    def discard_dropped(
+        self, request: requests.DiscardDropped | requests.DiscardDroppedTimers
+    ) -> requests.Affected:
         """Forget them."""
-        ids = _chosen(request.id, self.state.timers.dropped)
+        dropped = self._dropped(request)
+        ids = _chosen(request.id, dropped)
         for id in ids:
-            del self.state.timers.dropped[id]
+            del dropped[id]
         return requests.Affected(len(ids))
 
-    def _obstacle(self, timer: Timer) -> str:
-        effect = decode_effect(timer.body)
+    def _dropped(self, request: object) -> dict[int, Dropped]:
+        timers = self.state.timers
+        return timers.dropped_timers if isinstance(request, ABOUT_TIMERS) else timers.dropped
+
+    def _deliverable(self, item: Dropped) -> Timer:
+        """Its timer, as the active build takes it. Raises Rejected."""
+        timer, timers, app = item.timer, self.state.timers, self.app
         if timer.key not in self.state.actors.get(timer.actor_type, ()):
-            return "its actor was deleted"
-        if effect.key in self.state.timers.effects.by_key:
-            return "another effect with its key is pending"
+            raise Rejected("its actor was deleted")
+        effect = decode_effect(timer.body) if timer.message_id == EFFECT else None
+        if effect is not None and effect.key in timers.effects.by_key:
+            raise Rejected("another effect with its key is pending")
         try:
-            self.app.decode_effect(timer.actor_type, effect)
+            if effect is not None:
+                app.decode_effect(timer.actor_type, effect)
+                return timer
+            if app.timers[timer.message_id].actor.id != timer.actor_type:
+                raise LookupError
+            _, body = app.encode(app.decode_whole(timer.message_id, timer.body, item.version or 0))
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)
-            return "the active build has no method that can take it"
-        return ""
+            raise Rejected("the active build has no method that can take it") from None
+        if timer.id in timers.by_id:  # It is the run of a schedule, which goes on.
+            timer = evolve(timer, id=timers.reserve(self.executor.context.position))
+        return evolve(timer, body=body)
 
     def _rows(
         self, items: Iterable[tuple[Timer, str]], failures: Failures

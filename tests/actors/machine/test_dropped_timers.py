@@ -1,0 +1,93 @@
+"""A timer whose method rejects is kept, apart from the results, for an operator to retry."""
+
+from datetime import timedelta
+
+import pytest
+
+from leftfold import Actor, App, Folded, Rejected, command, timer
+from leftfold.actors.machine_state.timers import DROPPED_MAX
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.system_messages import system_requests as requests
+
+pytestmark = pytest.mark.filterwarnings("ignore:W202")
+DAY = timedelta(days=1)
+
+
+class Subscription(Actor[int]):
+    cents: int = 0
+    renewals: int = 0
+
+    @command
+    def start(self, is_scheduled: bool = False, count: int = 1) -> None:
+        for _ in range(count):
+            if is_scheduled:
+                self.context.schedule(Subscription.renew(5), every=DAY)
+            else:
+                self.context.set_timer(Subscription.renew(5), after=DAY)
+
+    @command
+    def pay(self, cents: int) -> None:
+        self.cents += cents
+
+    @command
+    def end(self) -> None:
+        self.context.delete()
+
+    @timer
+    def renew(self, price: int) -> None:
+        if self.cents < price:
+            raise Rejected("no money")
+        self.cents, self.renewals = self.cents - price, self.renewals + 1
+
+
+app = App(actors=[Subscription])
+
+
+def dropped(fold):
+    return fold.ask_system(requests.ListDroppedTimers())
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+def test_a_rejected_renewal_can_be_retried(is_scheduled):
+    fold = Folded(app)
+    fold.at(Subscription, 1).start(is_scheduled)
+    fold.advance(2 * DAY)
+    (row,) = dropped(fold).rows
+    assert (row.kind, row.actor) == ("timer", "Subscription 1") and "no money" in row.failure
+
+    fold.at(Subscription, 1).pay(10)
+    fold.retry_dropped()
+    assert not fold.dropped and dropped(fold).total == 1, "results have another flag"
+    fold.retry_dropped(timers=True)
+    assert fold.actor(Subscription, 1).renewals == 1 and not dropped(fold).total
+    fold.advance(DAY)
+    assert fold.actor(Subscription, 1).renewals == 1 + is_scheduled
+    fold.check_replay()
+
+
+def test_only_the_last_are_kept_and_those_of_a_deleted_actor_cannot_be_retried():
+    fold = Folded(app, strict=False)
+    for key in (1, 2):
+        fold.at(Subscription, key).start(count=DROPPED_MAX // 2 + 1)
+    fold.advance(DAY)
+    fold.at(Subscription, 1).end()
+    assert dropped(fold).total == DROPPED_MAX
+    with pytest.raises(Rejected, match="deleted"):
+        fold.ask_system(requests.RetryDroppedTimers(dropped(fold).rows[0].id))
+    assert fold.ask_system(requests.DiscardDroppedTimers(None)).count == DROPPED_MAX
+
+
+def test_older_cluster_versions_keep_none():
+    fold = Folded(app, rules=7)
+    fold.at(Subscription, 1).start()
+    fold.advance(DAY)
+    assert not fold.machine.state.timers.all_dropped()
+
+
+def test_a_return_to_an_older_cluster_version_forgets_them():
+    fold = Folded(app)
+    fold.at(Subscription, 1).start()
+    fold.advance(DAY)
+    fold.apply(EntryKind.UPGRADE, BuildRecord("", 7).encode())
+    assert fold.machine.rules == 7 and not fold.machine.state.timers.all_dropped()
