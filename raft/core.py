@@ -207,7 +207,7 @@ class Raft:
         self._term_start_index = 0
         self._transfer_target = 0
         self._transfer_sent = False
-        # The committed index that this leader's own disk still lacks, and for how many ticks.
+        # The index that a peer has and this leader's own disk still lacks, and for how many ticks.
         self._awaited = 0
         self._awaited_ticks = 0
         self._reads: deque[_PendingRead] = deque()
@@ -1543,10 +1543,12 @@ class Raft:
 
         The others may commit before this disk has an entry (thesis §10.2.1), but logic here waits
         for the disk (I6). So a disk that hangs would stop all clients, though a majority could
-        serve them.
+        serve them. If this leader reaches only a bare majority, nothing commits without its disk,
+        so what any peer has written counts too.
         """
         if self._durable_last >= self._awaited:
-            self._awaited, self._awaited_ticks = self.commit, 0
+            matches = (progress.match for progress in self._peers.values())
+            self._awaited, self._awaited_ticks = max([self.commit, *matches]), 0
             return
         self._awaited_ticks += 1
         if self._awaited_ticks < OWN_DISK_TIMEOUTS * self.config.election_ticks:

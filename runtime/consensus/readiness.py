@@ -83,7 +83,7 @@ class Readiness:
         """Say that this replica has caught up."""
         raft, self.is_ready = self.raft, True
         fields = {"index": applied, "term": raft.term, "digest": digest}
-        if raft.membership.members != {raft.id}:
+        if raft.membership.members != frozenset({raft.id}):
             fields |= {"replica": raft.id, "leader": raft.leader_id}
         self.report({"ready": fields})
 

@@ -29,6 +29,18 @@ def test_clients_are_served_while_any_one_process_is_paused(role, process):
         load.wait_until_served()
 
 
+def test_a_leader_whose_disk_hangs_hands_over_although_it_reaches_only_one_follower():
+    """Nothing commits, and that follower refuses to elect the other while it hears the leader."""
+    with loaded(pause_s=0.3) as (cluster, load):
+        leader, unreachable = cluster.leader(), cluster.followers()[0]
+        cluster.cut(leader.id, unreachable.id)
+        cluster.cut(unreachable.id, leader.id)
+        leader.pause("journal")
+        load.wait_until_served()
+        leader.resume()
+        cluster.heal()
+
+
 def test_killing_all_replicas_at_once_loses_nothing():
     """They are killed twice, so that at the second kill the log has entries from before the first."""
     with loaded() as (cluster, load):

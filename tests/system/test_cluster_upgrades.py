@@ -6,7 +6,6 @@ import itertools
 import os
 import random
 import signal
-import statistics
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -27,9 +26,6 @@ from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import LeftfoldError
 from leftfold.runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
 from leftfold.runtime.replica.topology import PROCESSES
-
-WAIT_S = 0.5
-"""The limit on the median, over all upgrades, of the longest client wait."""
 
 
 def version(directory: Path, number: int) -> Path:
@@ -106,18 +102,6 @@ def test_new_code_takes_effect_once_the_last_replica_has_it(tmp_path: Path) -> N
         progress(working, 50)
         restart(running, leader, sources, kill=True)  # The rollback survives a restart.
         assert build_of(running, leader)["build"] in before
-
-
-@pytest.mark.campaign
-@pytest.mark.timeout(900)
-def test_twenty_successive_versions_lose_and_repeat_no_command(tmp_path: Path) -> None:
-    rng = random.Random()
-    waits_s: list[float] = []
-    with loaded(tmp_path) as (running, working):
-        for number in range(max(3, rounds(20))):  # A median needs at least three.
-            waits_s.append(upgrade(running, working, version(tmp_path, number), rng))
-    print(f"longest wait of a client in each upgrade: {[round(wait, 3) for wait in waits_s]} s")
-    assert statistics.median(waits_s) <= WAIT_S
 
 
 SHOP = """

@@ -212,6 +212,9 @@ int leader_tick(struct leader_loop *l)
         sent = send_heartbeats(l);
     }
     l->awaited = l->commit;
+    for (uint64_t at = 0; at < l->peers_count; at++)
+        if (l->peers[at].match > l->awaited)
+            l->awaited = l->peers[at].match;
     l->awaited_ticks = 0;
     return sent;
 }

@@ -180,6 +180,10 @@ class Peers:
         )
         self.last_id = peers.last_id
         self._replace(peers.addresses)
+        # A replica may have linked again before its removal was committed. Its next call is told.
+        for link in [*self._links]:
+            if 0 < link.peer <= self.last_id and link.peer not in peers.addresses:
+                self._close(link, None)
 
     def post(self, slot: memoryview) -> None:
         """Send a padded RAFT_MESSAGE from `send` on its target's message link."""

@@ -77,7 +77,7 @@ class Cluster:
             memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
             self.directory = Path(tempfile.mkdtemp(prefix="simulated-cluster-", dir=memory))
             cleanup.callback(shutil.rmtree, self.directory)
-            cleanup.enter_context(interpreter.shared())
+            cleanup.enter_context(interpreter.shared(self.loop))
             cleanup.callback(self._end)
             cleanup.push(self._explain)
             for id in self._founders:

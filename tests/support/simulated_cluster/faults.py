@@ -293,7 +293,10 @@ async def change_members(chaos):
     chaos.is_changing_members = True
     with contextlib.suppress(Refused, OSError):
         if len(chaos.voters) > 2 and chaos.rng.random() < 0.5:
-            await cluster.request(leader, "members", operation="remove", id=chaos.victim().id)
+            leaving = chaos.victim().id
+            # The clients know only the initial members, so one of those must stay.
+            if any(not cluster[id].identity.joining for id in chaos.voters - {leaving}):
+                await cluster.request(leader, "members", operation="remove", id=leaving)
         else:
             await chaos.start_later(await cluster.add_member(leader))
     while chaos.is_changing_members:

@@ -215,7 +215,8 @@ class Gateway(Process):
         )
         for id, link in list(self.links.items()):
             was = before and before.addresses.get(id)
-            if was and peers.addresses.get(id) not in (was, link.hello.address):
+            is_removed = id <= peers.last_id and id not in peers.addresses
+            if is_removed or (was and peers.addresses.get(id) not in (was, link.hello.address)):
                 self._unlink(id)
         self._housekeeping_ns = 0
 

@@ -4,6 +4,7 @@ end with it."""
 import contextlib
 import gc
 import sys
+from types import SimpleNamespace
 from unittest import mock
 
 from leftfold.actors.machine.machine import Machine
@@ -16,10 +17,10 @@ as a real one would read a file or a library."""
 
 
 @contextlib.contextmanager
-def shared():
+def shared(loop):
     """Keep logic from freezing and collecting all objects, from mapping files for good, and from
     forking to try an import. The garbage collector sees only what is made meanwhile."""
-    attach = Counters.attach
+    attach, clock = Counters.attach, SimpleNamespace(monotonic=loop.time)
     gc.freeze()
     try:
         with (
@@ -27,6 +28,7 @@ def shared():
             mock.patch.object(Machine, "collect_garbage", lambda self, generation=2: None),
             mock.patch.object(Counters, "attach", lambda path, role, **_: attach(path, role)),
             mock.patch("leftfold.runtime.logic.process.in_child", lambda trial: trial()),
+            mock.patch("leftfold.runtime.client.cluster_client.time", clock),
         ):
             yield
     finally:

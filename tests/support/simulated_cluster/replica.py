@@ -12,7 +12,7 @@ import socket
 from attrs import evolve
 
 from leftfold.runtime.errors import JournalFailed, OperatorError
-from leftfold.runtime.journal.records import BLOCK_BYTES
+from leftfold.runtime.journal.records import BLOCK_BYTES, Scan, SegmentHeader
 from leftfold.runtime.journal.segments import list_segments
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.replica import acknowledged
@@ -181,10 +181,12 @@ class Replica:
         self.kill()
         _, path = list_segments(self.directory / "journal")[-1]
         content = bytearray(path.read_bytes())
-        written = len(content.rstrip(b"\0")) - BLOCK_BYTES
-        if written < 2048:
+        seed = SegmentHeader.decode(content[:BLOCK_BYTES]).seed
+        records = [record for record in Scan(memoryview(bytes(content)), seed, None) if record.body]
+        if len(records) < 6:  # Term and vote must be readable after the damage.
             return None
-        offset = BLOCK_BYTES + self.rng.randrange(written // 4, written // 2)
+        record = self.rng.choice(records[1 : len(records) // 2])
+        offset = self.rng.randrange(record.offset, record.end - 8)
         content[offset] ^= 1 << self.rng.randrange(8)
         path.write_bytes(content)
         self.note("has a damaged journal")

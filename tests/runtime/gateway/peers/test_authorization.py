@@ -483,6 +483,17 @@ def test_a_removed_replica_is_notified_and_exits() -> None:
             running.run(3000)
 
 
+def test_a_replica_that_linked_before_its_removal_was_committed_is_notified_too() -> None:
+    with cluster((1, 2, 3)) as running:
+        members = {id: running.addresses[id] for id in (1, 3)}
+        one = running.start(1, addresses=members)
+        running.start(2)
+        running.until(lambda: running.linked(1, 2), "the link")
+        one.peers.change(slots.Peers("build 1", addresses=members, last_id=3))
+        with pytest.raises(OperatorError, match="Replica 2 was removed from the cluster"):
+            running.run(3000)
+
+
 def test_a_replacement_with_a_stale_member_list_neither_calls_itself_nor_reports_errors() -> None:
     """Replica 4 has the address that replica 2 had, and both it and replica 3 still have the old
     list."""
