@@ -216,7 +216,7 @@ def _series(
         added = add_backup(directory, store, retention, recipients)
         fields = {"event": "backup", "target": target, "encrypted_to": keys} | added
         print(msgspec.json.encode(fields).decode() if json else describe_backup(fields), flush=True)
-        return int(fields["last"])
+        return int(added["last"])
 
     def warn(message: str) -> None:
         print(f"leftfold: {message}", file=sys.stderr, flush=True)
