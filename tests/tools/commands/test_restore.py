@@ -17,6 +17,7 @@ from sample_bank import LIMITS, Account, app, fold, random_log
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.errors import SnapshotRefused, StateNotEncodable
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine_state.jobs import StoredCall, StoredJob, encode_keys
 from leftfold.actors.machine_state.receipts import Receipt
 from leftfold.actors.machine_state.timers import Dropped, Parked, Schedule
 from leftfold.actors.post import EncodedCommand
@@ -107,6 +108,8 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     state.random_key = bytes(range(32))
     state.receipts.by_key[b"key"] = Receipt(b"key", b"", "ann", 10**18, 0, 0, 0, b"")
     state.wills.add(b"owner", "ann", EncodedCommand("str", b"a", 1, 0, b"\x80"), 10**18)
+    call = StoredCall(timer.actor_type, timer.message_id, 0, timer.body)
+    state.jobs.running[2] = StoredJob(2, 0, call, None, b"", 1, [encode_keys([timer.key])])
     records = records_of(snapshot_bytes(machine))
 
     assert {kind_of(raw) for raw in records} == set(Kind)
