@@ -37,6 +37,7 @@ from .effect import Cancelled, Effect, GaveUp
 from .errors import ActorsError
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
+from .limit_warnings import NEAR_LIMIT
 from .limits import SECOND_NS, Limits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
@@ -137,7 +138,15 @@ def _issuing_warnings() -> Generator[None]:
 
 def _issue(listener: Listener) -> None:
     for warning in listener.take():
-        warnings.warn_explicit(warning, AppWarning, warning.file, warning.line, registry=_shown)
+        place = warning.file, warning.line
+        try:
+            warnings.warn_explicit(warning, AppWarning, *place, registry=_shown)
+        except AppWarning:
+            if warning.code != NEAR_LIMIT:
+                raise
+            if place not in _shown:  # It is no bug, so it is shown instead of failing the test.
+                _shown[place] = True
+                warnings.showwarning(warning, AppWarning, *place)
 
 
 @frozen

@@ -1,6 +1,7 @@
 """An app can raise its limits, is warned at half of each, and is told what to do at the limit."""
 
 import warnings
+from contextlib import contextmanager
 from datetime import timedelta
 
 import pytest
@@ -11,7 +12,13 @@ from leftfold.actors.limits import Limits
 from leftfold.testing import AppWarning, CommandFailed
 
 SMALL = Limits(outputs_per_command_max=10, timers_max=4, timers_per_entry=1, actors_max=20)
-warnings_raise = pytest.mark.filterwarnings("error:W501")
+
+
+@contextmanager
+def without_warnings():
+    with warnings.catch_warnings(record=True, action="always") as issued:
+        yield
+    assert issued == []
 
 
 @event
@@ -58,7 +65,6 @@ def fold(request):
     return Folded(app, limits=SMALL, strict=request.param)
 
 
-@warnings_raise
 @pytest.mark.parametrize(
     ("below", "above", "text"),
     [
@@ -71,17 +77,27 @@ def fold(request):
     ],
 )
 def test_the_warning_comes_after_half_of_a_limit_and_names_the_method(fold, below, above, text):
-    fold.ask(1, below)
-    with pytest.raises(AppWarning, match=f"W501 {text}"):
+    with without_warnings():
+        fold.ask(1, below)
+    with pytest.warns(AppWarning, match=f"W501 {text}"):
         fold.ask(1, above)
 
 
-@warnings_raise
 def test_the_warning_about_actors_names_the_largest_class(fold):
-    for key in range(10):
-        fold.at(Customer, key).say(0)
-    with pytest.raises(AppWarning, match="Customer has reached 11 actors"):
+    with without_warnings():
+        for key in range(10):
+            fold.at(Customer, key).say(0)
+    with pytest.warns(AppWarning, match="Customer has reached 11 actors"):
         fold.at(Customer, 10).say(0)
+
+
+def test_where_warnings_are_errors_it_is_shown_once_and_fails_nothing(fold):
+    with warnings.catch_warnings(record=True, action="error") as shown:
+        for times in 6, 7:
+            fold.at(Customer, 1).say(times)
+
+    assert [each.message.code for each in shown] == ["W501"]
+    assert len(fold.events) == 13
 
 
 @pytest.mark.parametrize(
@@ -115,14 +131,13 @@ def test_a_timer_can_be_moved_at_the_limit_but_not_added(fold):
     assert len(fold.machine.state.timers.by_id) == 4
 
 
-@warnings_raise
 def test_a_build_raises_the_limits_of_a_cluster_that_exists(fold):
-    with warnings.catch_warnings(action="ignore"):
-        for key in range(4):
-            fold.at(Customer, key).renew_in(30)
+    for key in range(4):
+        fold.at(Customer, key).renew_in(30)
 
-    fold.upgrade(App(actors=[Customer], outputs_per_command_max=100, timers_max=100))
-    fold.at(Customer, 9).renew_in(30, timers=40)
+    with without_warnings():
+        fold.upgrade(App(actors=[Customer], outputs_per_command_max=100, timers_max=100))
+        fold.at(Customer, 9).renew_in(30, timers=40)
 
     assert len(fold.machine.state.timers.by_id) == 44
     with pytest.raises(CommandFailed, match="at most 100 sends"):
