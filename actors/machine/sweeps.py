@@ -5,7 +5,8 @@ older than a quarter of the period. The rest is for the snapshots and the log th
 (runtime/consensus/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
-that an exporter still needs stay, and so do parked timers: the state then says which is the oldest.
+that an exporter still needs stay, and so do parked timers and jobs with failures: the state then says
+which is the oldest.
 """
 
 from attrs import evolve
@@ -98,6 +99,7 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
         ),
         default=(state.time_ns, 0),
     )
+    parked_ns, timer = min([(parked_ns, timer), *((job.started_ns, job.id) for job in state.jobs)])
     if events_ns <= min(parked_ns, cutoff_ns):
         holds = state.streams.holds.items()
         waiting = ((hold.position, name) for name, hold in holds if not hold.dropped)
@@ -105,5 +107,4 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
     elif parked_ns <= cutoff_ns:
         forgetting.parked_timer = timer
     dropped_ns = (item.timer.deadline_ns for item in state.timers.all_dropped())
-    jobs_ns = (job.started_ns for job in state.jobs)
-    return min(replies_ns, events_ns, parked_ns, *dropped_ns, *jobs_ns)
+    return min(replies_ns, events_ns, parked_ns, *dropped_ns)

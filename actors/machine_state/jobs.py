@@ -206,5 +206,7 @@ class Jobs:
         ended[job.id] = self.running.pop(job.id)
 
     def expire(self, time_ns: int) -> None:
-        """Forget those that had ended by this log time."""
-        self.ended = {id: job for id, job in self.ended.items() if job.ended_ns > time_ns}
+        """Forget those that had ended by this log time. Those with failures wait for an operator."""
+        self.ended = {
+            id: job for id, job in self.ended.items() if job.ended_ns > time_ns or job.has_failures
+        }

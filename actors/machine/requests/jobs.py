@@ -1,5 +1,7 @@
 """An operator's requests about jobs (system_messages/job_requests.py)."""
 
+from contextlib import suppress
+
 from attrs import define
 
 from ...app import App
@@ -104,7 +106,10 @@ class JobRequests:
         actor = self.app.actor_types.get(job.command.actor_type)
 
         def miss_row(miss: Miss) -> requests.MissRow:
-            name = "a removed actor" if actor is None else shortened(named(actor, miss.key))
+            name = "a removed actor"
+            if actor is not None:
+                with suppress(ValueError):  # Its class has another type of key by now.
+                    name = shortened(named(actor, miss.key))
             return requests.MissRow(name, explained.get(miss.reason, miss.reason))
 
         return requests.JobRow(

@@ -213,6 +213,53 @@ def test_a_sweep_forgets_the_keys_of_ended_jobs(fold):
     assert [job.total for job in fold.jobs] == [5]
 
 
+def test_a_sweep_keeps_a_job_with_failures_and_names_it(fold):
+    fold.at(Bet, 4).change("cup", "broken")
+    id = fold.at(Market, "cup").settle("home")
+    with pytest.raises(CommandFailed):
+        fold.advance()
+    fold.advance(timedelta(days=2))
+    sweep = Sweep(4 * 86_400 * 10**9).encode()
+
+    fold.apply(EntryKind.TIME, sweep)
+    assert fold.machine.state.forgetting.parked_timer == id
+
+    fold.at(Bet, 4).change("cup", "home")
+    fold.retry_job(id)
+    assert payments(fold)[:10] == [1] * 10
+    fold.advance(timedelta(days=2))
+    fold.apply(EntryKind.TIME, sweep)
+    assert (fold.jobs, fold.machine.state.forgetting.parked_timer) == ([], 0)
+
+
+def test_an_ended_job_is_listed_after_its_class_has_changed_its_type_of_key():
+    def build(kind):
+        class Seat(Actor[kind]):
+            @command
+            def refuse(self) -> None:
+                raise Rejected("no")
+
+            @command
+            def refuse_all(self) -> None:
+                self.context.for_each(Seat.refuse())
+
+            @command
+            def remove(self) -> None:
+                self.context.delete()
+
+        return Seat, App(actors=[Seat])
+
+    Seat, first = build(str)
+    fold = Folded(first)
+    fold.at(Seat, "a1").refuse_all()
+    fold.advance()
+    fold.at(Seat, "a1").remove()
+    fold.upgrade(build(int)[1])
+
+    (row,) = fold.ask_system(ListJobs()).rows
+    assert [miss.actor for miss in row.misses] == ["a removed actor"]
+
+
 def test_too_many_running_jobs_are_rejected(fold, monkeypatch):
     monkeypatch.setattr(starting, "JOBS_MAX", 2)
     for _ in range(2):
