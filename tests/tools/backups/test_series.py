@@ -234,7 +234,7 @@ def test_every_says_when_the_next_backup_is_due(
         ("backup data ftp://b", "cannot hold a series"),
         ("backup data s3://id:a/secret@b", "without keys"),
         ("backup data ftp://ann:secret@b", "'ftp://...@b' cannot"),
-        ("backup data b --max-age 2w", "not a valid maximum age"),
+        ("backup data b --max-age 2x", "not a valid maximum age"),
         ("backup data b.tar.age", "give --encrypt-to"),
         ("run counters:first --forget-after soon", "not a valid period"),
         ("restore b.tar", "Name the new replica's directory"),
