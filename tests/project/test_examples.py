@@ -44,7 +44,7 @@ ELSEWHERE = {
     r"effects: # alarms.py": "system/test_outside.py::test_the_webhook_of_the_manual",
     r"(order-files|cli): time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
     r"order-files: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
-    r"README: (make demo|kill -9 of)": "tools/commands/test_demo.py::test_of_three_replicas",
+    r"README: make demo": "tools/commands/test_demo.py::test_of_three_replicas",
     r"determinism: leftfold quarantined": "system/test_differing_handlers.py::test_an_operator",
     r"(determinism|field-types): ": "project/test_examples.py::test_the_sample_errors",
     r"fix: \[DEFAULT": "system/test_fix_engines.py::test_quickfix_trades_with_the_settings_of",
@@ -60,6 +60,7 @@ ELSEWHERE = {
         "system/test_deployment.py::test_all_machines_get_new_addresses"
     ),
     r"CONTRIBUTING: .*(PYTHONPATH|generated_apps)": "generated/test_generated_apps.py::test_",
+    r"CONTRIBUTING: .*simulated_cluster": "simulated/test_campaigns.py::test_a_seed_repeats",
     r"backup-restore: (age-keygen|leftfold \w+ .*\.tar\.age)": (
         "tools/backups/test_encryption.py::test_the_example_of_the_manual"
     ),

@@ -48,8 +48,9 @@ def test_the_page_of_limits_has_the_values_of_the_source():
         assert re.search(rf"^\| {row}[^|]*\| {value}(?!,?\d)", page, re.MULTILINE), (row, value)
 
 
-def test_the_site_and_the_readme_list_every_page():
+def test_the_site_and_the_contents_list_every_page():
     names = {str(page.relative_to(ROOT).with_suffix("")) for page in ROOT.glob("docs/**/*.md")}
 
     assert set(re.findall(r"(docs/[\w/-]+)", (ROOT / "docs/index.rst").read_text())) == names
-    assert set(re.findall(r"(docs/[\w/-]+)\.md", (ROOT / "README.md").read_text())) == names
+    listed = re.findall(r"\(([\w/-]+)\.md\)", (ROOT / "docs/contents.md").read_text())
+    assert {f"docs/{name}" for name in (*listed, "contents")} == names
