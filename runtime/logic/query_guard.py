@@ -15,6 +15,7 @@ from attrs import define
 from ...actors.machine.machine import Machine
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND
+from ...actors.system_messages.operator_requests import QueryAs
 from ...actors.system_messages.system_requests import SYSTEM, ListEffects, ListParked
 from ...actors.system_messages.web_requests import TrackQuery
 from ...shm import monotonic_ns
@@ -120,4 +121,5 @@ class QueryGuard:
 def _may_be_large(query: memoryview) -> bool:
     """The machine's other answers stay whole, since older clients read all of them."""
     _, _, id, *_, version = COMMAND.unpack_from(query)
-    return id != SYSTEM or version in map(message_version, (TrackQuery, ListParked, ListEffects))
+    large = TrackQuery, QueryAs, ListParked, ListEffects
+    return id != SYSTEM or version in map(message_version, large)

@@ -46,6 +46,11 @@ def test_a_client_gets_many_at_once(client_and_server):
     assert [len(answer) for answer in answers] == [SIZE - less for less in range(6)]
 
 
+def test_a_query_for_another_caller_gets_one(client_and_server):
+    client, _ = client_and_server
+    assert len(client.query("launch", Board.show(), caller="ann")) == SIZE
+
+
 def test_http_gets_one_and_pays_for_it(client_and_server):
     _, server = client_and_server
     url = f"{server.url}/query/Board/launch/show"
