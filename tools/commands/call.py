@@ -67,7 +67,8 @@ def call(
                 else f"Started job {id}: see `leftfold jobs`."
             )
         else:
-            client.print_reply(_send(client, prepared, caller, reason), is_compact=json)
+            reply = _send(client, prepared, caller, reason)
+            client.print_reply(reply, is_query=prepared.is_query, is_compact=json)
 
 
 def _start_job(client: OperatorClient, prepared: PreparedCall, caller: str, reason: str) -> int:

@@ -77,11 +77,15 @@ class OperatorClient(BlockingClient):
             return message.request(is_query)
         return super()._request(key, message, is_query, *others, **named)
 
-    def print_reply(self, reply: ShowReply, *, is_compact: bool) -> None:
-        """A failure to show it must not look like a failure of the call."""
+    def print_reply(self, reply: ShowReply, *, is_query: bool, is_compact: bool) -> None:
+        """A failure to show it must not look like the failure of a command."""
         try:
             text = self.query(NO_KEY, reply).text.encode() if reply.message_id else b"null"
         except (ClientError, Rejected) as error:
+            if is_query:
+                raise OperatorError(
+                    f"The answer cannot be shown: {error}. Read it with a client or over HTTP."
+                ) from None
             print(
                 f"The call has succeeded, but its reply cannot be shown: {error}", file=sys.stderr
             )
