@@ -109,13 +109,14 @@ def check_factories(cls: type) -> None:
 def _check_function(cls: type, function: FunctionType, where: str, seen: set[CodeType]) -> None:
     """Check a function, and the functions of its module and class that it refers to."""
     import_libraries(function.__globals__, names_in(function.__code__))
-    names = vars(builtins) | function.__globals__
+    captured: dict[str, Any] = {}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
-        names[name] = UNKNOWN
+        captured[name] = UNKNOWN
         with suppress(ValueError):  # It gets its value later.
-            names[name] = cell.cell_contents
+            captured[name] = cell.cell_contents
     own = function.__code__.co_varnames[:1] if function in vars(cls).values() else ()
-    names |= dict.fromkeys(own, cls)  # For functions within the method.
+    captured |= dict.fromkeys(own, cls)  # For functions within the method.
+    names = vars(builtins) | function.__globals__ | captured
     codes = [function.__code__]
     while codes:
         code = codes.pop()
@@ -135,7 +136,7 @@ def _check_function(cls: type, function: FunctionType, where: str, seen: set[Cod
         ):
             continue
         local = dict.fromkeys(own, cls) if code is function.__code__ else {}
-        for value, line in _referenced(code, names, local, cls):
+        for value, line in _referenced(code, names, captured, local, cls):
             refusal = refused(value)
             if refusal is not None:
                 location = f"{where} ({code.co_filename}:{line})"
@@ -174,7 +175,11 @@ def _is_calendar(value: object) -> bool:
 
 
 def _referenced(
-    code: CodeType, names: dict[str, Any], local: dict[str, Any], cls: type
+    code: CodeType,
+    names: dict[str, Any],
+    captured: dict[str, Any],
+    local: dict[str, Any],
+    cls: type,
 ) -> Iterator[tuple[object, int | None]]:
     """The objects that the code refers to, each with its line: `a`, `a.b` and `a.b.c`."""
     value: Any = UNKNOWN
@@ -196,8 +201,10 @@ def _referenced(
                 value = getattr(value, name, UNKNOWN)
             else:
                 value = UNKNOWN
-        elif operation in ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF"):
+        elif operation in ("LOAD_GLOBAL", "LOAD_NAME"):
             value = names.get(name, UNKNOWN)
+        elif operation == "LOAD_DEREF":  # It may be a local variable with the name of a global.
+            value = captured.get(name, UNKNOWN)
         elif operation == "IMPORT_NAME":
             value = sys.modules.get(name, Unloaded(name))
         elif operation.startswith("STORE_FAST"):

@@ -95,6 +95,7 @@ def test_a_nondeterministic_handler_is_refused_with_line_and_remedy(
         ("self.n = next(NUMBERS)", "uses a global count, .*keep it in a field"),
         ("self.n = number()", "changes the global LAST"),
         ("self.n = id(command)", "uses id, .*compare objects with `is`"),
+        ("self.n = sum(id(command) for _ in range(3))", "uses id"),
     ],
 )
 def test_a_handler_that_changes_a_global_or_calls_id_is_refused(body: str, pattern: str) -> None:
@@ -124,6 +125,12 @@ def test_functions_and_methods_called_by_a_handler_are_checked() -> None:
         make(methods="@on_timer\n    def due(self, due: Due, context: Context): time.time()")
 
 
+def test_what_a_closure_has_captured_is_checked() -> None:
+    before = "def bind(clock): return lambda: sum(clock() for _ in range(3))\nnow = bind(time.time)"
+    with pytest.raises(DefinitionError, match=r"A.add .* uses time.time"):
+        make("self.n = now()", before)
+
+
 def test_a_nondeterministic_factory_is_refused() -> None:
     with pytest.raises(DefinitionError, match=r"A.at_ns uses time.time_ns"):
         make(methods="at_ns: int = attrs.field(factory=time.time_ns)")
@@ -142,6 +149,8 @@ def test_a_nondeterministic_factory_is_refused() -> None:
         "self.n = time.gmtime(context.time_ns // 10**9).tm_year",
         "self.n = datetime.date.fromordinal(command.n).year",
         "time = command.n; self.n = time.real",
+        "id = command.n; self.n = sum(n == id for n in range(3))",
+        "input = randrange = command.n; self.n = max(1, 2, key=lambda n: n * input * randrange)",
         "self.n = uuid.UUID(int=command.n).int",
         "self.n = len(os.path.join('a', 'b'))",
     ],
