@@ -27,7 +27,6 @@ from .tracing import Tracer
 from .values import ABSENT, Row
 
 Position = tuple[int, int]
-"""A larger field is reported as changed, without its items."""
 
 
 class Run(NamedTuple):

@@ -30,6 +30,7 @@ PREVIEW_ITEMS = 6
 DIFFERENCES_MAX = 100
 MARKED_ITEMS_MAX = 5
 COMPARED_BYTES_MAX = 2 << 20
+"""A larger field is reported as changed, without its items."""
 _decode_parts = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 OTHER_LABEL = re.compile(r"None|True|False|nan|-?inf|-?\d+[.e][-+.e\d]+|-?0x\w+|[\[{].*|.* \(\w+\)")
 """The label of a key that a union may hold beside strings, integers or bytes."""
