@@ -397,8 +397,11 @@ class Machine:
             self.app, self.state = former_app, former
             self._refuse(record, failure, before, handover)
             self._prepare()
-        elif handover is not None:
+            return
+        if handover is not None:
             self.dropped_values = handover.dropped
+        if old.wills_admitted and not new.wills_admitted:
+            state.wills.forget_admissions()
 
     def _handover(
         self, new: App, record: BuildRecord, state: State, may_drop: bool = False

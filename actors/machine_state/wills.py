@@ -129,6 +129,13 @@ class Wills:
         )
         return [self._remove(owner) for _, owner in due[:count_max]]
 
+    def forget_admissions(self) -> None:
+        """Guard every will again, as older cluster versions do."""
+        for will_owner in self.by_owner.values():
+            self._count(will_owner, -1)
+            will_owner.admitted = UNSET
+            self._count(will_owner, 1)
+
     def restore(self, will_owner: WillOwner) -> None:
         """Add an owner as it is."""
         self.by_owner[will_owner.owner] = will_owner

@@ -179,6 +179,9 @@ class Rules:
     late_errors_kept = Rule(8)
     """An attempt's error is recorded even if its lease has ended, so that an effect without one is
     known to have lost its worker. Before, it was ignored."""
+    wills_admitted = Rule(8)
+    """A presence's command for leaving may pass its guard (machine_state/wills.py). Before, every will
+    was guarded."""
     limits_adjustable = Rule(8)
     """A build may raise limits, a timer may be replaced at their limit, and the error of a limit names
     a remedy (limit_warnings.py). Before, limits were fixed with the cluster."""

@@ -97,6 +97,10 @@ class WebRequests:
         owners = request.owner, request.former_owner
         if any(self.state.wills.has_admitted(owner, command) for owner in owners):
             return True
+        # The guard of a missing actor may admit anyone, until another user creates it.
+        target = self.executor.guarded[id]
+        if command.key not in target.instances and not target.actor.is_keyless:
+            return False
         return self.executor.check_access(id, command.key, caller) is None
 
     def _leaves(self, command: EncodedCommand) -> bool:

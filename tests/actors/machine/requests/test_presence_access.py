@@ -3,12 +3,13 @@
 import pytest
 from kanban import Board, Inbox, Wall, app
 
-from leftfold import Folded, Forbidden, Rejected, command
+from leftfold import Actor, App, Folded, Forbidden, Rejected, command
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine_state.wills import WillOwner
 from leftfold.actors.message import message_version
 from leftfold.actors.post import EncodedCommand
+from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import web_requests as requests
@@ -83,6 +84,28 @@ def test_a_removed_user_still_leaves_whatever_the_page_does(later):
     assert board.people() == []
 
 
+class Room(Actor[str], allow=lambda room: room.owner or room.context.caller):
+    owner: str = ""
+    departures: int = 0
+
+    @command
+    def claim(self) -> None:
+        self.owner = self.context.caller
+
+    @command(leaves=True)
+    def leave(self) -> None:
+        self.departures += 1
+
+
+def test_access_to_a_missing_actor_is_not_access_to_the_one_that_another_user_creates():
+    fold = Folded(App(actors=[Room]))
+    set_will(fold, Room.leave())
+    fold.at(Room, "b", caller="ann").claim()
+    fold.advance(seconds=6)
+
+    assert fold.actor(Room, "b").departures == 0
+
+
 def test_a_command_for_leaving_creates_no_actor():
     fold = Folded(app)
     set_will(fold, Board.leave())
@@ -98,6 +121,17 @@ def test_a_command_for_leaving_creates_no_actor():
 
 def test_a_will_that_is_not_admitted_is_stored_as_in_older_versions():
     assert b"admitted" not in encode_body(WillOwner(PAGE, "bob", 1, []))
+
+
+def test_a_rollback_to_an_older_cluster_version_forgets_who_was_admitted():
+    fold, board = board_with_bob()
+    set_will(fold, Board.leave())
+    board.admit(["ann"])
+    fold.apply(EntryKind.UPGRADE, BuildRecord("0", 7).encode())
+
+    assert b"admitted" not in encode_body(fold.machine.state.wills.by_owner[PAGE])
+    fold.advance(seconds=6)
+    assert board.people() == ["bob"]
 
 
 def test_a_verdict_is_the_same_for_a_missing_actor_and_follows_the_state():
