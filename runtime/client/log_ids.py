@@ -13,6 +13,7 @@ from ...actors.app import App
 from ...actors.errors import DefinitionError
 from ...actors.system_messages.system_requests import ReadIds
 from ..errors import OperatorError
+from ..protocol.client_frames import ANY_CLUSTER
 from .service_client import NotUnderstood, ServiceClient
 
 NAMES_PER_QUERY = 100
@@ -23,6 +24,7 @@ class LogIds:
     """Until the first `refresh`, the App's own ids count as the log's."""
 
     app: App
+    cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _table: dict[str, int] | None = field(default=None, init=False)
     _guesses: set[tuple[bool, int]] = field(factory=set[tuple[bool, int]], init=False)
     """Pairs of (is an actor type, id)."""
@@ -37,6 +39,7 @@ class LogIds:
 
     async def refresh(self, cluster: ServiceClient) -> None:
         """Ask for the ids, unless all are known. Raises OperatorError."""
+        self.cluster_id = cluster.cluster_id
         if self._table is not None and not self._guesses:
             return
         claims = [claim for claim in self.app.claims if claim.id is None]

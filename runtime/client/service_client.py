@@ -100,7 +100,7 @@ class ServiceClient:
     """How long the process waits for an unreachable server."""
     credentials: Credentials = field(factory=Credentials.from_environment)
     _client: Client | None = field(default=None, init=False)
-    _cluster: bytes = field(default=ANY_CLUSTER, init=False)
+    cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _connecting: asyncio.Lock = field(factory=asyncio.Lock, init=False)
     _outage: Outage = field(init=False)
 
@@ -174,11 +174,11 @@ class ServiceClient:
                 try:
                     self._client = await Client.connect(
                         self.addresses,
-                        cluster=self._cluster,
+                        cluster=self.cluster_id,
                         authority=self.credentials.authority,
                         token=self.credentials.token,
                     ).__aenter__()
-                    self._cluster = self._client.cluster_id
+                    self.cluster_id = self._client.cluster_id
                 except (WrongCluster, ValueError) as error:
                     raise OperatorError(f"{str(error).rstrip('.')}.") from None
                 except ClientError as error:

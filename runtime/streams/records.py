@@ -36,6 +36,7 @@ from ...actors.schema.routes import Route, encode_body, encode_key
 from ...actors.system_messages.system_requests import NO_KEY
 from ..client.codec import Event
 from ..client.log_ids import LogIds
+from ..client.positions import position_in
 from ..errors import OperatorError
 
 Format = Callable[[Event[Any]], object]
@@ -128,8 +129,9 @@ class EventRecords:
                 value = encode_json(app.decode(id, body))
         else:
             message = app.decode(id, body, version)
+            located = position_in(self.ids.cluster_id, position)
             formatted = self.format(
-                Event(position, time_ns, actor_type, key, message, id, body, version)
+                Event(located, time_ns, actor_type, key, message, id, body, version)
             )
             if formatted is None:
                 return None

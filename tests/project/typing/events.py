@@ -2,7 +2,7 @@
 
 from typing import Any, assert_type
 
-from leftfold import BlockingClient, Client, Event, Position, Unknown
+from leftfold import BlockingClient, Client, ClusterPosition, Event, Unknown
 from leftfold.actors.ledger import Account, Balance, Changed, Held, PayIn
 
 
@@ -30,7 +30,7 @@ async def ask(client: Client) -> None:
         await client.resolve(unknown)
     balance, position = await client.query_with_position("a", Held())
     assert_type(balance, Balance)
-    assert_type(position, Position)
+    assert_type(position, ClusterPosition)
     async for event in client.subscribe(message=Changed, actor=Account, after=position):
         assert_type(event.message, Changed)
     message = (await anext(client.subscribe(message=(Changed, Balance)))).message
