@@ -43,79 +43,79 @@ class Closing(Outbox):
         """Find out what has arrived, so that the next day need not repeat it."""
         self.fix.is_probing = False
         if self.fix.connection and not self.fix.phase:
-            self._test()
-            self._plan_day()
+            self._fix_test()
+            self._fix_plan_day()
 
     @timer
     def fix_close(self, ends_ns: int) -> None:
         """The day is over, unless its hours have changed."""
         if ends_ns != self.fix.ends_ns:
             return
-        if self._hours() is None:
+        if self._fix_hours() is None:
             self.fix.ends_ns = 0
         else:
-            self._close()
+            self._fix_close()
 
     @timer
     def fix_give_up(self, connection: int) -> None:
         """The member has had time to answer our Logout."""
-        if self._is_current(connection):
-            self._tell_operator("It did not answer our Logout")
-            self._end("")
+        if self._fix_is_current(connection):
+            self._fix_tell_operator("It did not answer our Logout")
+            self._fix_end("")
         elif not self.fix.connection:
-            self._end_day_if_due()
+            self._fix_end_day_if_due()
 
-    def _is_current(self, connection: int) -> bool:
+    def _fix_is_current(self, connection: int) -> bool:
         return connection == self.fix.connection != 0
 
     # Logout
 
-    def _is_leaving(self) -> bool:
+    def _fix_is_leaving(self) -> bool:
         return self.fix.phase >= Phase.CLOSING
 
-    def _leave(self, reason: str, phase: Phase) -> None:
+    def _fix_leave(self, reason: str, phase: Phase) -> None:
         """Send a Logout, and wait for the answer."""
         fix = self.fix
-        if not self._is_leaving():
-            self._send(LOGOUT, fields((Tag.TEXT, reason)))
-            self.context.set_timer(self._cls.fix_give_up(fix.connection), after=LOGOUT_WAIT)
+        if not self._fix_is_leaving():
+            self._fix_send(LOGOUT, fields((Tag.TEXT, reason)))
+            self.context.set_timer(self._fix_cls.fix_give_up(fix.connection), after=LOGOUT_WAIT)
         fix.phase, fix.logout_reason, fix.latest = phase, reason[:TEXT_MAX], {}
 
-    def _drop(self, reason: str) -> None:
+    def _fix_drop(self, reason: str) -> None:
         """Send a Logout, and close the connection at once."""
         if self.fix.connection:
-            if not self._is_leaving():
-                self._send(LOGOUT, fields((Tag.TEXT, reason)))
-            self._end(reason)
+            if not self._fix_is_leaving():
+                self._fix_send(LOGOUT, fields((Tag.TEXT, reason)))
+            self._fix_end(reason)
 
-    def _end(self, reason: str) -> None:
+    def _fix_end(self, reason: str) -> None:
         was_logged_on = self.is_logged_on
-        self._hang_up(reason)
+        self._fix_hang_up(reason)
         if was_logged_on:
             self.disconnected()
-        self._end_day_if_due()
+        self._fix_end_day_if_due()
 
-    def _hang_up(self, reason: str) -> None:
+    def _fix_hang_up(self, reason: str) -> None:
         fix = self.fix
         self.context.emit(FixHangUp(fix.connection, fix.logout_reason or reason[:TEXT_MAX]), to=())
         fix.connection, fix.challenger, fix.logout_reason, fix.latest, fix.test = 0, 0, "", {}, None
-        if self._is_leaving():
+        if self._fix_is_leaving():
             fix.phase = Phase.OPEN
 
     # The trading day
 
-    def _hours(self) -> Hours | None:
+    def _fix_hours(self) -> Hours | None:
         """A subclass that is older than `Hours` may have a field of that name."""
         hours = self.hours
         return hours if isinstance(hours, Hours) else None
 
-    def _margin_ns(self) -> int:
-        hours = self._hours()
+    def _fix_margin_ns(self) -> int:
+        hours = self._fix_hours()
         return duration_ns(hours.margin if hours else MARGIN)
 
-    def _is_closed(self) -> bool:
+    def _fix_is_closed(self) -> bool:
         """Near the end of a day, a Logon does not show which day's numbers it has."""
-        hours, now, fix = self._hours(), self.context.now, self.fix
+        hours, now, fix = self._fix_hours(), self.context.now, self.fix
         if self.context.time_ns < fix.closed_until_ns or fix.phase is Phase.CLOSING:
             return True
         if hours is None:
@@ -123,37 +123,39 @@ class Closing(Outbox):
         day = hours.day(now)
         return not day.first_logon <= now < day.end - hours.margin
 
-    def _plan_day(self) -> None:
-        fix, hours = self.fix, self._hours()
+    def _fix_plan_day(self) -> None:
+        fix, hours = self.fix, self._fix_hours()
         if hours is not None and not 0 < fix.ends_ns <= self.context.time_ns:
             ends_ns = duration_ns(hours.day(self.context.now).end - EPOCH)
             if ends_ns != fix.ends_ns:
                 fix.ends_ns = ends_ns
-                self.context.set_timer(self._cls.fix_close(ends_ns), at_ns=ends_ns)
+                self.context.set_timer(self._fix_cls.fix_close(ends_ns), at_ns=ends_ns)
 
-    def _watch(self) -> None:
+    def _fix_watch(self) -> None:
         """There is something that the member must confirm before the day ends."""
         fix, now_ns = self.fix, self.context.time_ns
         if fix.connection or not fix.ends_ns:
-            self._plan_day()
+            self._fix_plan_day()
         if fix.connection and fix.ends_ns and not fix.is_probing:
-            last_ns = max(fix.ends_ns - self._margin_ns(), now_ns + duration_ns(LAST_PROBES_AFTER))
+            last_ns = max(
+                fix.ends_ns - self._fix_margin_ns(), now_ns + duration_ns(LAST_PROBES_AFTER)
+            )
             fix.is_probing, at_ns = True, min(now_ns + duration_ns(PROBE_AFTER), last_ns)
-            self.context.set_timer(self._cls.fix_probe(), at_ns=at_ns)
+            self.context.set_timer(self._fix_cls.fix_probe(), at_ns=at_ns)
 
-    def _close(self) -> None:
+    def _fix_close(self) -> None:
         if not self.fix.connection:
-            self._end_day_if_due()
-        elif not self._is_leaving():
-            self._test()
-            self._leave("The trading day has ended", Phase.CLOSING)
+            self._fix_end_day_if_due()
+        elif not self._fix_is_leaving():
+            self._fix_test()
+            self._fix_leave("The trading day has ended", Phase.CLOSING)
 
-    def _end_day_if_due(self) -> None:
+    def _fix_end_day_if_due(self) -> None:
         fix = self.fix
         if 0 < fix.ends_ns <= self.context.time_ns:
-            fix.closed_until_ns, fix.ends_ns = fix.ends_ns + self._margin_ns(), 0
-            self._restart(carries=True)
-            self._tell_operator(f"Its day has ended. Messages for the next: {len(fix.queued)}")
+            fix.closed_until_ns, fix.ends_ns = fix.ends_ns + self._fix_margin_ns(), 0
+            self._fix_restart(carries=True)
+            self._fix_tell_operator(f"Its day has ended. Messages for the next: {len(fix.queued)}")
             self.day_ended()
 
 

@@ -51,14 +51,16 @@ def _in_sequence(handler: Callable[[Any, Any], None], layout: Layout) -> Callabl
         if header is None:
             handler(self, message)
             return self.fix.next_in
-        if self._take(header):
+        if self._fix_take(header):
             try:
-                self._admit(header)
+                self._fix_admit(header)
                 getattr(self, name)(message)  # As a command, it has a savepoint.
             except Rejected as rejected:
                 code = rejected.code if isinstance(rejected, BusinessReject) else OTHER
-                self._refuse(header, layout.type, layout.reference(message), code, rejected.reason)
-        return self._expected(header)
+                self._fix_refuse(
+                    header, layout.type, layout.reference(message), code, rejected.reason
+                )
+        return self._fix_expected(header)
 
     signature = inspect.signature(receive)
     this, typed, header = signature.parameters.values()

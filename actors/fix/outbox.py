@@ -32,16 +32,16 @@ class Outbox(Actor[str]):
     @timer
     def fix_deliver(self) -> None:
         """Send the next queued messages."""
-        self._deliver()
+        self._fix_deliver()
 
-    def _post(self, type: str, body: str) -> None:
+    def _fix_post(self, type: str, body: str) -> None:
         """Send a message that must arrive, or queue it."""
         if self.fix.phase or self.fix.queued:
-            self._queue((type, body, self.context.time_ns))
+            self._fix_queue((type, body, self.context.time_ns))
         else:
-            self._send(type, body, is_kept=True)
+            self._fix_send(type, body, is_kept=True)
 
-    def _send(self, type: str, body: str, *, is_kept: bool = False) -> None:
+    def _fix_send(self, type: str, body: str, *, is_kept: bool = False) -> None:
         fix, context = self.fix, self.context
         number = fix.next_out
         if fix.connection:
@@ -55,78 +55,78 @@ class Outbox(Actor[str]):
                 fix.forgotten = next(iter(fix.kept))  # Millions of prices may lie between two.
                 del fix.kept[fix.forgotten]
 
-    def _queue(self, message: Kept) -> None:
+    def _fix_queue(self, message: Kept) -> None:
         fix = self.fix
         fix.last_queued += 1
         fix.queued[fix.last_queued] = message
         while len(fix.queued) > self.kept_max:
             del fix.queued[next(iter(fix.queued))]
 
-    def _deliver(self) -> None:
+    def _fix_deliver(self) -> None:
         fix, size = self.fix, 0
         if fix.phase or not fix.connection:
             return
         for key in list(islice(fix.queued, DELIVERY_MAX)):
             type, body, _ = fix.queued.pop(key)
-            self._send(type, body, is_kept=True)
+            self._fix_send(type, body, is_kept=True)
             if (size := size + len(body)) > DELIVERY_BYTES:
                 break
         if fix.queued:
-            self.context.set_timer(self._cls.fix_deliver(), after=DELIVERY_PAUSE)
+            self.context.set_timer(self._fix_cls.fix_deliver(), after=DELIVERY_PAUSE)
 
-    def _fill_gap(self, first: int, end: int) -> None:
+    def _fix_fill_gap(self, first: int, end: int) -> None:
         if first < end:
             body, context = fields((Tag.NEW_SEQ_NO, end), (Tag.GAP_FILL_FLAG, "Y")), self.context
             fill = FixOutgoing(self.fix.connection, first, SEQUENCE_RESET, body, context.time_ns)
             context.emit(fill, to=())
 
-    def _test(self) -> None:
+    def _fix_test(self) -> None:
         """The id differs from all that are unanswered, so an answer cannot confirm too much."""
         fix = self.fix
         fix.test = f"{TEST_ID}-{fix.next_out}" if fix.test else TEST_ID, fix.next_out
-        self._send(TEST_REQUEST, fields((Tag.TEST_REQ_ID, fix.test[0])))
+        self._fix_send(TEST_REQUEST, fields((Tag.TEST_REQ_ID, fix.test[0])))
 
-    def _kept_after(self, number: int) -> list[Kept]:
+    def _fix_kept_after(self, number: int) -> list[Kept]:
         """Without Rejects, which mean nothing under other numbers."""
         return [kept for own, kept in self.fix.kept.items() if own > number and kept[0] != REJECT]
 
-    def _queue_again(self, messages: list[Kept]) -> None:
+    def _fix_queue_again(self, messages: list[Kept]) -> None:
         """Put them at the front of the queue, and mark all of it as possible resends."""
         messages, self.fix.queued = [*messages, *self.fix.queued.values()], Table()
         for type, body, time_ns in messages:
-            self._queue((type, _as_possible_resend(body), time_ns))
+            self._fix_queue((type, _as_possible_resend(body), time_ns))
 
-    def _restart(self, *, carries: bool) -> int:
+    def _fix_restart(self, *, carries: bool) -> int:
         """Start both sequences at 1. Returns how many messages the member may now never get."""
-        fix, missed = self.fix, self._kept_after(self.fix.confirmed)
+        fix, missed = self.fix, self._fix_kept_after(self.fix.confirmed)
         discarded = 0 if carries else len(missed) + len(fix.queued)
         if carries:
-            self._queue_again(missed)
+            self._fix_queue_again(missed)
         else:
             fix.queued = Table()
-        self._expect(1)
+        self._fix_expect(1)
         fix.next_out, fix.kept, fix.forgotten, fix.confirmed, fix.test = 1, Table(), 0, 0, None
         fix.phase, fix.is_new_day = Phase.STARTING if carries else Phase.OPEN, carries
         return discarded
 
-    def _expect(self, number: int) -> None:
+    def _fix_expect(self, number: int) -> None:
         """If that is a step back, the member may resend what has already run."""
         fix = self.fix
         if number < fix.next_in:
             if fix.taken_us is None:
-                fix.taken_us = self._latest_sent_us()
+                fix.taken_us = self._fix_latest_sent_us()
             fix.cutoff_us = fix.taken_us
         fix.next_in = number
 
-    def _latest_sent_us(self) -> int:
+    def _fix_latest_sent_us(self) -> int:
         """No message that has arrived can have a later SendingTime."""
         return self.context.time_ns // 1_000 + CLOCK_SKEW_MAX_S * 1_000_000
 
-    def _tell_operator(self, sentence: str) -> None:
+    def _fix_tell_operator(self, sentence: str) -> None:
         self.context.emit(FixHangUp(NOBODY, f"{self.key}: {sentence}"[:TEXT_MAX]), to=())
 
     @property
-    def _cls(self) -> Any:
+    def _fix_cls(self) -> Any:
         """For the messages of timers."""
         return self.__class__
 

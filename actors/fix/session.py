@@ -63,8 +63,8 @@ class Session(Closing):
             def connected(self) -> None:
                 self.logons += 1
 
-    A subclass may have fields and commands like any actor. Names that begin with `fix` are taken.
-    Put `allow=` on methods: on the class, it would also apply to the acceptor.
+    A subclass may have fields and commands like any actor. Names that begin with `fix` or `_fix`
+    are taken. Put `allow=` on methods: on the class, it would also apply to the acceptor.
     """
 
     kept_max: ClassVar[int] = 100_000
@@ -82,11 +82,11 @@ class Session(Closing):
         layout = layout_of(type(message))
         body = _body(layout, message)
         if layout.is_resent:
-            self._post(layout.type, body)
+            self._fix_post(layout.type, body)
             if self.hours is not None and not self.fix.is_probing:
-                self._watch()
-        elif not self._is_leaving():
-            self._send(layout.type, body)
+                self._fix_watch()
+        elif not self._fix_is_leaving():
+            self._fix_send(layout.type, body)
 
     def publish(self, topic: str, message: object) -> None:
         """Send a message that replaces the previous one of its topic, such as a price.
@@ -94,10 +94,10 @@ class Session(Closing):
         Of those within one `conflation` interval, only the last is sent. None is ever resent.
         """
         layout, fix = layout_of(type(message)), self.fix
-        if fix.connection and not self._is_leaving():
+        if fix.connection and not self._fix_is_leaving():
             fix.latest[topic] = layout.type, _body(layout, message)
             if not fix.is_conflating:
-                self._conflate()
+                self._fix_conflate()
 
     def log_out(self, reason: str = "") -> None:
         """Send a Logout, if the member is logged on. From now on its messages are rejected.
@@ -105,7 +105,7 @@ class Session(Closing):
         The connection closes when it answers, or after 5 s. Until then it can ask for resends.
         """
         if self.is_logged_on:
-            self._leave(reason, Phase.DISMISSED)
+            self._fix_leave(reason, Phase.DISMISSED)
             self.disconnected()
 
     def reset_numbers(self) -> int:
@@ -113,8 +113,8 @@ class Session(Closing):
 
         Returns how many of them the member may have missed. For a daily reset, use `hours`.
         """
-        self._drop("The session has ended")
-        return self._reset("The numbers were reset")
+        self._fix_drop("The session has ended")
+        return self._fix_reset("The numbers were reset")
 
     @command(frees=True)
     def forget_sent(self, older_than: timedelta = timedelta(0)) -> int:
@@ -148,8 +148,8 @@ class Session(Closing):
     @command(frees=True)
     def fix_sessions(self, after: str = "") -> list[SessionStatus]:
         """The status of up to 200 sessions whose keys follow `after`. Send it to the key ""."""
-        keys = sorted(each.key for each in self._cls.all() if each.key > after)
-        statuses = [self._cls.at(key).fix_status() for key in keys[:LISTED_MAX]]
+        keys = sorted(each.key for each in self._fix_cls.all() if each.key > after)
+        statuses = [self._fix_cls.at(key).fix_status() for key in keys[:LISTED_MAX]]
         if not self.key:
             self.context.delete()
         return statuses
@@ -159,22 +159,22 @@ class Session(Closing):
         """As `log_out`. The member may log on again."""
         if not self.is_logged_on:
             raise Rejected(f"{self.key} is not logged on")
-        self._tell_operator("The operator logged it out")
+        self._fix_tell_operator("The operator logged it out")
         self.log_out(reason)
 
     @command(internal=True, frees=True)
     def fix_reset(self) -> int:
         """As `reset_numbers`."""
-        self._check_known()
+        self._fix_check_known()
         return self.reset_numbers()
 
     @command(internal=True)
     def fix_end_day(self) -> None:
         """End the trading day now, as its hours would."""
-        self._check_known()
-        self._tell_operator("The operator ended its day")
+        self._fix_check_known()
+        self._fix_tell_operator("The operator ended its day")
         self.fix.ends_ns = self.context.time_ns
-        self._close()
+        self._fix_close()
 
     @command(internal=True)
     def fix_set_numbers(self, next_in: int | None = None, next_out: int | None = None) -> None:
@@ -182,21 +182,21 @@ class Session(Closing):
         given = [number for number in (next_in, next_out) if number is not None]
         if not given or not all(1 <= number <= NUMBER_MAX for number in given):
             raise Rejected(f"give next_in, next_out or both, from 1 to {NUMBER_MAX:,}")
-        self._drop("The sequence numbers are being changed")
+        self._fix_drop("The sequence numbers are being changed")
         fix = self.fix
         before = f"{fix.next_in} in and {fix.next_out} out"
-        self._expect(next_in or fix.next_in)
+        self._fix_expect(next_in or fix.next_in)
         if next_out is not None:
-            if again := self._kept_after(next_out - 1):
-                self._queue_again(again)
+            if again := self._fix_kept_after(next_out - 1):
+                self._fix_queue_again(again)
             for number in [number for number in fix.kept if number >= next_out]:
                 del fix.kept[number]
             fix.next_out, last = next_out, next_out - 1
             fix.forgotten, fix.confirmed = min(fix.forgotten, last), min(fix.confirmed, last)
         after = f"{fix.next_in} in and {fix.next_out} out"
-        self._tell_operator(f"The operator changed the next numbers from {before} to {after}")
+        self._fix_tell_operator(f"The operator changed the next numbers from {before} to {after}")
 
-    def _check_known(self) -> None:
+    def _fix_check_known(self) -> None:
         """A mistyped CompID must not become a session."""
         fix = self.fix
         if fix.next_in == fix.next_out == 1 and fix.taken_us is None and not fix.is_new_day:
@@ -207,34 +207,34 @@ class Session(Closing):
     @command
     def fix_logon(self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool) -> int:
         """`is_asked`: the member set ResetSeqNumFlag, rather than the acceptor's options."""
-        return self._log_on(header, heartbeat_s, reset, is_asked, 0)
+        return self._fix_log_on(header, heartbeat_s, reset, is_asked, 0)
 
     @command
     def fix_resume(
         self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int
     ) -> int:
         """A Logon with NextExpectedMsgSeqNum. The acceptor asks for what the member lacks."""
-        return self._log_on(header, heartbeat_s, reset, is_asked, next_expected)
+        return self._fix_log_on(header, heartbeat_s, reset, is_asked, next_expected)
 
     @command(frees=True)
     def fix_refuse_logon(self, header: Header, reason: str) -> int:
         """An invalid Logon from a member. It must not use up a number of another connection."""
-        if self.fix.connection or self._is_closed():
-            return self._turn_away(header, reason)
-        return self._refuse_logon(header, reason)
+        if self.fix.connection or self._fix_is_closed():
+            return self._fix_turn_away(header, reason)
+        return self._fix_refuse_logon(header, reason)
 
     @command(internal=True)
     def fix_open(
-        self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int
+        self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int = 0
     ) -> None:
         """The part of a logon that `connected` can roll back."""
         fix, is_new = self.fix, not self.fix.connection
         if fix.taken_us is None and fix.next_in == 1:
             fix.taken_us = 0
-        if reset and (fix.is_new_day or self._is_closed()):  # The member's own end of the day.
-            self._restart(carries=True)
+        if reset and (fix.is_new_day or self._fix_is_closed()):  # The member's own end of the day.
+            self._fix_restart(carries=True)
         elif reset:
-            self._reset("Its Logon reset the numbers")
+            self._fix_reset("Its Logon reset the numbers")
         fix.connection, fix.answers_challenges = header.connection, header.sent_us > 0
         fix.next_in += (is_in_turn := header.number == fix.next_in)
         fix.confirmed = max(next_expected - 1, 0) if next_expected else fix.confirmed
@@ -244,10 +244,10 @@ class Session(Closing):
             (Tag.RESET_SEQ_NUM_FLAG, "Y" if is_asked else None),
             (Tag.NEXT_EXPECTED_MSG_SEQ_NUM, fix.next_in if next_expected else None),
         )
-        self._send(LOGON, answer)
-        self._watch()
+        self._fix_send(LOGON, answer)
+        self._fix_watch()
         if is_in_turn:
-            self._fall_in_step()
+            self._fix_fall_in_step()
         if is_new:
             self.connected()
 
@@ -255,7 +255,7 @@ class Session(Closing):
     def fix_alive(self, connection: int) -> int:
         """The answer to a challenge."""
         fix = self.fix
-        if not self._is_current(connection):
+        if not self._fix_is_current(connection):
             return ENDED
         if fix.challenger:
             self.context.emit(FixHangUp(fix.challenger, "Already logged on"), to=())
@@ -265,40 +265,40 @@ class Session(Closing):
     @command(frees=True)
     def fix_heartbeat(self, header: Header, test_id: str | None = None) -> int:
         """A TestRequest, or any message that only uses up its number."""
-        if self._take(header):
-            self._fall_in_step()
+        if self._fix_take(header):
+            self._fix_fall_in_step()
             if test_id is not None:
-                self._send(HEARTBEAT, fields((Tag.TEST_REQ_ID, test_id)))
-        return self._expected(header)
+                self._fix_send(HEARTBEAT, fields((Tag.TEST_REQ_ID, test_id)))
+        return self._fix_expected(header)
 
     @command(frees=True)
     def fix_confirm(self, header: Header, test_id: str) -> int:
         """A Heartbeat that answers a TestRequest."""
         fix = self.fix
-        if self._take(header):
+        if self._fix_take(header):
             if fix.test and fix.test[0] == test_id:
                 fix.confirmed, fix.test = fix.test[1], None
                 fix.is_new_day = fix.phase is Phase.STARTING
-            self._fall_in_step()
-        return self._expected(header)
+            self._fix_fall_in_step()
+        return self._fix_expected(header)
 
     @command(frees=True)
     def fix_sequence_reset(self, header: Header, number: int, is_gap_fill: bool) -> int:
         """A gap fill must come in its turn, and a reset may have any number."""
-        if self._take(header) if is_gap_fill else self._is_current(header.connection):
+        if self._fix_take(header) if is_gap_fill else self._fix_is_current(header.connection):
             if number < self.fix.next_in:
-                self._send(REJECT, _reject(header, SEQUENCE_RESET, Reason.OUT_OF_RANGE))
+                self._fix_send(REJECT, _reject(header, SEQUENCE_RESET, Reason.OUT_OF_RANGE))
             else:
                 self.fix.next_in = number
-                self._fall_in_step()
-        return self._expected(header)
+                self._fix_fall_in_step()
+        return self._fix_expected(header)
 
     @command(frees=True)
     def fix_logout(self, header: Header) -> int:
         """A Logout is answered whatever its number: the acceptor has tried to fill a gap before it."""
-        if self._is_current(header.connection):
+        if self._fix_is_current(header.connection):
             self.fix.next_in += header.number == self.fix.next_in
-            self._drop("")
+            self._fix_drop("")
         return ENDED
 
     @command
@@ -307,32 +307,32 @@ class Session(Closing):
     ) -> int:
         """A message that breaks the session's rules. `route`: header fields for the Reject."""
         fix = self.fix
-        if not self._is_current(header.connection):
+        if not self._fix_is_current(header.connection):
             return ENDED
         is_fatal, is_reset = reason in (Reason.COMP_ID, Reason.SENDING_TIME), type == SEQUENCE_RESET
         if is_fatal or is_reset or (tag == Tag.ORIG_SENDING_TIME and header.number < fix.next_in):
             fix.next_in += header.number == fix.next_in and not is_reset
-        elif not self._take(header):
-            return self._expected(header)
+        elif not self._fix_take(header):
+            return self._fix_expected(header)
         body = fields(*sorted(route.items())) + _reject(header, type, reason, tag)
-        self._send(REJECT, body, is_kept=True)
+        self._fix_send(REJECT, body, is_kept=True)
         if is_fatal:
-            self._drop(REASON_TEXTS[reason])
-        return self._expected(header)
+            self._fix_drop(REASON_TEXTS[reason])
+        return self._fix_expected(header)
 
     @command
     def fix_refuse(self, header: Header, type: str, reference: str, reason: int, text: str) -> int:
         """A message that has no handler, or whose command failed and so left its number unused."""
-        if self._take(header):
-            self._refuse(header, type, reference, reason, text)
-        return self._expected(header)
+        if self._fix_take(header):
+            self._fix_refuse(header, type, reference, reason, text)
+        return self._fix_expected(header)
 
     @command(frees=True)
     def fix_resend(self, connection: int, first: int, last: int) -> Page:
         """Resend one page, with gap fills for what is not kept. A `last` of 0 means all."""
         fix = self.fix
         first, last = max(first, 1), min(last or fix.next_out, fix.next_out - 1)
-        if not self._is_current(connection) or first > last:
+        if not self._fix_is_current(connection) or first > last:
             return Page(1, 0)
         fix.confirmed = min(fix.confirmed, first - 1)
         start = max(first, fix.forgotten + 1)
@@ -340,43 +340,43 @@ class Session(Closing):
         for number in range(start, end):
             if (kept := fix.kept.get(number)) is None:
                 continue
-            self._fill_gap(gap, number)
+            self._fix_fill_gap(gap, number)
             self.context.emit(FixOutgoing(connection, number, *kept), to=())
             gap, size = number + 1, size + len(kept[1])
             if size > PAGE_BYTES:
                 end = gap
                 break
-        self._fill_gap(gap, end)
+        self._fix_fill_gap(gap, end)
         return Page(end, last, first <= fix.forgotten)
 
     @command(frees=True)
     def fix_prompt(self, connection: int, type: str) -> int:
         """Send a Heartbeat, a TestRequest, or a ResendRequest for all that is missing."""
-        if not self._is_current(connection):
+        if not self._fix_is_current(connection):
             return ENDED
         if type == RESEND_REQUEST:
-            self._send(type, fields((Tag.BEGIN_SEQ_NO, self.fix.next_in), (Tag.END_SEQ_NO, 0)))
-        elif self._is_leaving():
+            self._fix_send(type, fields((Tag.BEGIN_SEQ_NO, self.fix.next_in), (Tag.END_SEQ_NO, 0)))
+        elif self._fix_is_leaving():
             pass
         elif type == TEST_REQUEST:
-            self._test()
+            self._fix_test()
         else:
-            self._send(HEARTBEAT, "")
+            self._fix_send(HEARTBEAT, "")
         return self.fix.next_in
 
     @command(frees=True)
     def fix_disconnect(self, connection: int, reason: str, log_out: bool = False) -> int:
         """The connection is gone, or the acceptor is about to close it."""
-        if self._is_current(connection):
-            (self._drop if log_out else self._end)(reason)
+        if self._fix_is_current(connection):
+            (self._fix_drop if log_out else self._fix_end)(reason)
         return ENDED
 
     @command(frees=True)
     def fix_abandon(self, connection: int) -> int:
         """End a connection without `disconnected`, whose failure must not lock the member out."""
-        if self._is_current(connection):
-            self._send(LOGOUT, fields((Tag.TEXT, "Internal error")))
-            self._hang_up("A command of the session failed")
+        if self._fix_is_current(connection):
+            self._fix_send(LOGOUT, fields((Tag.TEXT, "Internal error")))
+            self._fix_hang_up("A command of the session failed")
         return ENDED
 
     @timer
@@ -384,47 +384,47 @@ class Session(Closing):
         """A conflation interval has ended."""
         self.fix.is_conflating = False
         if self.fix.latest:
-            self._conflate()
+            self._fix_conflate()
 
     # Logon
 
-    def _log_on(
+    def _fix_log_on(
         self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int
     ) -> int:
         fix = self.fix
         if not header.connection:
             raise Rejected("a connection's id is never 0")
         if not fix.connection:
-            self._end_day_if_due()
+            self._fix_end_day_if_due()
         fault = ""
         if not reset and header.number < fix.next_in:
-            fault = self._too_low(header)
+            fault = self._fix_too_low(header)
         elif next_expected > (most := 1 if reset else fix.next_out):
             fault = f"NextExpectedMsgSeqNum too high, expecting {most} but received {next_expected}"
         if fix.connection == header.connection:
-            if fault or self._is_leaving() or not is_asked:
-                self._drop(fault if is_asked else "Already logged on")
+            if fault or self._fix_is_leaving() or not is_asked:
+                self._fix_drop(fault if is_asked else "Already logged on")
                 return ENDED
-        elif self._is_closed():
-            return self._turn_away(header, "The session is closed at this time")
+        elif self._fix_is_closed():
+            return self._fix_turn_away(header, "The session is closed at this time")
         elif fix.connection:
-            if self.is_logged_on and (reply := self._defend(header, reset, fault)) is not None:
+            if self.is_logged_on and (reply := self._fix_defend(header, reset, fault)) is not None:
                 return reply
-            self._end("The member has logged on again")
+            self._fix_end("The member has logged on again")
         if not fault:
             try:
                 self.fix_open(header, heartbeat_s, reset, is_asked, next_expected)
-                return self._expected(header)
+                return self._fix_expected(header)
             except Rejected as rejected:
                 fault = rejected.reason
-        return self._refuse_logon(header, fault)
+        return self._fix_refuse_logon(header, fault)
 
-    def _defend(self, header: Header, reset: bool, fault: str) -> int | None:
+    def _fix_defend(self, header: Header, reset: bool, fault: str) -> int | None:
         """The reply to a second connection's Logon; None if the first gives way."""
         fix = self.fix
         # An acceptor of release 0.2 neither answers a challenge nor waits for the outcome of one.
         if fault or (not header.sent_us if fix.answers_challenges else reset):
-            return self._turn_away(header, "Already logged on")
+            return self._fix_turn_away(header, "Already logged on")
         if fix.challenger != header.connection:
             fix.challenger, fix.challenges = header.connection, 0
         if not fix.answers_challenges or fix.challenges >= CHALLENGES_MAX:
@@ -433,33 +433,33 @@ class Session(Closing):
         self.context.emit(FixOutgoing(fix.connection, CHALLENGE, "", ""), to=())
         return WAIT
 
-    def _turn_away(self, header: Header, reason: str) -> int:
+    def _fix_turn_away(self, header: Header, reason: str) -> int:
         """Without a Logout: engines count one, whatever its number."""
         self.context.emit(FixHangUp(header.connection, reason[:TEXT_MAX]), to=())
         return ENDED
 
-    def _refuse_logon(self, header: Header, reason: str) -> int:
+    def _fix_refuse_logon(self, header: Header, reason: str) -> int:
         self.fix.connection = header.connection
-        self._send(LOGOUT, fields((Tag.TEXT, reason)))
-        self._hang_up(reason)
+        self._fix_send(LOGOUT, fields((Tag.TEXT, reason)))
+        self._fix_hang_up(reason)
         return ENDED
 
-    def _fall_in_step(self) -> None:
+    def _fix_fall_in_step(self) -> None:
         """The member follows our numbers. Before, it might have skipped what is queued."""
         fix = self.fix
         if fix.phase is Phase.STARTING:
             fix.phase = Phase.OPEN
         if fix.queued:
-            self._deliver()
-            self._watch()
+            self._fix_deliver()
+            self._fix_watch()
 
     # The incoming sequence
 
-    def _expected(self, header: Header) -> int:
+    def _fix_expected(self, header: Header) -> int:
         fix = self.fix
         return fix.next_in if header.connection == fix.connection != 0 else ENDED
 
-    def _take(self, header: Header) -> bool:
+    def _fix_take(self, header: Header) -> bool:
         """Use up the message's number, if it is the next one."""
         fix = self.fix
         if not header.connection == fix.connection != 0:
@@ -468,24 +468,28 @@ class Session(Closing):
             fix.next_in += 1
             return True
         if header.number < fix.next_in and not header.is_duplicate:
-            self._drop(self._too_low(header))
+            self._fix_drop(self._fix_too_low(header))
         return False
 
-    def _admit(self, header: Header) -> None:
+    def _fix_admit(self, header: Header) -> None:
         """Raises Rejected unless a handler may run for this message."""
         fix = self.fix
         if fix.phase and fix.phase is Phase.DISMISSED:
             raise BusinessReject("Not executed: it arrived after our Logout", code=UNAVAILABLE)
         if header.is_duplicate and header.sent_us <= fix.cutoff_us != 0:
-            self._tell_operator(f"Message {header.number} is from before a reset, and was refused")
+            self._fix_tell_operator(
+                f"Message {header.number} is from before a reset, and was refused"
+            )
             raise Rejected("Not executed again: it was first sent before the numbers were reset")
-        if (sent_us := header.sent_us or self._latest_sent_us()) > (fix.taken_us or 0):
+        if (sent_us := header.sent_us or self._fix_latest_sent_us()) > (fix.taken_us or 0):
             fix.taken_us = sent_us
 
-    def _too_low(self, header: Header) -> str:
+    def _fix_too_low(self, header: Header) -> str:
         return f"MsgSeqNum too low, expecting {self.fix.next_in} but received {header.number}"
 
-    def _refuse(self, header: Header, type: str, reference: str, reason: int, text: str) -> None:
+    def _fix_refuse(
+        self, header: Header, type: str, reference: str, reason: int, text: str
+    ) -> None:
         body = fields(
             (Tag.REF_SEQ_NUM, header.number),
             (Tag.TEXT, text),
@@ -493,18 +497,18 @@ class Session(Closing):
             (Tag.BUSINESS_REJECT_REF_ID, reference),
             (Tag.BUSINESS_REJECT_REASON, reason),
         )
-        self._post(BUSINESS_REJECT, body)
+        self._fix_post(BUSINESS_REJECT, body)
 
-    def _conflate(self) -> None:
+    def _fix_conflate(self) -> None:
         fix = self.fix
         for type, body in fix.latest.values():
-            self._send(type, body)
+            self._fix_send(type, body)
         fix.latest, fix.is_conflating = {}, True
-        self.context.set_timer(self._cls.fix_flush(), after=self.conflation)
+        self.context.set_timer(self._fix_cls.fix_flush(), after=self.conflation)
 
-    def _reset(self, what: str) -> int:
-        discarded = self._restart(carries=False)
-        self._tell_operator(f"{what}. Discarded messages that it may have missed: {discarded}")
+    def _fix_reset(self, what: str) -> int:
+        discarded = self._fix_restart(carries=False)
+        self._fix_tell_operator(f"{what}. Discarded messages that it may have missed: {discarded}")
         return discarded
 
 

@@ -23,6 +23,7 @@ from attrs import asdict, evolve
 
 from leftfold import Actor, App, Rejected, Table, command, fix, index, invariant, timer
 
+from .credit import FIRST_LIMIT as FIRST_LIMIT
 from .credit import Credit, credit_between
 from .messages import (
     CancelOrder,
@@ -56,6 +57,8 @@ from .terms import (
     check_spot,
     value_date,
 )
+from .terms import QUANTITY_MAX as QUANTITY_MAX
+from .terms import Terms as Terms
 
 PRICE_BAND, LAST_LOOK_TOLERANCE = Decimal("0.05"), Decimal("0.0001")  # Fractions of the price.
 LAST_LOOK, QUOTE_LIFE, REQUEST_LIFE = (timedelta(seconds=s) for s in (0.1, 3, 10))
@@ -119,7 +122,7 @@ class Member(fix.Session):
         check_id(request.client_id, request.original_id)
         pair = pair_of(request.symbol)
         if order := pair.find_order(self.key, request.original_id):
-            pair.cancel(order, client_id=request.client_id, original_id=request.original_id)
+            pair.cancel(order, cancel_id=request.client_id)
         else:
             self.refuse_change(request)
 
@@ -194,30 +197,33 @@ class Member(fix.Session):
         )
         self.send(reject)
 
-    def fill(self, order: Order, trade: Trade) -> None:
-        quantity, amount = trade.quantity, trade.quantity * trade.price
+    def fill(self, order: Order, quantity: Decimal, price: Decimal, **more: Any) -> None:
+        amount = quantity * price
         order.filled, order.paid = order.filled + quantity, order.paid + amount
         base, counter = order.request.symbol.split("/")
         sign = 1 if order.request.side is Side.BUY else -1
         for currency, change in ((base, sign * quantity), (counter, -sign * amount)):
             self.balances[currency] = self.balances.get(currency, ZERO) + change
-        self.report(
-            order,
-            kind="F",
-            last_quantity=quantity,
-            last_price=trade.price,
-            trade_id=trade.id,
-            trade_date=HOURS.day(trade.at).date,
-            value_date=value_date(trade.at),
-            counter_amount=amount,
-            counter_currency=counter,
-            parties=[Party(id=trade.maker if self.key == trade.taker else trade.taker)],
-        )
+        more |= {"counter_amount": amount, "counter_currency": counter}
+        self.report(order, fill=(quantity, price), **more)
 
-    def report(self, order: Order, end: Status | None = None, text: str = "", **more: Any) -> None:
-        """`end`: why the order is over, unless it is filled. `more`: the fields of this event."""
+    def report(
+        self,
+        order: Order,
+        status: Status | None = None,
+        fill: tuple[Decimal, Decimal] | None = None,
+        *,
+        text: str = "",
+        cancel_id: str = "",
+        **more: Any,
+    ) -> None:
+        """By default, the status follows from what is filled. `more`: other fields of this event."""
         working = Status.PARTLY_FILLED if order.filled else Status.NEW
-        report = self.describe(order, end or (working if order.left else Status.FILLED), text)
+        report = self.describe(order, status or (working if order.left else Status.FILLED), text)
+        if fill:
+            more |= {"kind": "F", "last_quantity": fill[0], "last_price": fill[1]}
+        if cancel_id:
+            more |= {"client_id": cancel_id, "original_id": order.request.client_id}
         self.send(evolve(report, **more))
         if not order.is_quote:
             self.today[order.request.client_id] = report
@@ -296,7 +302,8 @@ class Pair(Actor[str]):
             raise Rejected("a post-only order would trade")
         for other in crossed:
             if order.left and other.member == order.member:
-                self.cancel(other, text="it would trade with your own order")
+                theirs.remove(other)
+                member.report(other, Status.CANCELED, text="it would trade with your own order")
             elif order.left:  # Orders without credit are passed over.
                 room = credit_between(order.member, other.member).room(order)
                 if quantity := min(order.left, other.left, room):
@@ -308,7 +315,7 @@ class Pair(Actor[str]):
         if order.left and not order.may_rest:
             member.report(order, Status.CANCELED)
         elif order.left and theirs and order.crosses(theirs[0]):
-            member.report(order, Status.CANCELED, "no credit for the orders that it crosses")
+            member.report(order, Status.CANCELED, text="no credit for the orders that it crosses")
         elif order.left:
             insort(self.side_of(order), order, key=lambda each: each.rank)
         self.publish()
@@ -319,8 +326,10 @@ class Pair(Actor[str]):
         side, price = taker.request.side, maker.request.price
         trade = Trade(self.context.now, *parties, side, quantity, price, maker.is_quote, id)
         credit_between(*parties).add(taker, quantity)
-        for order in (taker, maker):
-            Member.at(order.member).fill(order, trade)
+        dates = {"trade_date": HOURS.day(trade.at).date, "value_date": value_date(trade.at)}
+        for order, other in ((taker, maker), (maker, taker)):
+            member, party = Member.at(order.member), Party(id=other.member)
+            member.fill(order, quantity, price, trade_id=id, parties=[party], **dates)
         self.trades.append(trade)
         del self.trades[:-TRADES_KEPT]
 
@@ -335,9 +344,14 @@ class Pair(Actor[str]):
         return next((order for order in orders if order.request.client_id == client_id), None)
 
     def cancel(self, order: Order, end: Status = Status.CANCELED, **more: Any) -> None:
-        self.side_of(order).remove(order)
         Member.at(order.member).report(order, end, **more)
-        self.publish()
+        self.remove(order.member, order.request.client_id)
+
+    def remove(self, member: str, client_id: str) -> Order | None:
+        if order := self.find_order(member, client_id):
+            self.side_of(order).remove(order)
+            self.publish()
+        return order
 
     def forget(self, member: str) -> None:
         """Cancel on disconnect. The member gets the reports when it is back."""
@@ -478,9 +492,9 @@ class Rfq(Actor[str]):
         credit = credit_between(self.taker, quoted.dealer)
         credit.reserved -= self.held.dollars
         if abs(pair.reference() - quoted.reference) > quoted.reference * LAST_LOOK_TOLERANCE:
-            Member.at(self.taker).report(order, Status.REJECTED, "the market has moved")
+            Member.at(self.taker).report(order, Status.REJECTED, text="the market has moved")
         elif credit.room(order) < order.left:  # The limit was cut, or the position has changed.
-            Member.at(self.taker).report(order, Status.REJECTED, "not enough credit")
+            Member.at(self.taker).report(order, Status.REJECTED, text="not enough credit")
         else:
             counter = NewOrder(
                 client_id=quoted.quote.quote_id,

@@ -19,6 +19,7 @@ from leftfold.tools.cli import call
 MODULES = (
     *("actors", "actors.testing", "actors.exchange", "actors.ledger", "actors.tickets"),
     *("", "actors.game", "actors.webhook", "actors.float_functions"),
+    *("fix", "actors.fx", "actors.fx.messages"),
     *(
         "testing",
         "actors.cards",

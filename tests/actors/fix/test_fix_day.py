@@ -1,6 +1,7 @@
 """The end of a trading day, other resets, and what operators can do."""
 
 import random
+import re
 from datetime import UTC, datetime, time, timedelta
 
 import pytest
@@ -10,7 +11,7 @@ from fix_desk import NewOrder, Report
 from fix_engines.engine import Engine
 from fix_engines.peers import FoldedPeer
 
-from leftfold import App, DefinitionError, Folded, Rejected, fix
+from leftfold import Actor, App, DefinitionError, Folded, Rejected, fix
 from leftfold.actors.fix import outbox
 from leftfold.actors.fix.records import FixHangUp
 from leftfold.runtime.fix.requests import Translator
@@ -71,6 +72,26 @@ def test_a_session_may_already_have_a_field_named_hours():
     fold.advance(timedelta(days=2))
 
     assert bank.is_logged_on and fold.actor(Old, "BANK").hours == 8
+
+
+def test_a_sessions_own_helpers_do_not_replace_those_of_its_base():
+    class Desk(fix.Session):
+        @fix.on(NewOrder)
+        def order(self, order: NewOrder) -> None:
+            self._admit(order.client_id)
+
+        def _admit(self, text: str) -> None:
+            raise Rejected(text)
+
+        def _post(self) -> None:
+            raise NotImplementedError
+
+    bank = FixMember(Folded(App(actors=[Desk])), "BANK")
+    bank.send(NewOrder(client_id="a"))
+
+    assert [each[58] for each in bank.receive()] == ["a"]
+    added = {*dir(fix.Session)} - {*dir(Actor)}
+    assert not [name for name in added if re.match("_(?!_|fix_)", name)]
 
 
 def test_only_unconfirmed_reports_come_again_on_the_next_day(fold):

@@ -120,8 +120,8 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "590bbec48e90037e",
-    "fix": "3e76d4441747d23c",
-    "fx": "14adbdadb88d682f",
+    "fix": "9e2bb80c02775bd2",
+    "fx": "3c5952c95fc6f1cf",
 }
 
 
