@@ -2,12 +2,13 @@
 
 import random
 from collections import Counter
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 
 import pytest
 from attrs import asdict, evolve
 from campaign_length import rounds
+from fix_engines.clock import wait_s
 from fix_engines.peers import FoldedPeer
 from hypothesis import strategies as st
 
@@ -504,3 +505,22 @@ def test_a_quote_is_neither_crossed_nor_valid_beyond_its_request(fold, quoted):
 
     assert [each.type for each in dealer.receive()] == ["j", "j"]
     assert [each.valid_until - fold.now for each in taker.receive()] == [timedelta(seconds=1)]
+
+
+def test_no_snapshot_shows_the_book_in_the_middle_of_an_order(fold):
+    a, b, watcher = members(fold, "ABW")
+    b.send(order("theirs", SELL, 1, "1.08510"))
+    a.send(order("own", SELL, 1, "1.08520"))
+    watcher.send(MarketDataRequest(request_id="m", instruments=[Instrument(symbol=EUR)]))
+    fold.advance(seconds=1)
+    watcher.receive()
+
+    a.send(order("sweep", BUY, 2, "1.08520", time_in_force="3"))
+    fold.advance(seconds=1)
+
+    assert [each.levels for each in watcher.receive()] == [[]]
+
+
+@pytest.mark.parametrize(("offset_s", "seconds"), [(-131, 0), (-130, 140), (9, 1), (10, 0)])
+def test_a_test_on_the_real_clock_waits_out_the_end_of_the_day(offset_s, seconds):
+    assert wait_s(datetime(2026, 1, 5, 22, tzinfo=UTC) + timedelta(seconds=offset_s)) == seconds

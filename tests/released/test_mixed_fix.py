@@ -2,14 +2,16 @@
 
 import contextlib
 import re
+import shutil
 import subprocess
 import sys
 
 import pytest
+from fix_engines.clock import wait_for_open_venue
 from fix_engines.peers import SocketPeer
-from fix_stores import ORDER, VENUE
+from fix_stores import HARBOR, ORDER, VENUE
 from processes.replica import DEADLINE_S, wait_until
-from stores import releases_with, unpack_code
+from stores import HERE, releases_with, unpack_code
 from test_mixed import environment
 
 NAMED = """
@@ -20,10 +22,10 @@ app = App(actors=[Member, Pair, Credit, Rfq], build="7")
 """
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("app", [VENUE, "named:app"])
-@pytest.mark.parametrize("release", releases_with("venue"))
-def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, tmp_path):
+@pytest.fixture
+def start(tmp_path):
+    """Starts a command of a release, or of this code, and returns its process and its port."""
+
     def start(code, *arguments):
         log = tmp_path / f"{len(logs)}.log"
         logs.append(log)
@@ -41,6 +43,21 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, tmp_
         found = wait_until(lambda: ready.search(log.read_text()), "readiness", log.read_text)
         return process, int(found[1])
 
+    logs = []
+    with contextlib.ExitStack() as stack:
+        yield start
+    assert not any("Traceback" in log.read_text() for log in logs)
+
+
+def upgrade(directory, *options):
+    command = [sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "-d", "data", *options]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("app", [VENUE, "named:app"])
+@pytest.mark.parametrize("release", releases_with("venue"))
+def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, start, tmp_path):
     def trade(id):
         for side, member in enumerate(members, 1):
             member.send("0", "112=TEST|")
@@ -49,7 +66,8 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, tmp_
         return [member.next(39, 527) for member in members]
 
     (tmp_path / "named.py").write_text(NAMED)
-    old, logs = unpack_code(release, tmp_path / "release"), []
+    old = unpack_code(release, tmp_path / "release")
+    wait_for_open_venue()
     with contextlib.ExitStack() as stack:
         replica, port = start(old, "run", app, "--dir", "data", "--port", 0)
         options = ("--connect", f"127.0.0.1:{port}", "--port", 0, "--grace-s", 120)
@@ -73,4 +91,34 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, tmp_
             assert second.log_on() is None
         members[1].send("H", "11=after|55=EUR/USD|54=2|")
         assert members[1].next(150, 39) == ("I", "2")
-    assert not any("Traceback" in log.read_text() for log in logs)
+
+        assert "stays active" in upgrade(tmp_path, "--back", "--drop-values").stderr
+        assert trade("still") == [("2", "EURUSD-2")] * 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", releases_with("harbor"))
+def test_a_session_stays_logged_on_through_a_rollback(release, start, tmp_path):
+    def book(id):
+        line.send("D", f"11={id}|38=1|")
+        assert line.next(35, 11) == ("8", id)
+
+    shutil.copy(HERE / "harbor.py", tmp_path)
+    old = unpack_code(release, tmp_path / "release")
+    replica, port = start(old, "run", HARBOR, "--dir", "data", "--port", 0)
+    options = ("--connect", f"127.0.0.1:{port}", "--port", 0, "--grace-s", 120)
+    with SocketPeer(start(None, "fix", HARBOR, *options)[1], name="LINE") as line:
+        assert line.log_on()[35] == "A"
+        book("before")
+        replica.terminate()
+        replica.wait(DEADLINE_S)
+        start(None, "run", HARBOR, "--dir", "data", "--port", port)
+        book("after")
+
+        for id, *options in (("back", "--back", "--drop-values"), ("again", "--now")):
+            done = upgrade(tmp_path, *options)
+            assert done.returncode == 0, done.stderr
+            book(id)
+
+        line.send("2", "7=2|16=0|")
+        assert [line.next(11)[0] for _ in range(4)] == ["before", "after", "back", "again"]

@@ -4,6 +4,7 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
+from fix_engines.clock import wait_for_open_venue
 from fix_engines.peers import SocketPeer
 from fix_stores import BOOKINGS, HARBOR, ORDER, VENUE, accepting, read_harbor
 from harbor import Berth, TooHeavy
@@ -34,6 +35,7 @@ def test_a_stored_harbor_keeps_working(release: str, end: str, tmp_path: Path) -
 
 @pytest.mark.parametrize("release", releases_with("venue"))
 def test_the_members_of_a_stored_venue_trade_on(release: str, end: str, tmp_path: Path) -> None:
+    wait_for_open_venue()
     unpack(HERE / release, "venue", end, tmp_path / "replica")
     with (
         serving("venue", tmp_path / "replica") as (_, client),

@@ -5,6 +5,7 @@ import sys
 
 import pytest
 from browsers.chromium import browser
+from fix_engines.clock import wait_for_open_venue
 from processes.replica import DEADLINE_S, wait_until
 from processes.turns import CLUSTER_TURNS
 
@@ -18,6 +19,7 @@ def buy(page) -> str:
 @pytest.mark.campaign
 def test_a_user_deals_and_the_sessions_survive_the_leader(tmp_path):
     CLUSTER_TURNS.wait()
+    wait_for_open_venue()
     command = (sys.executable, "-P", "-m", "leftfold.tools", "demo", "--fx", "--port", "0")
     keep = ("--keep", tmp_path / "demo")
     with subprocess.Popen([*command, *keep], stdout=subprocess.PIPE, text=True) as demo:
