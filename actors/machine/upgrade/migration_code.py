@@ -8,7 +8,7 @@ import ast
 import dis
 from collections.abc import Iterator, Mapping
 from hashlib import blake2b
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from ... import _native
@@ -23,7 +23,7 @@ from ...schema.routes import Route
 from ...versions import Versions
 from .dropped_values import Lost
 
-LOADS = ("LOAD_ATTR", "LOAD_METHOD")
+LOADS = ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
 
 
 def described(app: App, route: Route) -> AppliedMigration:
@@ -98,7 +98,7 @@ def _reads(app: App, migration: Any) -> tuple[set[type], set[str]]:
     waiting: list[object] = [migration]
     while waiting:
         for function in reached_from(waiting):
-            if not isinstance(function, FunctionType) or is_library(function, packages):
+            if not isinstance(function, FunctionType) or not _is_authors(function, packages):
                 continue
             attributes.update(_loaded(function.__code__))
             named = (value for value in values_named_by(function) if isinstance(value, type))
@@ -114,6 +114,13 @@ def _reads(app: App, migration: Any) -> tuple[set[type], set[str]]:
         waiting = [*{method for method in methods if isinstance(method, kinds)} - seen]
         seen.update(waiting)
     return classes, attributes
+
+
+def _is_authors(function: FunctionType, packages: set[str]) -> bool:
+    """Generated methods, such as a dataclass's `__eq__`, and a library's wrappers claim the app's
+    module too. But they read every field, and their code differs between versions of Python."""
+    module = ModuleType(str(function.__globals__.get("__name__")))
+    return not (function.__code__.co_filename.startswith("<") or is_library(module, packages))
 
 
 def _loaded(code: CodeType) -> Iterator[str]:

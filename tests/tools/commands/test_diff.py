@@ -12,6 +12,7 @@ from leftfold.actors import App
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
+from leftfold.tools.commands.diff import _truncated
 from leftfold.tools.history.comparison import Side
 from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.history.state_difference import ABSENT, field_differences
@@ -364,3 +365,9 @@ def test_a_difference_has_the_path_of_its_field() -> None:
     assert list(field_differences("", {"d": {"x": 1, "y": 2}}, {"d": {"y": 2, "x": 1}})) == [
         ("d (order)", "x", "y")
     ]
+
+
+@pytest.mark.parametrize("same", [0, 118, 119, 120, 1_000])
+def test_long_values_are_shown_where_they_differ(same):
+    old, new = _truncated(*("x" * same + letter + "x" * 1_000 for letter in "ab"))
+    assert "a" in old and "b" in new and len(old) == len(new) < 130

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leftfold.tools.history.answer_difference import outputs_text
+from leftfold.tools.history.answer_difference import contrasted, outputs_text
 
 VALUE = {"status": "OK", "value": 5}
 REPLY = {"status": "OK", "reply": "Balance", "fields": {"cents": 5}}
@@ -20,3 +20,10 @@ EVENT = {"event": "Sold", "fields": {"seat": 7}}
 )
 def test_a_reply_has_a_label_only_beside_other_outputs(outputs, text):
     assert outputs_text(outputs) == text
+
+
+def test_a_difference_that_the_summaries_leave_out_is_added():
+    was, now = contrasted([EVENT | {"key": "ann"}, VALUE], [EVENT | {"key": "bob"}, VALUE])
+    assert was == "event Sold(seat=7); reply 5 [key='ann']"
+    assert now == "event Sold(seat=7); reply 5 [key='bob']"
+    assert contrasted([VALUE], [VALUE | {"value": 6}]) == ("5", "6")

@@ -293,6 +293,26 @@ def test_a_migration_has_the_same_identity_on_every_python(release):
     assert (described["code"], described["attributes"]) == ("d424c6aa55844c3c", ["all"])
 
 
+@pytest.mark.parametrize("record", ["dataclass", "dataclass(frozen=True)", "attrs.frozen"])
+def test_generated_code_is_not_part_of_what_a_migration_reads(release, record):
+    """It differs between Pythons, and would be consent to drop any field of the class."""
+    source = f"""
+import attrs, contextlib
+@{record}
+class Hold:
+    note: str = ""
+class Base:
+    def total(self): return self.amount
+class Adder(Base):
+    @contextlib.contextmanager
+    def adding(self): yield super().total()
+"""
+    fill = migration("fill", "each.hold = each.hold or Hold(); Adder")
+    new = release(source + account("hold: Hold | None = None") + fill)
+    (described,) = to_freeze(None, new.app)["migrations"].values()
+    assert described["attributes"] == ["all", "amount", "hold", "total"]
+
+
 def timer(parameters="", name="remind"):
     return f"    @timer\n    def {name}(self{parameters}) -> None:\n        self.cents += 1\n"
 
