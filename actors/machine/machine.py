@@ -60,6 +60,7 @@ from .upgrade import build_change, upgrade_checks
 from .upgrade.build_change import Indexes
 from .upgrade.former_state import serving_former_state
 from .upgrade.handover import ABORTED, Handover
+from .upgrade.migration_code import applied_by
 from .upgrade.preparation import Preparation, is_worthwhile
 from .warnings.declaration_warnings import warn_about_declarations
 from .warnings.shared_counts import SharedCounts
@@ -378,8 +379,8 @@ class Machine:
             follow_new_zones(state, former_build, new)
         if not new.values_kept:
             state.migrations = {}
-        elif handover is not None:
-            state.migrations = handover.applied
+        elif before is not None:  # Also for the same App, which another replica may import anew.
+            state.migrations = applied_by(former_app, former)
         if not new.jobs:
             state.jobs = Jobs()
         if not new.dropped_timers_kept:

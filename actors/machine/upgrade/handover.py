@@ -30,7 +30,7 @@ from ...schema.routes import reply_types
 from ...snapshot import reader, writer
 from .build_change import guesses_renames
 from .dropped_values import Losses, Lost
-from .migration_code import described, repeated_migration, unmet_dependency, unread
+from .migration_code import applied_by, described, repeated_migration, unmet_dependency, unread
 from .upgrade_checks import invented_fields
 
 DROPS = "it would drop stored values"
@@ -80,10 +80,7 @@ class Handover:
     @cached_property
     def applied(self) -> dict[str, AppliedMigration]:
         """The migrations that have run, by name."""
-        known, routes = self.state.migrations, self.old.migrations.items()
-        return known | {
-            name: described(self.old, route) for name, route in routes if name not in known
-        }
+        return applied_by(self.old, self.state)
 
     @cached_property
     def losses(self) -> dict[int, Losses]:

@@ -13,7 +13,7 @@ from typing import Any
 
 from ... import _native
 from ...app import App
-from ...machine_state.state import AppliedMigration
+from ...machine_state.state import AppliedMigration, State
 from ...message import message_names
 from ...migration import MigrationMark
 from ...plain.actor_class import Actor
@@ -32,6 +32,12 @@ def described(app: App, route: Route) -> AppliedMigration:
     actors = [id for id, actor in app.actor_types.items() if classes & {*actor.cls.__mro__}]
     code = _identity(_mark_of(route).source)
     return AppliedMigration(code, tuple(sorted(actors)), tuple(sorted(attributes)))
+
+
+def applied_by(app: App, state: State) -> dict[str, AppliedMigration]:
+    """The migrations that have run in a state whose active build is this App, by name."""
+    known, routes = state.migrations, app.migrations.items()
+    return known | {name: described(app, route) for name, route in routes if name not in known}
 
 
 def repeated_migration(

@@ -478,3 +478,13 @@ def test_former_is_unaffected_by_what_the_migration_has_written(release):
     fold = started(old, a="self.holds['a'] = Hold(1, 'abc')")
     fold.upgrade(new.app)
     assert fold.actor(new.Account, "a").cents == 3
+
+
+def test_the_state_does_not_depend_on_whether_a_replica_imports_the_same_code_again(release):
+    source = account() + migration("m", "each.cents += 1")
+    first, again = release(source), release(source)
+    folds = [started(first, rules=7, a="self.cents = 1") for _ in range(2)]
+    for fold, module in zip(folds, (first, again), strict=True):
+        fold.upgrade(module.app)
+    assert folds[0].machine.state.migrations == folds[1].machine.state.migrations != {}
+    assert folds[0].machine.state_digest() == folds[1].machine.state_digest()
