@@ -21,6 +21,7 @@ from cyclopts import (
     MissingArgumentError,
     Parameter,
     Token,
+    UnknownOptionError,
     UnusedCliTokensError,
 )
 
@@ -255,6 +256,8 @@ def _usage_message(error: CycloptsError) -> str:
     if isinstance(error, MissingArgumentError) and error.argument is not None:
         name = error.argument.name
         message = f"`{command}` needs {'a value for ' if name.startswith('-') else ''}{name}."
+    if isinstance(error, UnknownOptionError) and command == "leftfold call":
+        message += " If it is an argument of the method, write NAME=VALUE, without dashes."
     return f"{message} See `{command} --help`."
 
 

@@ -63,10 +63,12 @@ class TerminalQueries:
         if not first:
             return requests.PreparedCall(None, "")
         actor = self._actor(first, functions)
+        routes = {_short_name(route): route for route in self._routes() if route.actor is actor}
+        if request.has_key and rest and rest[0] in routes and (len(rest) == 1 or "=" in rest[1]):
+            raise Rejected(f"the key is missing: write {actor.name} KEY {rest[0]}")
         if len(rest) <= request.has_key:
             return requests.PreparedCall(None, actor.name)
         key = _key_of(actor, rest.pop(0)) if request.has_key else NO_KEY
-        routes = {_short_name(route): route for route in self._routes() if route.actor is actor}
         by_class = {route.message.__name__: route for route in routes.values()}
         route = routes.get(rest[0]) or by_class.get(rest[0])
         if route is None:

@@ -40,6 +40,10 @@ def test_call_needs_no_copy_of_the_app_and_no_more_than_a_clients_token(clinic):
         1,
         'leftfold: Rejected: not enough [Overdrawn {"missing":1}]',
     )
+    for words in (["deposit"], ["deposit", "cents=1"]):
+        code, output = call("Patient", *words)
+        assert code == 1 and "the key is missing: write Patient KEY deposit" in output
+    assert "NAME=VALUE, without dashes" in call("Patient", "bo", "deposit", "--cents", "1")[1]
     assert "internal  waive() -> None | str" in call("Patient")[1]
     assert json.loads(call("--json")[1])[-1]["name"] == "owner_of"
     assert "--reason" in call("Patient", "bo", "waive")[1]
