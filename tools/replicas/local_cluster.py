@@ -30,7 +30,7 @@ from ...actors.limits import Limits
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.listeners import require_address
 from ...runtime.replica.host_address import host_and_port
-from ...runtime.replica.identity import member_identity, open_identity
+from ...runtime.replica.identity import IDENTITY_NAME, member_identity, open_identity
 from ...runtime.supervisor.supervisor import read_status
 from .event_text import messages_of
 from .replica_tokens import environment_without_token
@@ -115,6 +115,11 @@ class Layout:
         """Create a cluster of `count` replicas; port 0 picks free ports. Raises OperatorError."""
         if not 1 <= count <= REPLICAS_MAX:
             raise OperatorError(f"A cluster on one machine has 1 to {REPLICAS_MAX} replicas.")
+        if (directory / IDENTITY_NAME).exists():
+            raise OperatorError(
+                f"{directory} holds one replica, not a local cluster: start it with `leftfold run "
+                f"{app} --dir {directory}`, and add others with `leftfold join`."
+            )
         if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
             raise OperatorError(
                 f"{directory} is not empty and holds no cluster: choose another directory with "

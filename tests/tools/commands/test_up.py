@@ -24,6 +24,7 @@ from processes.turns import CLUSTER_TURNS
 from rich.console import Console
 
 from leftfold import ActorFailed, BlockingClient
+from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.replica.topology import CONSENSUS
 from leftfold.shm import Counters
@@ -516,3 +517,10 @@ def test_a_replica_that_stops_after_repeated_crashes_keeps_the_reason(tmp_path):
         assert len([*member.events()]) == 1
 
     assert member.failure == "logic died three times at entry 7"
+
+
+def test_the_directory_of_one_replica_is_refused_with_the_way_to_start_it(tmp_path: Path) -> None:
+    restored = Layout.bootstrap(tmp_path / "cluster", LEDGER, 1, 0).directory / "replica-1"
+
+    with pytest.raises(OperatorError, match=r"one replica.*`leftfold run .*replica-1`"):
+        Layout.bootstrap(restored, LEDGER, 3, 0)
