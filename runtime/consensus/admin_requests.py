@@ -246,6 +246,7 @@ class AdminRequests:
             and raft.commit >= raft.membership_index,
             "members": listed,
             "preparation_failure": self.peers.preparations.failure,
+            "is_switching": self.upgrades.proposed > raft.applied_index,
             "cluster": self.identity.cluster_id.hex(),
             "hash_seed": self.identity.hash_seed,
             "limits": dict(self.identity.limits),

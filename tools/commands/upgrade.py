@@ -151,9 +151,13 @@ def _switch(
                 f"{reason.removeprefix(f'{DROPS}: ').partition('. ')[0]}. To lose it, run "
                 f"`leftfold upgrade --{operation} --drop-values`; `leftfold backup` saves it first."
             )
+        advice = "`leftfold upgrade --check` with its code shows more."
+        if operation == "back":  # The reason's remedies are for code that can still be edited.
+            reason = re.sub(": start an App that has it[^;]*", "", reason)
+            advice = "To undo the release, roll out new code that can read what is stored now."
         raise OperatorError(
             f"Build {before['build']} stays active, since the other one cannot load the state: "
-            f"{reason.removesuffix('.')}. `leftfold upgrade --check` with its code shows more."
+            f"{reason.removesuffix('.')}. {advice}"
         )
     return members
 
@@ -189,7 +193,7 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
         for member in members["members"]
         if member.get("preparation")
     ]
-    step = next_step(members["build"], offers)
+    step = next_step(members["build"], offers, is_switching=members.get("is_switching", False))
     if failure := members.get("preparation_failure"):
         step = (
             f"The new build cannot read the state: {failure.removesuffix('.')}. It takes effect once "
@@ -208,10 +212,11 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def next_step(active: str, offers: dict[int, str]) -> str:
+def next_step(active: str, offers: dict[int, str], *, is_switching: bool = False) -> str:
     """Describe what has to happen before another build takes effect.
 
-    `offers` has the build that each voter offers, empty for an unreachable one.
+    `offers` has the build that each voter offers, empty for an unreachable one. `is_switching` says
+    that the leader has yet to apply an entry that may change the build.
     """
     new = sorted({build for build in offers.values() if build not in ("", active)})
     if not new:
@@ -224,6 +229,8 @@ def next_step(active: str, offers: dict[int, str]) -> str:
         ids = " and ".join(filter(None, (", ".join(map(str, missing[:-1])), str(missing[-1]))))
         verb = "is" if len(missing) == 1 else "are"
         return f"Build {new[0]} takes effect once {noun} {ids} {verb} started with it too."
+    if is_switching:
+        return f"Build {new[0]} is being activated: `leftfold status` shows a migration that runs."
     return (
         f"All voters offer build {new[0]}, which was rolled back or could not load the state "
         "(`leftfold upgrade --check` shows which): `leftfold upgrade --now` activates it."
@@ -266,6 +273,11 @@ def _print_check(result: UpgradeCheck) -> None:
         return
     if result.raises_a_version:
         console.print("An actor's version rises, so `leftfold upgrade --back` cannot undo this.")
+    elif result.added_classes:
+        console.print(
+            "`leftfold upgrade --back` cannot undo this while there is an actor of "
+            f"{' or '.join(result.added_classes)}, which the active build lacks."
+        )
     _print_replay(console, result.replay)
     if not result.commands:
         console.print("The log holds no command that could be replayed.")

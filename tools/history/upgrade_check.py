@@ -22,6 +22,7 @@ from ...actors.message import message_version
 from ...actors.protocol.rules import NEWEST
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...actors.schema.compatibility import Incompatibility, compare
+from ...actors.schema.field_compatibility import DROPPED
 from ...actors.system_messages import system_requests as requests
 from ...actors.system_messages import web_requests
 from ...runtime.builds.app_build import build_of
@@ -75,6 +76,8 @@ class UpgradeCheck:
     """Between the result of the active build, as the new code reads it, and that of the new code."""
     raises_a_version: bool = False
     """Whether the new code has a later version of an actor, which the active build cannot read."""
+    added_classes: list[str] = field(factory=list[str])
+    """The actor classes that only the new code has. The active build cannot read those either."""
     upcast: StateDifferences = field(factory=StateDifferences)
     """What the new code's upcasters make of the current state. That is their job, so it passes."""
     migrations: list[str] = field(factory=list[str])
@@ -113,6 +116,7 @@ class UpgradeCheck:
             "answers": [attrs.asdict(difference) for difference in self.shown],
             "state": self.state.to_dict(),
             "raises_a_version": self.raises_a_version,
+            "added_classes": self.added_classes,
             "upcast": self.upcast.to_dict(),
             "migrations": self.migrations,
             "migrated": self.migrated.to_dict(),
@@ -180,15 +184,19 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
         for old_line, new_line in differing_actors(old, new):
             result.state.add(old_line, new_line)
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
+    result.added_classes = _added_classes(active["schema"], schema["schema"])
     if result.raises_a_version:
         _compare_upcast(side, result)
     if any("migration" in message for message in schema["schema"]["messages"].values()):
         _try_migrations(side, result)
-    if result.migrations:  # The build was not refused, so they have seen to all pending timers.
+    if result.migrations:  # The build was not refused, so they have seen to all timers and values.
         messages = active["schema"]["messages"].items()
         timers = {int(id) for id, was in messages if was.get("taken", {}).get("kind") == "on_timer"}
         result.findings = [
-            each for each in result.findings if each.kind != "message" or each.id not in timers
+            each
+            for each in result.findings
+            if not (each.kind == "message" and each.id in timers)
+            if not (each.kind == "actor" and DROPPED in each.sentence and not each.breaks)
         ]
 
 
@@ -197,6 +205,11 @@ def _raises_a_version(old: Line, new: Line) -> bool:
         actor["version"] != new["actors"].get(id, actor)["version"]
         for id, actor in old["actors"].items()
     )
+
+
+def _added_classes(old: Line, new: Line) -> list[str]:
+    added = (actor for id, actor in new["actors"].items() if id not in old["actors"])
+    return sorted(actor["name"] for actor in added if "keyless" not in actor)
 
 
 def _compare_upcast(side: Side, result: UpgradeCheck) -> None:

@@ -279,6 +279,55 @@ def test_next_step_says_what_the_next_build_waits_for(
     assert expected in next_step("a", offers)
 
 
+def test_a_build_whose_migration_still_runs_is_not_called_refused() -> None:
+    assert "Build b is being activated" in next_step("a", {1: "b", 2: "b"}, is_switching=True)
+
+
+WHOLE = """
+from leftfold import Actor, App, command, former, migration
+
+class User(Actor[str]):
+    city: str = "Oslo"
+
+    @command
+    def join(self) -> None: ...
+
+app = App(actors=[User])
+"""
+SPLIT = WHOLE.replace('city: str = "Oslo"', "").replace(
+    "app = App(actors=[User])",
+    """
+class Address(Actor[str]):
+    city: str = ""
+
+@migration
+def split() -> None:
+    for user in User.all():
+        Address.at(user.key).city = former(user).city
+
+app = App(actors=[User, Address])
+""",
+)
+
+
+@pytest.mark.campaign
+def test_a_split_loses_nothing_and_is_known_to_have_no_way_back(tmp_path: Path) -> None:
+    directory = tmp_path / "data"
+    whole, split = write_sources(tmp_path / "a", WHOLE), write_sources(tmp_path / "b", SPLIT)
+    with replica(directory, NAME, app_directory=str(whole)) as running:
+        joined = leftfold("call", "User", "ann", "join", "--connect", f"127.0.0.1:{running.port}")
+        assert joined.returncode == 0
+
+    # The new `join` would have made no Address, which counts as a difference.
+    output = upgrade(split, "--check", NAME, "--dir", directory, code=1).stdout
+    assert "cannot undo this while there is an actor of Address, which" in output
+    assert "The upgrade runs split" in output and "dropped" not in output
+
+    with replica(directory, NAME, app_directory=str(split)):
+        refused = upgrade(tmp_path, "--dir", directory, "--back", code=1).stderr
+    assert "lacks. To undo the release, roll out new code" in refused
+
+
 def test_back_and_now_are_mutually_exclusive(tmp_path: Path) -> None:
     refused = upgrade(tmp_path, "--back", "--now", code=1)
 
