@@ -686,6 +686,7 @@ class Raft:
         return (
             self.role is FOLLOWER
             and self.leader_id != 0
+            and not self._quick_rounds
             and self.log.last_term == self.term == durable.term
             and self.voted_for == durable.voted_for
             and not self._has_work
