@@ -50,7 +50,13 @@ RINGS = (
     RingRow("persisted", JOURNAL, CONSENSUS, True, "durable (term, index), snapshots, free space"),
     RingRow("read", JOURNAL, CONSENSUS, True, "recovered state, requested entries"),
     RingRow("apply", CONSENSUS, LOGIC, False, "committed entries, queries, skips, requests, drain"),
-    RingRow("applied", LOGIC, CONSENSUS, True, "builds, index, digest, next deadline"),
+    RingRow(
+        "applied",
+        LOGIC,
+        CONSENSUS,
+        True,
+        "builds, index, digest, next deadline, next batch of jobs",
+    ),
     RingRow("snapshot", LOGIC, JOURNAL, True, "the start and the outcome of a snapshot"),
     RingRow("restore", JOURNAL, LOGIC, False, "the content of a snapshot"),
 )

@@ -491,7 +491,7 @@ def test_new_code_takes_over_after_a_crash_unless_it_is_incompatible(
             assert total_of(client.ask(next(requests), PUSH))["value"] == total
             warnings = [warning["sentence"] for warning in running.events("warning")]
             assert len(warnings) == ("total: int" in source)
-            assert all("Counter.value is gone and total is new" in message for message in warnings)
+            assert all("would drop stored values: Counter.value" in message for message in warnings)
             running.kill("supervisor")
             session = client.session
             client.close()

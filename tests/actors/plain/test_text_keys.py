@@ -81,11 +81,12 @@ def test_handlers_see_the_declared_type_and_tools_a_string():
 
 
 @pytest.mark.parametrize("order_by", [None, "key", "size"])
-def test_pages_are_in_the_order_of_the_text(order_by):
-    fold = Folded(app)
+@pytest.mark.parametrize(("rules", "after", "rest"), [(7, 10, [1, 2, 9]), (8, 2, [9, 10])])
+def test_pages_follow_the_text_up_to_version_7_and_then_the_parts(order_by, rules, after, rest):
+    fold = Folded(app, rules=rules)
     for price in 9, 10, 1, 2:
         fold.at(Level, (Side.BUY, price)).add(1)
-    assert fold.query(page(order_by, (Side.BUY, 10))) == [1, 2, 9]
+    assert fold.query(page(order_by, (Side.BUY, after))) == rest
 
 
 def test_a_wrong_key_makes_no_actor():

@@ -18,6 +18,7 @@ class Shelf(Actor[str]):
 @pytest.mark.parametrize("folder", ["shop", "leftfold"])
 def test_a_broken_rule_is_reported_at_the_line_of_the_app(tmp_path, monkeypatch, folder):
     monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.delitem(sys.modules, "shelves", raising=False)  # That of other tests.
     source = tmp_path / folder / "shelves.py"
     source.parent.mkdir()
     source.write_text(UNTYPED)

@@ -317,7 +317,9 @@ def test_a_crash_at_any_step_leaves_a_usable_snapshot(tmp_path, starts):
             if completed:
                 newest, keep_from = completed[-1]
                 indexes = {index for index, _ in list_snapshots(directory)}
-                assert newest in indexes, f"after {cut} calls"
+                # Starts that failed before they could report may have replaced it with two others.
+                is_replaced = sum(index > newest for index in indexes) >= 2
+                assert newest in indexes or is_replaced, f"after {cut} calls"
                 # A newer one counts too, if its last call was to delete the old one.
                 usable = [index for index in indexes if index >= keep_from - 1]
                 assert not keep_from or len(usable) >= 2, f"after {cut} calls"

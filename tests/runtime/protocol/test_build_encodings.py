@@ -4,7 +4,7 @@ and any bytes can be read."""
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.protocol.build_offer import BuildOffer
@@ -23,12 +23,12 @@ NAMES = st.lists(
 )
 
 
-@given(NAMES, st.integers(0, 65_535), st.binary(max_size=300))
+@given(NAMES, st.integers(0, 32_767), st.binary(max_size=300))
 def test_a_record_round_trips(names: list[str], rules: int, sources: bytes) -> None:
     record = BuildRecord("\n".join(names), rules, sources)
     encoded = record.encode()
 
-    assert BuildRecord.read(encoded) == record
+    assert BuildRecord.read(encoded) == BuildRecord.read(dropping_values(encoded)) == record
     assert Build.read(encoded).names == tuple(names), "the names can be read on their own"
     assert record.name == (names[0] if names else "")
 

@@ -12,10 +12,13 @@ import tempfile
 import textwrap
 from functools import cache
 from pathlib import Path
+from unittest import mock
 
 from attrs import evolve, frozen
 
+from leftfold.runtime.builds import source_archive
 from leftfold.runtime.builds.build_loader import BuildLoader
+from leftfold.runtime.builds.code_hash import SHIPPED
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.protocol import build_names
 
@@ -60,7 +63,11 @@ def build_of(code):
 @cache
 def _real_loader(build, entry_bytes_max):
     sys.modules[build.module.__name__] = build.module
-    return BuildLoader.of(build.app, build.name, build.directory, entry_bytes_max, tried=False)
+    # A build includes every bundled app that has been imported, here also by other tests.
+    used = [f"{actor.cls.__module__}." for actor in build.app.actor_types.values()]
+    shipped = [app for app in SHIPPED if any(name.startswith(f"{app}.") for name in used)]
+    with mock.patch.object(source_archive, "SHIPPED", shipped):
+        return BuildLoader.of(build.app, build.name, build.directory, entry_bytes_max, tried=False)
 
 
 class Loader:
