@@ -197,7 +197,8 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
     if failure := members.get("preparation_failure"):
         step = (
             f"The new build cannot read the state: {failure.removesuffix('.')}. It takes effect once "
-            "commands have corrected that; otherwise restart the voters with other code."
+            "commands have corrected that; otherwise restart the voters with other code. "
+            "`leftfold upgrade --check` with its code shows what to change."
         )
     elif preparing:
         step = (

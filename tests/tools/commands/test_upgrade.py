@@ -283,6 +283,12 @@ def test_a_build_whose_migration_still_runs_is_not_called_refused() -> None:
     assert "Build b is being activated" in next_step("a", {1: "b", 2: "b"}, is_switching=True)
 
 
+def test_a_failed_preparation_points_to_the_check() -> None:
+    members = {"build": "a", "rules": 8, "members": [], "preparation_failure": "a timer is gone"}
+
+    assert "`leftfold upgrade --check`" in command._report(members)["next"]
+
+
 WHOLE = """
 from leftfold import Actor, App, command, former, migration
 
