@@ -18,6 +18,8 @@ class ActorCodec:
     """Encoding and decoding for one actor type."""
 
     actor: ActorType
+    heir: ActorType | None = None
+    """The class of another build that is going to read what is written."""
 
     @property
     def version(self) -> int:
@@ -31,7 +33,12 @@ class ActorCodec:
     @cached_property
     def splittable_fields(self) -> tuple[large_fields.LargeField, ...]:
         """The fields that are written piece by piece if they are large."""
-        return large_fields.splittable_fields(self.actor.cls)
+        fields = large_fields.splittable_fields(self.actor.cls)
+        if self.heir is None or self.heir.version != self.version:  # An upcaster gets all parts.
+            return fields
+        # If the heir has a hook, or another type in a field, it has to get that field whole.
+        paths = {field.path for field in large_fields.splittable_fields(self.heir.cls)}
+        return tuple(field for field in fields if field.path in paths)
 
     def large(self, instance: Any) -> list[tuple[large_fields.LargeField, large_fields.Container]]:
         """The large dicts and lists of this actor."""

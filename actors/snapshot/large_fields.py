@@ -157,3 +157,12 @@ def find_untyped(state: dict[str, Any], path: str) -> Container:
     for name in path.split("."):
         value = value[name]
     return value
+
+
+def exists(instance: object, path: str) -> bool:
+    """Whether an actor has a field at this path."""
+    try:
+        attrgetter(path)(instance)
+    except AttributeError:
+        return False
+    return True

@@ -73,7 +73,7 @@ def read(
 def read_actors(app: App, state: State, written: Iterable[bytes]) -> None:
     """Add the actors in the result of `writer.actor_records` to the state. The caller sets the rules
     and the depth, and says which build wrote them."""
-    Reader(app, 0, state).read_actors(written)
+    Reader(app, 0, state, is_upgrade=True).read_actors(written)
 
 
 @define(eq=False)
@@ -253,8 +253,14 @@ class Reader:
                 (candidate for candidate in codec.splittable_fields if candidate.path == path), None
             )
             if field is None:
-                # The class no longer has this field. What was in it is dropped, as for a small
-                # field.
+                # What was in a field that is gone is dropped, as for a small field. Up to cluster
+                # version 7, so is what an upgrade cannot put back piece by piece.
+                if not self.is_upgrade and large_fields.exists(self.state.actors[id][key], path):
+                    raise SnapshotRefused(
+                        f"the snapshot holds {path} of {named(codec.actor, key)} in parts, which "
+                        f"a class with a new hook or type cannot read: give {codec.actor.name} "
+                        f"version={version + 1} and an @upcast(from_version={version})"
+                    )
                 return
             decode, decode_keys = field.decode, field.decode_keys
             container = field.find(self.state.actors[id][key])

@@ -45,9 +45,11 @@ def empty(limits: Limits) -> State:
     )
 
 
-def write(app: App, state: State, seed: int, *, chunk_bytes: int, verify: bool) -> Iterator[bytes]:
+def write(
+    app: App, state: State, seed: int, *, chunk_bytes: int, verify: bool, heir: App | None = None
+) -> Iterator[bytes]:
     """The chunks, each of exactly `chunk_bytes` but the last. StateNotEncodable names an actor."""
-    chunks = _chunks(Writer(app, state, seed, verify), chunk_bytes)
+    chunks = _chunks(Writer(app, state, seed, verify, heir), chunk_bytes)
     while True:
         with more_depth():
             chunk = next(chunks, None)
@@ -84,10 +86,11 @@ def header(app: App, state: State, seed: int) -> Header:
     return Writer(app, state, seed, False).header()
 
 
-def actor_records(app: App, state: State, actor_type: int) -> Iterator[bytes]:
+def actor_records(
+    app: App, state: State, actor_type: int, heir: App | None = None
+) -> Iterator[bytes]:
     """The records of one type's actors alone. The caller sets the rules and the depth."""
-    codec = ActorCodec(app.actor_types[actor_type])
-    return Writer(app, state, 0, False).actors(codec, state.actors[actor_type])
+    return Writer(app, state, 0, False, heir).actors(actor_type)
 
 
 @define(eq=False)
@@ -122,6 +125,8 @@ class Writer:
     state: State
     seed: int
     verify: bool
+    # In an upgrade: the App that is going to read the records.
+    heir: App | None = None
     # Mutable objects, in all actors, that may be in two places.
     seen: round_trip.Seen = Factory(round_trip.Seen)
 
@@ -146,7 +151,7 @@ class Writer:
         yield records.record(Kind.HEADER, payload)
         for id in sorted(state.actors):
             if state.actors[id]:
-                yield from self.actors(ActorCodec(self.app.actor_types[id]), state.actors[id])
+                yield from self.actors(id)
         quarantines = (
             records.Quarantined(*actor, quarantine)
             for actor, quarantine in state.quarantined.items()
@@ -231,9 +236,10 @@ class Writer:
 
     # Actors
 
-    def actors(self, codec: ActorCodec, instances: Table[bytes, Any]) -> Iterator[bytes]:
+    def actors(self, actor_type: int) -> Iterator[bytes]:
         """The records of one type, each followed by the parts of its actors."""
-        actor = codec.actor
+        actor, instances = self.app.actor_types[actor_type], self.state.actors[actor_type]
+        codec = ActorCodec(actor, self.heir.actor_types.get(actor_type) if self.heir else None)
         quarantined = {key for id, key in self.state.quarantined if id == actor.id}
 
         def encode(keys: list[bytes], states: list[Any]) -> Actors:

@@ -87,9 +87,7 @@ def take_over(
             with suppress(AttributeError):  # A field was deleted, and the writer leaves it out.
                 made = _native.convert_instances(as_written(before, instances, state), plans, True)
                 moved[id] = Actors(made, kept, untracked=made)
-    converted = _through_snapshot(
-        old, new, attrs.evolve(state, build=build, ids=ids), limits, seed, moved
-    )
+    converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved)
     filled = {id: actors.indexes for id, actors in moved.items()}
     new_indexes = _indexed(new, converted, rules, filled, checks=True)
     if old_indexes is None:
@@ -101,7 +99,14 @@ def take_over(
 
 
 def _through_snapshot(
-    old: App, new: App, state: State, limits: Limits, seed: int, moved: Mapping[int, Actors]
+    old: App,
+    new: App,
+    state: State,
+    limits: Limits,
+    seed: int,
+    build: bytes,
+    ids: dict[str, int],
+    moved: Mapping[int, Actors],
 ) -> State:
     """Write and read all but the moved actors, and the parts that no build reads differently."""
     timers, empty = state.timers, writer.empty(limits)
@@ -114,12 +119,14 @@ def _through_snapshot(
     shared = ("sessions", "events", "receipts", "creations", "wills")
     rest = attrs.evolve(
         state,
+        build=build,
+        ids=ids,
         actors={id: each for id, each in state.actors.items() if id not in moved},
         timers=effects if keeps_timers else timers,
         **{name: getattr(empty, name) for name in shared},
     )
-    chunk_bytes = limits.snapshot_chunk_bytes
-    chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False)
+    chunk_bytes, heir = limits.snapshot_chunk_bytes, heir_of(new, state, build)
+    chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False, heir=heir)
     _, converted = reader.read(new, limits, seed, chunks, is_upgrade=True)
     adoption.adopt_upgraded(new, converted)
     for name in (*shared, "actors_count", "writer_python"):
@@ -188,6 +195,12 @@ def guesses_renames(state: State) -> bool:
     """Whether an actor's field must not go while one of its type appears. Once handover.py judges
     each loss, that guess would only stand in the way of a migration or a rollback."""
     return not rules_of(state.build).values_kept
+
+
+def heir_of(new: App, state: State, build: bytes) -> App | None:
+    """The App to which the writer adapts the large fields. Under older rules it adapts nothing, and
+    a field that the new class cannot read in parts is emptied."""
+    return new if rules_of(state.build).values_kept or rules_of(build).values_kept else None
 
 
 def rules_of(build: bytes) -> Rules:

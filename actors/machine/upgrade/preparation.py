@@ -310,7 +310,8 @@ class Preparation:
 
     def _recoded(self, id: int, batch: Instances) -> Instances:
         """Some actors, written and read as in a snapshot."""
-        records = writer.actor_records(self.old, self._with_only(id, batch), id)
+        heir = build_change.heir_of(self.new, self.state, self.build)
+        records = writer.actor_records(self.old, self._with_only(id, batch), id, heir)
         converted = self._with_only(id, Instances())
         reader.read_actors(self.new, converted, records)
         adoption.adopt_upgraded(self.new, converted)
