@@ -321,12 +321,11 @@ def _tagged_union(alternatives: tuple[Any, ...]) -> type[TaggedUnion]:
     return cast(Any, type(TaggedUnion))(" | ".join(classes), (TaggedUnion,), body)
 
 
-def generic_field(root: type) -> str | None:
-    """The first field of this class that has a type variable or a generic class, if there is one."""
-    for name, _, hint in _hints(root):
-        if _is_generic(hint):
-            return f"{root.__qualname__}.{name}"
-    return None
+def generic_fields(root: type) -> Iterator[str]:
+    """The fields of this class that have a type variable or a generic class."""
+    for name, owner, hint in _hints(root):
+        if _is_generic(vars(owner).get("__written__", {}).get(name, hint)):
+            yield f"{root.__qualname__}.{name}"
 
 
 def _is_generic(hint: Any) -> bool:

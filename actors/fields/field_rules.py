@@ -23,7 +23,7 @@ from ..codec.unions import expanded
 from ..errors import DefinitionError
 from ..protocol.rules import Definitions
 from ..table import Table, table_hint
-from .annotations import GENERIC, generic_field, prepare_annotations
+from .annotations import GENERIC, generic_fields, prepare_annotations
 from .default_values import DefaultValue, can_change
 from .refusals import going_on, refuse
 
@@ -81,7 +81,7 @@ def _is_constant(cls: type, name: str) -> bool:
 
 def check_fields(cls: type, owner: str) -> None:
     """Refuse attrs fields that do not survive serialization. `owner` is for the error message."""
-    _check_not_mixed(cls, owner)
+    _check_not_mixed(get_origin(cls) or cls, owner)
     if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
         refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
     if "__del__" in vars(cls):
@@ -153,7 +153,7 @@ def check_types(cls: type, *, is_last_try: bool = False) -> None:
             "or import it there, and not only for type checkers"
         ) from error
     except (DefinitionError, TypeError) as error:
-        if where := generic_field(cls):
+        if where := next(generic_fields(cls), None):
             raise DefinitionError(f"{where}: {GENERIC}") from error
         if isinstance(error, DefinitionError):
             raise
@@ -247,7 +247,7 @@ def _check_field(cls: type, field: msgspec.inspect.Field, seen: set[type]) -> No
     try:
         _check_type(field.type, where, seen)
     except DefinitionError as error:
-        if not get_origin(cls) and generic_field(cls) == where:
+        if not get_origin(cls) and where in generic_fields(cls):
             raise DefinitionError(f"{where}: {GENERIC}") from error
         raise
 

@@ -1,8 +1,10 @@
 """Mistakes that a new user makes fail their command, with the cause and the remedy."""
 
+from collections import deque
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypedDict, TypeVar
 
+import attrs
 import pytest
 
 from leftfold import (
@@ -14,6 +16,7 @@ from leftfold import (
     Folded,
     command,
     effect,
+    state,
     timer,
 )
 
@@ -89,6 +92,11 @@ class Box(Generic[T]):
     item: T
 
 
+@attrs.define
+class Crate(Generic[T]):
+    item: T
+
+
 class Entry(TypedDict, Generic[T]):
     item: T
 
@@ -97,11 +105,25 @@ class Row(NamedTuple, Generic[T]):
     item: T
 
 
+def test_every_field_of_a_generic_class_is_refused_as_generic():
+    with pytest.raises(DefinitionError) as refused:
+
+        @state
+        class Pile(Generic[T]):
+            top: T
+            rest: list[T]
+            recent: deque[T]
+
+    assert str(refused.value).count("generic classes") == 3
+    assert "Any" not in str(refused.value)
+
+
 @pytest.mark.parametrize(
     ("hint", "remedy"),
     [
         (Box[int], "generic classes .* write one for each type"),
         (list[Box[int]], "generic classes .* write one for each type"),
+        (Crate[int], "generic classes .* write one for each type"),
         (Entry[int], "generic classes .* write one for each type"),
         (Row[int], "generic classes .* write one for each type"),
         (Json, "recursive aliases such as Json .* use a @state class that holds itself"),
