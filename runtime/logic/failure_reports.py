@@ -88,6 +88,7 @@ class FailureReports:
     _has_expired: bool = field(default=False, init=False)
     _parked: int = field(default=0, init=False)
     _dropped: int = field(default=0, init=False)
+    _dropped_timers: int = field(default=0, init=False)
     _due_ns: int = field(default=0, init=False)
     _warnings_due_ns: int = field(default=0, init=False)
 
@@ -102,6 +103,7 @@ class FailureReports:
             or self._has_expired
             or len(timers.parked) != self._parked
             or len(timers.dropped) != self._dropped
+            or len(timers.dropped_timers) != self._dropped_timers
         )
 
     def ignore(self, machine: "Machine") -> None:
@@ -157,15 +159,19 @@ class FailureReports:
     def _send(self, machine: "Machine", now_ns: int) -> None:
         self.collect(machine)
         parked, dropped = len(machine.state.timers.parked), len(machine.state.timers.dropped)
+        timers = len(machine.state.timers.dropped_timers)
         # After a start or a restore, there are no failures to explain these.
         if parked > self._parked and not self._failures.unreported:
             self.report({"warning": f"{parked_line(parked)}."})
         if dropped > self._dropped and not self._drops.unreported:
             self.report({"warning": f"{dropped_line(dropped)}."})
-        self._parked, self._dropped, self._has_expired = parked, dropped, False
+        if timers > self._dropped_timers and not self._drops.unreported:
+            self.report({"warning": f"{dropped_line(timers, 'timer')}."})
+        self._parked, self._dropped, self._dropped_timers = parked, dropped, timers
+        self._has_expired = False
         summary = self._failures.summary() | {"parked": parked}
-        if dropped or self._drops.counts:
-            summary["dropped"] = self._drops.summary() | {"kept": dropped}
+        if dropped or timers or self._drops.counts:
+            summary["dropped"] = self._drops.summary() | {"kept": dropped, "kept_timers": timers}
         self.report({"failures": summary})
         for failure in self._failures.take_due(now_ns):
             self.report({"handler_failed": failure})
@@ -204,9 +210,9 @@ def parked_line(count: int) -> str:
     return f"{what} parked after a failure: see `leftfold parked`"
 
 
-def dropped_line(count: int) -> str:
-    """How many results and returned posts were dropped and can still be retried."""
-    what = "1 dropped result" if count == 1 else f"{count:,} dropped results"
+def dropped_line(count: int, kind: str = "result") -> str:
+    """How many results and returned posts, or timers, were dropped and can still be retried."""
+    what = f"1 dropped {kind}" if count == 1 else f"{count:,} dropped {kind}s"
     return f"{what} can be retried: see `leftfold parked`"
 
 
@@ -221,6 +227,8 @@ def failure_lines(report: Fields | None) -> Iterator[str]:
         yield from _tally_lines(dropped, "was rejected and dropped", "were rejected and dropped")
         if dropped["kept"]:
             yield dropped_line(dropped["kept"])
+        if timers := dropped.get("kept_timers"):  # An older release does not report them.
+            yield dropped_line(timers, "timer")
 
 
 def _tally_lines(summary: Fields, singular: str, plural: str) -> Iterator[str]:

@@ -391,6 +391,11 @@ def _failures(reading: Reading, names: HandlerNames) -> "Iterator[Metric]":
         "Dropped effect results and returned posts that can be retried.",
         dropped["kept"],
     )
+    yield GaugeMetricFamily(
+        "leftfold_dropped_timers",
+        "Dropped timers that can be retried.",
+        dropped.get("kept_timers", 0),
+    )
 
 
 def _histograms(reading: Reading) -> "Iterator[Metric]":

@@ -9,6 +9,7 @@ from leftfold.actors.machine_state.timers import DROPPED_MAX
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages import system_requests as requests
+from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
 
 pytestmark = pytest.mark.filterwarnings("ignore:W202")
 DAY = timedelta(days=1)
@@ -64,6 +65,21 @@ def test_a_rejected_renewal_can_be_retried(is_scheduled):
     fold.advance(DAY)
     assert fold.actor(Subscription, 1).renewals == 1 + is_scheduled
     fold.check_replay()
+
+
+def test_status_counts_them_until_they_are_discarded():
+    fold, reports, seconds = Folded(app), [], iter(range(100))
+    fold.at(Subscription, 1).start(count=2)
+    fold.advance(DAY)
+    reporter = FailureReports(reports.append, lambda: next(seconds) * 10**9)
+    reporter.poll(fold.machine)
+    line = "2 dropped timers can be retried: see `leftfold parked`"
+    assert reports[0] == {"warning": f"{line}."}
+    assert [*failure_lines(reports[1]["failures"])][-1] == line
+
+    fold.ask_system(requests.DiscardDroppedTimers(None))
+    reporter.poll(fold.machine)
+    assert line not in failure_lines(reports[-1]["failures"])
 
 
 def test_only_the_last_are_kept_and_those_of_a_deleted_actor_cannot_be_retried():
