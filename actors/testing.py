@@ -43,6 +43,7 @@ from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
 from .machine.upgrade.upgrade_checks import warn_of_broken_methods
 from .machine.warnings.hidden_state import HiddenState
+from .machine.warnings.unanswered_effects import UNANSWERED, warn_of_unanswered
 from .machine_state.jobs import BATCH_STEPS_MAX, Job, encode_batch
 from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
@@ -142,9 +143,9 @@ def _issue(listener: Listener) -> None:
         try:
             warnings.warn_explicit(warning, AppWarning, *place, registry=_shown)
         except AppWarning:
-            if warning.code != NEAR_LIMIT:
+            if warning.code not in (NEAR_LIMIT, UNANSWERED):
                 raise
-            if place not in _shown:  # It is no bug, so it is shown instead of failing the test.
+            if place not in _shown:  # It need not be a bug, so it does not fail the test.
                 _shown[place] = True
                 warnings.showwarning(warning, AppWarning, *place)
 
@@ -338,6 +339,10 @@ class Folded:
         """The App that a build record of this log names."""
         return self._offered[int(record.names or 0)]
 
+    def _warn_of_unanswered(self, next_ns: int) -> None:
+        with _issuing_warnings():
+            warn_of_unanswered(self.app, self.machine.state.timers, self.time_ns, next_ns)
+
     def _warn_of_drops(self) -> None:
         drops = self.machine.drops
         routes = (*self.app.timers.values(), *self.app.results.values())
@@ -430,6 +435,8 @@ class Folded:
             deadline = self.machine.next_deadline_ns
             if deadline is None or deadline > end_ns:
                 break
+            if self.machine.state.timers.effects.by_key:
+                self._warn_of_unanswered(deadline)
             self.time_ns = max(self.time_ns, deadline)
             self.apply(EntryKind.TIME, b"")
             self._raise_if_failed_since(before)

@@ -80,6 +80,9 @@ class Scenario(Folded):
         self.machine.state.time_ns = time_ns
         self._invariants = Invariants(self.app, invariants)
 
+    def _warn_of_unanswered(self, next_ns: int) -> None:
+        """A simulation leaves effects unanswered on purpose."""
+
     def ask(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
         """As in `Folded`; after an upgrade, also for the commands of an older version."""
         if len(self.apps) == 1:
