@@ -7,11 +7,17 @@ import pytest
 from simulated_cluster import Cluster, build_of
 
 from leftfold.actors.machine.upgrade import preparation
+from leftfold.actors.system_messages.operator_requests import (
+    Attribution,
+    Correct,
+    PrepareCorrection,
+)
+from leftfold.actors.system_messages.system_requests import NO_KEY
 from leftfold.runtime.consensus import memory_room, preparations
 from leftfold.runtime.logic import preparer
 
 FIRST = """
-from leftfold import Actor, App, Fields, command, index, upcast
+from leftfold import Actor, App, Fields, command, index, query, upcast
 
 class Tally(Actor[int]):
     count: int = index(0, ordered=True)
@@ -36,6 +42,10 @@ app = App(actors=[Tally])
 SECOND = FIRST.replace("[int])", "[int], version=1)").replace(
     "# fields",
     """share: int = index(0)
+
+    @query
+    def alike(self) -> list[int]:
+        return [tally.key for tally in Tally.find(count=self.count, share=self.share)]
 
     @upcast(from_version=0)
     @staticmethod
@@ -155,3 +165,21 @@ def test_replicas_that_are_killed_while_they_prepare_agree(seed):
 
         cluster.ask(1, second.Tally.add())
         cluster.converge()
+
+
+def test_a_correction_during_the_preparation_reaches_the_new_build_and_its_indexes():
+    first = build_of(FIRST)
+    with Cluster(first) as cluster:
+        second = roll_out(cluster)
+        cluster.run(1)
+        assert all(replica.machine.preparation for replica in cluster)
+
+        for key in 0, ACTORS - 1:  # The first was copied already, and the last was not.
+            prepared = cluster.query(NO_KEY, PrepareCorrection("Tally", f"{key}", ["count=60"], []))
+            why = Attribution("set Tally", "ann@desk", "miscounted")
+            cluster.ask(NO_KEY, Correct(why, prepared.changes, prepared.key, prepared.type_id))
+        assert is_active(cluster, first)
+        cluster.run_until(lambda: is_active(cluster, second))
+
+        cluster.converge()
+        assert cluster.query(0, second.Tally.alike()) == [0, ACTORS - 1]
