@@ -15,7 +15,12 @@ from attrs import define
 from ...actors.machine.machine import Machine
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND
-from ...actors.system_messages.operator_requests import QueryAs
+from ...actors.system_messages.operator_requests import (
+    PrepareCall,
+    PrepareCorrection,
+    QueryAs,
+    ShowReply,
+)
 from ...actors.system_messages.system_requests import SYSTEM, ListEffects, ListParked
 from ...actors.system_messages.web_requests import TrackQuery
 from ...shm import monotonic_ns
@@ -121,5 +126,5 @@ class QueryGuard:
 def _may_be_large(query: memoryview) -> bool:
     """The machine's other answers stay whole, since older clients read all of them."""
     _, _, id, *_, version = COMMAND.unpack_from(query)
-    large = TrackQuery, QueryAs, ListParked, ListEffects
+    large = TrackQuery, QueryAs, ListParked, ListEffects, PrepareCall, PrepareCorrection, ShowReply
     return id != SYSTEM or version in map(message_version, large)

@@ -2,16 +2,19 @@
 
 import json as json_module
 import sys
+from contextlib import suppress
 from typing import Annotated
 
 import attrs
 from cyclopts import Parameter
 
+from ...actors.errors import Rejected
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.operator_requests import ChangeRow, Correct, PrepareCorrection
 from ...actors.system_messages.system_requests import NO_KEY
+from ...runtime.client import ClientError
 from ...runtime.errors import OperatorError
-from ..replicas.operator_client import attribution, operator_client
+from ..replicas.operator_client import OperatorClient, attribution, operator_client
 from ..replicas.system_client import default_addresses
 
 
@@ -65,8 +68,23 @@ def set(
         if not yes:
             _confirm()
         client.ask(NO_KEY, Correct(why, prepared.changes, prepared.key, prepared.type_id))
+        if not remove:  # A removal shifts the items after it.
+            _report_replaced(client, PrepareCorrection(actor, key, [*assignments], []))
     changes = [*map(attrs.asdict, prepared.rows)]
     print(json_module.dumps({"actor": actor, "key": key, "changes": changes}) if json else "Set.")
+
+
+def _report_replaced(client: OperatorClient, request: PrepareCorrection) -> None:
+    """Warn of the places that do not hold what was set, which has succeeded in any case."""
+    with suppress(ClientError, Rejected):
+        for row in client.query(NO_KEY, request).rows:
+            # In a whole object, hooks are expected to fill in their fields.
+            if row.before != row.after and not (row.after or "").startswith(("{", "[")):
+                warning = (
+                    f"leftfold: {row.place} is {row.before or 'absent'} now, not {row.after}: a "
+                    "hook has recomputed it, or a later command has changed it."
+                )
+                print(one_line(warning), file=sys.stderr)
 
 
 def _line(row: ChangeRow) -> str:

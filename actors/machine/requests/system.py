@@ -14,7 +14,7 @@ from attrs import evolve, fields, frozen
 
 from ...app import App
 from ...errors import Rejected
-from ...limits import HOLDS_MAX, OUTSIDE_BYTES_MAX
+from ...limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX
 from ...machine_state.state import State
 from ...machine_state.streams import Hold
 from ...post import EncodedCommand, by_id
@@ -77,7 +77,11 @@ def answer(
         return reply.status, 0, reply.body
     if type(reply) is tuple:  # The answer of the application's message within it.
         return cast(Answer, reply)
-    return Status.OK, SYSTEM, encode_body(reply)
+    encoded = encode_body(reply)
+    if owner is TerminalQueries and len(encoded) > ANSWER_BYTES_MAX:
+        sizes = len(encoded), ANSWER_BYTES_MAX
+        return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes, and %d are allowed" % sizes
+    return Status.OK, SYSTEM, encoded
 
 
 @cache

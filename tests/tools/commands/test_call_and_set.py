@@ -130,3 +130,20 @@ def test_one_client_acts_for_many_users_if_its_token_may(clinic):
     statement = "select distinct caller from commands where key = 'di' and status = 'OK'"
     done = leftfold("sql", statement, "-d", clinic.directory, "--json")
     assert json.loads(done.stdout) == [{"caller": "di"}]
+
+
+def test_a_preview_may_be_larger_than_a_slot(clinic):
+    count = 600
+    with BlockingClient(port=clinic.port, token="client!") as client:
+        client.ask_many([("jo", Patient.deposit(1, "x" * 2_000))] * count)
+    removals = [word for at in range(count) for word in ("--remove", f"notes[{at}]")]
+    done = run(clinic, "set", "Patient", "jo", *removals, "--reason", "spam", typed="n\n")
+    assert done.stdout.count("-> (removed)") == count, done.stderr
+
+
+def test_set_says_so_if_a_hook_replaces_the_value(clinic):
+    run(clinic, "call", "Patient", "hal", "deposit", "1")
+    words = "set", "Patient", "hal", "--reason", "a bill", "--yes"
+    assert not run(clinic, *words, 'bills.b={"cents": 5}').stderr
+    done = run(clinic, *words, "bills.b.total=9")
+    assert done.returncode == 0 and 'bills["b"].total is 5 now, not 9' in done.stderr

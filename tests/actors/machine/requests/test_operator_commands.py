@@ -10,10 +10,12 @@ from attrs import evolve
 from operating import call, correct, prepare, send
 
 from leftfold import ActorFailed, Folded, Forbidden, NoSuchActor, Rejected, Table, UnknownMessage
+from leftfold.actors.machine.requests import system
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import operator_requests as requests
 from leftfold.actors.system_messages.web_requests import ReadChanges, RunOnce, actor_hash
+from leftfold.actors.testing import CommandFailed
 
 
 @pytest.fixture
@@ -202,3 +204,9 @@ def test_live_queries_learn_of_a_correction(fold):
     correct(fold, "Patient", "ann", "cents=1")
     changed = fold.ask_system(ReadChanges(index)).actors
     assert changed == [actor_hash(fold.app.actor_type(Patient).id, b"ann")]
+
+
+def test_a_preview_has_the_limit_of_any_answer(fold, monkeypatch):
+    monkeypatch.setattr(system, "ANSWER_BYTES_MAX", 1_000)
+    with pytest.raises(CommandFailed, match="1000 are allowed"):
+        prepare(fold, "Patient", "ann", f"name={'x' * 1_000}")
