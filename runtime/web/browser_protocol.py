@@ -132,6 +132,8 @@ class Welcome(msgspec.Struct, tag="welcome"):
     schema: msgspec.Raw | None = None
     """The messages (web_schema.py)."""
     caller: str = ""
+    index: int = 0
+    """A command that is first sent after this message gets a higher log index."""
     presence: bool = True
     """Older web servers take neither Page, PRESENT nor ABSENT."""
     features: tuple[str, ...] = ("access", "patches")

@@ -100,6 +100,8 @@ class WebServer:
         self._build: int | None = None
         """The checksum of the build that was active at `_checked_index`."""
         self._checked_index = 0
+        self._polled_index = 0
+        """The newest log index that the current connection to the cluster has reported."""
         self._has_withheld = False
         """Whether a reply was dropped because a newer build may have written it."""
         self._unreadable: set[str] = set()
@@ -231,6 +233,7 @@ class WebServer:
             self.actor_quota.reset()
             self._start_over(self.exposure, "The web server is now connected to another cluster.")
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
+        self._polled_index = 0
         self.writable.set()
         self.live.restart()
         self.calls.send_all()
@@ -251,7 +254,7 @@ class WebServer:
         assert self.welcome is not None
         limits = self.welcome.window, self.welcome.frame_bytes_max
         schema, caller = msgspec.Raw(self.exposure.schema), connection.caller.decode()
-        connection.send_text(Welcome(self.cluster, *limits, schema, caller))
+        connection.send_text(Welcome(self.cluster, *limits, schema, caller, self._polled_index))
 
     def cluster_lost(self, reason: str) -> None:
         """There is no connection to the cluster. Pages hear of it once for each outage."""
@@ -332,6 +335,7 @@ class WebServer:
             after = self.live.index if self.live else None
             load = WebLoad(self.live.session, len(self.browsers), len(self.live))
             index, changes = await self.calls.system_query(ReadChanges(after, load))
+            self._polled_index = index
             self.live.changed(index, changes)
             if changes is not None:
                 self.presence.cluster_has_wills(changes.has_wills)

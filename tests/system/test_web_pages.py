@@ -43,6 +43,26 @@ def test_every_call_has_the_values_that_it_was_made_with(server):
     ) == [[1, 1], []]
 
 
+def test_a_welcome_has_an_index_between_earlier_and_later_commands(server):
+    welcomed, later = run_in_node(
+        server,
+        """const clientOf = app => app.Board[Symbol.for("leftfold.address")][0];
+        const first = connect("ann");
+        await first.Board("index").ask("clear");
+        first.Board("index").live("people", {}, () => {});
+        let client;
+        do {
+          const app = connect("ann");
+          await app.Board("index").ask("clear");
+          client = clientOf(app);
+          app.close();
+        } while (client.greeted < clientOf(first).written);
+        return [client.greeted, client.written]""",
+    )
+
+    assert 0 < welcomed < later
+
+
 OPTIMISTIC = """const app = connect("ann"), board = app.Board(key), drawn = [];
     await board.ask("fill", { count: 2 });
     board.live("first", {}, cards => drawn.push(cards.map(({ id }) => id).join("")));

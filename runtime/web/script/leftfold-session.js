@@ -168,7 +168,8 @@ export class Outbox {
       }
       for (const name of lost) this.resumed({ name }).reject(unknown("the page had no room to store its commands"));
     }
-    const own = unnumbered.filter(({ holder }) => areHeld[holders.indexOf(holder)]);
+    // A tab that has continued the session has also taken over the commands of the pages in between.
+    const own = unnumbered.filter(({ holder }) => areHeld[holders.indexOf(holder)] && (areHeld[0] || left.includes(holder)));
     this.waiting = [...own.map(command => this.resumed({ ...command, sent: 0 })), ...this.waiting];
     this.save();
   }

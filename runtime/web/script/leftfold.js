@@ -43,6 +43,7 @@ const STATUS = ["", "Rejected", "ActorFailed", "Quarantined", "OutOfOrder", "Ses
 
 const DISK_FULL = 3;                    // a reason for a refusal
 const COMMANDS_WAIT = "commands wait, because the cluster's disk is full";
+const CONFIRMED = "the client said that it has this answer";  // with any other reason, the command itself has run
 const OWN_STATUS = { 429: "TooManyRequests", 507: "MemoryFull" };  // the web server's own
 
 const PAUSE_MS = [50, 2_000];           // between attempts to connect: the first and the longest
@@ -87,6 +88,7 @@ class Client {
   identified = false;           // whether the caller of a new request is known
   token = undefined;            // of the last attempt to connect
   written = 0;                  // the log index of the newest reply to a command
+  greeted = 0;                  // a log index from before the last welcome
   refusals = 0;                 // of tokens, since the last login; while there are any, the page is logged out
   closed = false;
   listening = new AbortController();
@@ -316,6 +318,7 @@ class Client {
     this.identified = true;
     this.session.cluster = message.cluster;
     this.window = message.window;
+    this.greeted = message.index ?? 0;
     this.bytes_max = message.frame_bytes_max - COMMAND.size - CALLER_BYTES_MAX;
     this.schema = message.schema;
     this.routes = new Map(Object.entries(this.schema.messages)
@@ -630,6 +633,10 @@ class Client {
       this.expire("the cluster has lost earlier commands of this session", true);
     } else if (status === "OutOfOrder" || status === "WindowExceeded") {
       this.resendLater();       // An earlier command has to come first.
+    } else if (this.isNumberTaken(command, at[0], error)) {
+      outbox.numbered.delete(command.number);
+      outbox.number(Object.assign(command, { sent: 0 }));
+      this.flushSoon();
     } else {
       if (isNewer) session.at = at;
       this.written = Math.max(this.written, at[0]);
@@ -639,6 +646,12 @@ class Client {
       this.flushSoon();
     }
     if (this.reason === COMMANDS_WAIT) this.setState(this.behind ? "behind" : "live");
+  }
+
+  /** Whether the reply is to an older command: this tab is a duplicate, and the original has used the number since. */
+  isNumberTaken({ sent, isResumed }, index, error) {
+    const isConfirmed = error?.name === "AnswerForgotten" && error.message === CONFIRMED;
+    return sent === 1 && !isResumed && (isConfirmed || (index > 0 && index <= this.greeted));
   }
 
   refused(frame) {

@@ -21,7 +21,7 @@ const load = new Function(...GLOBALS, `${source}; return connect;`);
 // Each call has a command of its own, since `resumed` is told only its name.
 const schema = { actors: { Room: { id: 1, key: "str" } }, messages: Object.fromEntries(Array.from({ length: CALLS_MAX }, (_, at) =>
   [at + 1, { name: `call${at}`, kind: "command", actor: "Room", version: 0, fields: [["text", "str", false]] }])) };
-const OUT_OF_ORDER = 4, SESSION_EXPIRED = 5;
+const OUT_OF_ORDER = 4, SESSION_EXPIRED = 5, ANSWER_FORGOTTEN = 11;
 
 class World {
   now_ms = 0;
@@ -35,6 +35,7 @@ class World {
   isServerUp = true;
   isClusterUp = true;
   areTokensUp = true;
+  canReadReplies = true;
 
   constructor(seed) {
     this.seed = seed * 7919 + 1;
@@ -93,14 +94,15 @@ class World {
   tellState(socket) {
     const { caller } = socket;
     if (caller === undefined) return;
-    socket.tell(this.isClusterUp ? { type: "welcome", cluster: "c1", window: 4, frame_bytes_max: 9999, schema, caller } : { type: "lost", why: "", caller });
+    socket.tell(this.isClusterUp ? { type: "welcome", cluster: "c1", window: 4, frame_bytes_max: 9999, schema, caller, index: this.index }
+      : { type: "lost", why: "", caller });
   }
 
   execute(socket, type, id, number, frame) {
     const replies = this.sessions.get(socket.address);
-    const reply = status => {
-      const view = new DataView(new ArrayBuffer(48));
-      view.setUint32(0, 48, true);
+    const reply = (status, text = "") => {
+      const view = new DataView(new Uint8Array([...new Uint8Array(48), ...Buffer.from(text)]).buffer);
+      view.setUint32(0, view.byteLength, true);
       view.setUint16(4, 17, true);
       view.setUint32(24, number, true);
       view.setUint32(32, ++this.index, true);
@@ -113,10 +115,12 @@ class World {
     }
     if (!replies) return socket.deliver(reply(SESSION_EXPIRED));
     if (number > replies.length + 1) return socket.deliver(reply(OUT_OF_ORDER));
+    replies.floor = Math.max(replies.floor ?? 0, number - Buffer.from(frame).readUInt32LE(32));
+    if (number <= replies.floor) return socket.deliver(reply(ANSWER_FORGOTTEN, "the client said that it has this answer"));
     if (number > replies.length) {
       this.note(`call${id - 1} runs as "${socket.caller}"`);
       this.calls[id - 1].runs.push({ caller: socket.caller, isIntact: Buffer.from(frame).toString().endsWith(`text ${id - 1}`) });
-      replies.push(reply(0));
+      replies.push(this.canReadReplies ? reply(0) : reply(ANSWER_FORGOTTEN, "the web server cannot decode it"));
     }
     socket.deliver(replies[number - 1]);
   }
@@ -172,6 +176,29 @@ class World {
     this.setCluster(true);
     for (const tab of this.tabs) if (!tab.user) tab.renew("ann");
     await this.run(35_000);
+  }
+
+  /** A tab is duplicated while it shows another page, and the copy returns to the app after the original has closed. */
+  async playOutdatedCopy() {
+    const [tab] = this.tabs, call = async count => {
+      while (count--) tab.call();
+      await this.run(3000);
+    };
+    this.setServer(true);
+    this.setCluster(true);
+    tab.renew("ann");
+    await call(1);
+    tab.page.listeners.pagehide();
+    const copy = { ...tab.items };
+    tab.page.listeners.pageshow();
+    await call(1);
+    await call(2);
+    tab.items = copy;
+    tab.reload(tab.user, true);
+    await call(2);
+    this.canReadReplies = false;
+    await call(1);
+    assert(this.calls.every(({ runs }) => runs.length === 1), "a call has not run exactly once");
   }
 
   check(totals) {
@@ -245,8 +272,11 @@ class Tab {
       close() { this.readyState = 3; world.sockets.delete(this); }
 
       tell(message) {
-        this.deliver(JSON.stringify(message));
-        this.travel(1, () => { if (page.isAlive && this.readyState === 1 && "caller" in message) tab.named = message.caller; });
+        this.travel(1, () => {
+          if (!page.isAlive || this.readyState !== 1) return;
+          if ("caller" in message) tab.named = message.caller;
+          this.onmessage({ data: JSON.stringify(message) });
+        });
       }
 
       drop() {
@@ -307,7 +337,7 @@ const totals = {};
 for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); seed++) {
   const world = new World(seed);
   try {
-    await world.play();
+    await (seed % 25 ? world.play() : world.playOutdatedCopy());
     world.check(totals);
   } catch (error) {
     console.error(`${world.history.join("\n")}\nseed ${seed}: ${error.stack}`);
