@@ -440,7 +440,10 @@ def _timer_refusal(app: App, id: int, summary: TimerSummary) -> str | None:
     where = f"the snapshot holds a timer with message {_shown(id, summary.name)}"
     route = app.timers.get(id)
     if route is None and id >= FIRST_ASSIGNED:
-        return f"{where}, which App {app.name!r} lacks: start an App that has it"
+        return (
+            f"{where}, which App {app.name!r} lacks: start an App that has it, give its new name "
+            "`was=`, or call `take_timers` in a @migration"
+        )
     if route is None or route.actor.id != summary.actor_type:
         return (
             f"{where}, which no @on_timer method of actor type {summary.actor_type} takes: start an "
