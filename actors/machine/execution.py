@@ -542,6 +542,8 @@ class Executor(ABC):
             elif type(output) is Lifetime:
                 if output.begins or state.creations or self.timers:
                     lifetimes.apply(state, output, self.context.position)
+                if not output.begins and self._rules.dropped_orphans_refused:
+                    state.timers.orphan_dropped((output.actor_type, output.key))
             elif type(output) is SetTimer and output.key in state.actors[output.actor_type]:
                 state.timers.restore(
                     Timer(

@@ -14,6 +14,7 @@ from ..machine_state.pending_effects import EFFECT, PendingEffect, decode_effect
 from ..machine_state.state import State
 from ..post import POST, decode_post
 from ..protocol.failure import Code
+from ..protocol.rules import Rules
 
 ORPHANED = f"{Code.ORPHANED} the post has returned, and the actor that sent it was deleted"
 
@@ -28,6 +29,15 @@ def apply(state: State, change: Lifetime, position: tuple[int, int]) -> None:
     for timer in state.timers.of_actor(*name):
         if timer.message_id != EFFECT or not is_returned_post(decode_effect(timer.body)):
             state.timers.take(timer.id)
+
+
+def adapt_dropped(state: State, rules: Rules) -> None:
+    """These rules begin or cease to record which dropped results have lost their actor."""
+    state.timers.forget_orphaning()
+    if rules.dropped_orphans_refused:
+        for timer in (item.timer for item in state.timers.all_dropped()):
+            if timer.key not in state.actors.get(timer.actor_type, ()):
+                state.timers.orphan_dropped(timer.owner)
 
 
 def is_orphaned(state: State, actor_type: int, key: bytes, effect: PendingEffect) -> bool:

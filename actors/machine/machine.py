@@ -45,7 +45,7 @@ from ..snapshot.jobs import check_jobs_can_continue
 from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
 from ..system_messages.web_requests import WebLoad
-from . import adoption, quarantines, sweeps
+from . import adoption, lifetimes, quarantines, sweeps
 from .execution import SKIPPED_TEXT, Executor, Watch
 from .failures import Failures
 from .jobs.visits import RecentSteps, Visits
@@ -403,6 +403,8 @@ class Machine:
             self.dropped_values = handover.dropped
         if old.wills_admitted and not new.wills_admitted:
             state.wills.forget_admissions()
+        if old.dropped_orphans_refused != new.dropped_orphans_refused:
+            lifetimes.adapt_dropped(state, new)
 
     def _handover(
         self, new: App, record: BuildRecord, state: State, may_drop: bool = False

@@ -51,6 +51,11 @@ class Timer:
     message_id: int
     body: bytes
 
+    @property
+    def owner(self) -> tuple[int, bytes]:
+        """The type and the key of its actor."""
+        return self.actor_type, self.key
+
 
 @frozen
 class Parked:
@@ -71,6 +76,8 @@ class Dropped:
     failure: str
     version: int | msgspec.UnsetType = msgspec.UNSET
     """Of a timer's message, which no upgrade converts. A result holds its own."""
+    is_orphaned: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether its actor was deleted. Never False, since older snapshots must not have the field."""
 
 
 @frozen
@@ -134,6 +141,10 @@ class Timers:
     """Results and returned posts, by timer id, oldest first."""
     dropped_timers: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
     """The same for timers, so that they never displace a result. A schedule has only its last run."""
+    _dropped_for: set[tuple[int, bytes]] = field(
+        factory=set[tuple[int, bytes]], init=False, eq=False
+    )
+    """At least the actors of those that are not orphaned, so that other deletions need no search."""
 
     def __repr__(self) -> str:
         """It can reach a reply of an old cluster version, so it keeps its released form."""
@@ -190,6 +201,23 @@ class Timers:
         dropped[item.timer.id] = item
         if len(dropped) > DROPPED_MAX:
             del dropped[next(iter(dropped))]
+        self._dropped_for.add(item.timer.owner)
+        if len(self._dropped_for) > 4 * DROPPED_MAX:
+            self._dropped_for = {each.timer.owner for each in self.all_dropped()}
+
+    def orphan_dropped(self, owner: tuple[int, bytes]) -> None:
+        """This actor was deleted."""
+        if owner in self._dropped_for:
+            self._dropped_for.remove(owner)
+            for dropped in self.dropped, self.dropped_timers:
+                for id, item in dropped.items():
+                    if item.timer.owner == owner:
+                        dropped[id] = evolve(item, is_orphaned=True)
+
+    def forget_orphaning(self) -> None:
+        """Older cluster versions do not record it."""
+        for item in self.all_dropped():
+            self.drop(evolve(item, is_orphaned=msgspec.UNSET))
 
     def all_dropped(self) -> list[Dropped]:
         """The results, and then the timers."""

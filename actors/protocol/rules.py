@@ -174,6 +174,9 @@ class Rules:
     """A handler can start a job, and a TIME entry may be a batch of jobs (machine_state/jobs.py)."""
     dropped_timers_kept = Rule(8)
     """A timer whose method rejects is kept for an operator to retry. Before, it was forgotten."""
+    dropped_orphans_refused = Rule(8)
+    """A dropped timer or result cannot be retried once its actor was deleted. Before, it could reach
+    a new actor with the same key."""
     huge_keys_missing = Rule(8)
     """`exists` is false for an integer that is too large to be a key. Before, it failed its command."""
     late_errors_kept = Rule(8)

@@ -106,7 +106,7 @@ class ParkedTimers:
     def _deliverable(self, item: Dropped) -> Timer:
         """Its timer, as the active build takes it. Raises Rejected."""
         timer, timers, app = item.timer, self.state.timers, self.app
-        if timer.key not in self.state.actors.get(timer.actor_type, ()):
+        if item.is_orphaned or timer.key not in self.state.actors.get(timer.actor_type, ()):
             raise Rejected("its actor was deleted")
         effect = decode_effect(timer.body) if timer.message_id == EFFECT else None
         if effect is not None and effect.key in timers.effects.by_key:

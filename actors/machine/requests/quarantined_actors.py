@@ -51,6 +51,8 @@ class QuarantinedActors:
             state.actors_count -= state.actors[actor.id].pop(request.key, None) is not None
             position = self.executor.context.position
             lifetimes.apply(state, Lifetime(*name, begins=False), position)
+            if self.executor.context._rules.dropped_orphans_refused:  # pyright: ignore[reportPrivateUsage]
+                state.timers.orphan_dropped(name)
         del state.quarantined[name]
         if not self._index(actor, request.key):
             state.quarantined[name] = quarantine

@@ -8,10 +8,12 @@ from dropping import Charge, Order, Wallet, app
 
 from leftfold import Actor, App, Folded, GaveUp, Rejected, command, query
 from leftfold.actors.machine import sweeps
+from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state import timers
 from leftfold.actors.machine_state.forgetting import Sweep
 from leftfold.actors.machine_state.state import Quarantine
+from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages.system_requests import DiscardDropped, RetryDropped
 from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
@@ -80,6 +82,29 @@ def test_only_the_newest_are_kept_and_none_reaches_a_deleted_actor(monkeypatch):
     fold.retry_dropped()
     assert [row.actor for row in fold.dropped] == ["Order 'b'"]
     assert (fold.ask_system(DiscardDropped(None)).count, fold.dropped) == (1, [])
+
+
+@quietly
+@pytest.mark.parametrize(
+    ("at_deletion", "at_retry", "is_delivered"),
+    [(8, 8, False), (7, 8, False), (7, 7, True), (8, 7, True)],
+)
+def test_only_version_7_lets_one_reach_a_new_actor_with_the_same_key(
+    at_deletion, at_retry, is_delivered
+):
+    fold = paid(Folded(app, rules=at_deletion))
+    fold.machine = Machine.restore(app, None, fold.machine.seed, list(fold.machine.snapshot()))
+    fold.at(Order, "o").cancel()
+    fold.apply(EntryKind.UPGRADE, BuildRecord("", at_retry).encode())
+    chunks = list(fold.machine.snapshot())
+    assert (b"is_orphaned" in b"".join(chunks)) != is_delivered
+    fold.machine = Machine.restore(app, None, fold.machine.seed, chunks)
+    fold.at(Order, "o").remind_later()
+    fold.at(Wallet, "w").open()
+
+    fold.retry_dropped()
+
+    assert (fold.actor(Order, "o").state == "paid") == (not fold.dropped) == is_delivered
 
 
 @quietly

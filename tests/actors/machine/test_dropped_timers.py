@@ -94,6 +94,25 @@ def test_only_the_last_are_kept_and_those_of_a_deleted_actor_cannot_be_retried()
     assert fold.ask_system(requests.DiscardDroppedTimers(None)).count == DROPPED_MAX
 
 
+@pytest.mark.parametrize("strict", [False, True])
+def test_a_new_actor_with_the_same_key_gets_only_its_own(strict):
+    fold = Folded(app, strict=strict)
+    subscription = fold.at(Subscription, 1)
+    subscription.start()
+    fold.advance(DAY)
+    subscription.end()
+    subscription.start()
+    fold.advance(DAY)
+    subscription.pay(10)
+
+    with pytest.raises(Rejected, match="deleted"):
+        fold.ask_system(requests.RetryDroppedTimers(dropped(fold).rows[0].id))
+    fold.retry_dropped(timers=True)
+
+    assert fold.actor(Subscription, 1).renewals == dropped(fold).total == 1
+    fold.check_replay()
+
+
 def test_older_cluster_versions_keep_none():
     fold = Folded(app, rules=7)
     fold.at(Subscription, 1).start()
