@@ -134,6 +134,9 @@ class StoredJob:
     then_failure: str = ""
     """Why the final method was rolled back, if it was."""
     ended_ns: int = 0
+    unexamined: int = 0
+    """How many of the `failed` were quarantined when the filters were applied. They may not match,
+    so no retry visits them."""
 
     @property
     def left(self) -> int:
@@ -185,8 +188,8 @@ class Jobs:
     def retry(self, job: StoredJob) -> None:
         """Visit the missed actors again, and then call the final method."""
         job.waiting += job.missed
-        job.missed, job.misses, job.then_failure = [], [], ""
-        job.rejected = job.failed = job.ended_ns = 0
+        job.missed, job.misses, job.then_failure = [], job.misses[: job.unexamined], ""
+        job.rejected, job.failed, job.ended_ns = 0, job.unexamined, 0
         job.retries += 1
         self.running[job.id] = self.ended.pop(job.id)
 

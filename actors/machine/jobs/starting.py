@@ -11,7 +11,8 @@ from ...errors import ContextMisuse, LimitExceeded, Rejected
 from ...indexes.lookups import Lookup
 from ...limit_warnings import JOBS_REMEDY, near_limit
 from ...limits import JOBS_MAX
-from ...machine_state.jobs import RUN_KEYS, StoredCall, StoredJob, runs_of
+from ...machine_state.jobs import MISSES_SHOWN, RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
+from ...machine_state.state import State
 from ...message import as_inherited
 from ...protocol.failure import Undecodable
 from ...schema.routes import NO_KEY, Route
@@ -19,6 +20,8 @@ from ...table import Table
 
 if TYPE_CHECKING:
     from ..transaction_context import TransactionContext
+
+UNEXAMINED = "it was quarantined, so the filters could not be applied and no retry visits it"
 
 
 def new_job(
@@ -38,7 +41,18 @@ def new_job(
     call, (final, final_key) = _stored(context, route, command), _final_call(context, then)
     total, runs = _matching(context._own_lookup(route.actor.cls), filters)
     id = context._state.timers.reserve(context.position)
-    return StoredJob(id, context.time_ns, call, final, final_key, total, runs)
+    job = StoredJob(id, context.time_ns, call, final, final_key, total, runs)
+    if filters:
+        _count_quarantined(job, context._state)
+    return job
+
+
+def _count_quarantined(job: StoredJob, state: State) -> None:
+    """Replicas may disagree about whether they match, so each of them counts as failed."""
+    keys = sorted(key for id, key in state.quarantined if id == job.command.actor_type)
+    job.failed = job.unexamined = len(keys)
+    job.total += len(keys)
+    job.misses = [Miss(key, UNEXAMINED) for key in keys[:MISSES_SHOWN]]
 
 
 def _route_of(context: "TransactionContext", message: object, role: str) -> Route:

@@ -68,6 +68,11 @@ class JobRequests:
         """Builds may have changed its messages since it ended."""
         job = self._ended(request.id)
         if not job.missed and not job.then_failure:
+            if job.unexamined:
+                raise Rejected(
+                    "its failed actors were quarantined, and may not match its filters: send the "
+                    "command to those that do with `leftfold call`, and discard the job"
+                )
             raise Rejected("nothing of this job was rejected or has failed")
         self._check_room()
         job.command, job.then = self._readable(job.command), job.then and self._readable(job.then)
