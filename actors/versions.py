@@ -29,6 +29,7 @@ What the header of a snapshot says of its classes, and which changes are refused
 schema/compatibility.py.
 """
 
+import decimal
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from difflib import get_close_matches
@@ -154,12 +155,20 @@ class Versions:
             raise UnreadableVersion(refusal)
         is_checked = Decoding.source is Source.OTHER_BUILD and RUNNING_ENTRY.rules.values_kept
         stored = tuple(fields) if is_checked else ()  # An upcaster may change the dict.
-        for step in range(version, self.current):
-            fields = self.lift_once(step, fields)
+        if Decoding.source is Source.OTHER_BUILD and RUNNING_ENTRY.rules.upcasters_isolated:
+            with decimal.localcontext():  # Replicas convert in different orders and slices.
+                fields = self._lift_from(version, fields)
+        else:
+            fields = self._lift_from(version, fields)
         if is_checked and not self.fields.issuperset(fields):
             for name in fields:
                 if name not in self.fields and name not in stored:
                     raise UpcastFailed(self.invention(version, str(name), self.name, self.fields))
+        return fields
+
+    def _lift_from(self, version: int, fields: Fields) -> Fields:
+        for step in range(version, self.current):
+            fields = self.lift_once(step, fields)
         return fields
 
     def invention(self, version: int, name: str, owner: str, fields: Iterable[str]) -> str:

@@ -341,9 +341,8 @@ class Machine:
                 check_jobs_can_continue(former.jobs, Rules(record.rules))
                 is_other = app.written is not self.app.written
                 if is_other or build_change.resets_fields(app, self.rules, record.rules):
-                    may_refuse = Rules(record.rules).upcasters_tried
                     numbered = app.numbered(build_change.ids_with(app, self.app, former))
-                    upgrade_checks.check_upcasters(self.app, numbered, may_refuse=may_refuse)
+                    upgrade_checks.try_upcasters(self.app, numbered, Rules(record.rules))
                     handover = self._handover(numbered, record, former, may_drop)
                     self.state, indexes = self._converted(app, body, handover)
                     self.app, is_converted = app, True

@@ -153,6 +153,9 @@ class Rules:
     """A build is refused if it would drop stored values without consent, if an upcaster invents a
     field, or if a migration would run twice (machine/upgrade/handover.py). A build whose activation
     was skipped waits for an operator. Before, all these builds were activated."""
+    upcasters_isolated = Rule(8)
+    """In an upgrade, an upcaster's changes to the `decimal` context end with the object that it
+    converts. Before, they reached the next object, and the handlers."""
     functions_removable = Rule(7)
     """A build without functions or migrations may follow one that has run some. Before, it was
     refused."""

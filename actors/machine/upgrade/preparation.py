@@ -216,6 +216,8 @@ class Preparation:
     failure: str = ""
     """Why the last slice could not go on. Commands may yet correct that."""
     _is_checked: bool = False
+    _decimal_context: decimal.Context = Factory(lambda: decimal.getcontext().copy())
+    """That of the new build, which is loaded when the preparation begins. All slices use it."""
 
     def __attrs_post_init__(self) -> None:
         old, new, nothing = self.old, self.new, writer.empty(self.limits)
@@ -251,8 +253,13 @@ class Preparation:
         return build_change.rules_of(self.build)
 
     def is_for(self, app: App, build: bytes) -> bool:
-        """Whether it serves an entry with this record, which the leader has packed itself."""
-        return app.written is self.new.written and build_change.rules_of(build) == self._rules
+        """Whether it serves an entry with this record, which the leader has packed itself. Call it
+        with that build loaded: the record may give it another `decimal` context."""
+        return (
+            app.written is self.new.written
+            and build_change.rules_of(build) == self._rules
+            and _settings(decimal.getcontext()) == _settings(self._decimal_context)
+        )
 
     def advance(self, budget: int) -> None:
         """Do a slice of about this many actors, between two entries."""
@@ -268,8 +275,7 @@ class Preparation:
     def _advance(self, budget: int) -> None:
         handover = self.handover
         if not self._is_checked:
-            may_refuse = self._rules.upcasters_tried
-            upgrade_checks.check_upcasters(self.old, self.new, may_refuse=may_refuse)
+            upgrade_checks.try_upcasters(self.old, self.new, self._rules)
             # A migration may take over the timers that the new build cannot read.
             state = handover.state if handover and handover.pending else self.state
             build_change.check_fits(self.old, self.new, state)
@@ -324,7 +330,8 @@ class Preparation:
         assert active is not None and record is not None
         try:
             self.load(record)
-            with decimal.localcontext():  # How often an upcaster runs must leave no trace in it.
+            # How often an upcaster runs must leave no trace in it.
+            with decimal.localcontext(self._decimal_context):
                 yield
         finally:
             self.load(active)
@@ -340,6 +347,12 @@ class Preparation:
                 yield
         finally:
             RUNNING_ENTRY.become(running)
+
+
+def _settings(context: decimal.Context) -> tuple[object, ...]:
+    """All but its flags."""
+    limits = context.prec, context.Emin, context.Emax, context.clamp
+    return *limits, context.rounding, context.capitals, dict(context.traps)
 
 
 @define(eq=False)

@@ -6,9 +6,9 @@ The results depend on the code of the two builds alone, so all replicas agree on
 """
 
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
-from decimal import Decimal
+from decimal import Decimal, localcontext
 from types import CodeType
 from typing import Any, NoReturn, cast
 
@@ -18,6 +18,7 @@ from ...codec.records import field_names, is_record
 from ...codec.unions import TAG
 from ...errors import UpcastFailed
 from ...message import message_versions
+from ...protocol.rules import Rules
 from ...schema.compatibility import Incompatibility, compare
 from ...schema.field_compatibility import Schema, alternatives
 from ...schema.schema import split_type
@@ -54,6 +55,12 @@ class _DecimalText(str):
         raise _Compared if isinstance(other, str) else TypeError
 
     __lt__ = __le__ = __gt__ = __ge__ = _refuse
+
+
+def try_upcasters(old: App, new: App, rules: Rules) -> None:
+    """`check_upcasters` for a build that is to be activated under these rules."""
+    with localcontext() if rules.upcasters_isolated else nullcontext():
+        check_upcasters(old, new, may_refuse=rules.upcasters_tried)
 
 
 def check_upcasters(old: App, new: App, *, may_refuse: bool) -> None:
@@ -95,7 +102,7 @@ def _invention(old: Schema, was: Schema, new: Schema, record: Schema, now: Versi
             {*fields},
             {f["name"] for c in old["classes"].values() for f in c["fields"]},
         )
-        with suppress(UpcastFailed):  # It need not cope with a sample.
+        with localcontext(), suppress(UpcastFailed):  # It need not cope with a sample.
             for step in steps:
                 fields = now.lift_once(step, fields)
             for owner, names, name in _unknown_keys(new, record, record["name"], fields, 0):

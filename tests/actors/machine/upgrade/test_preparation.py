@@ -1,6 +1,7 @@
 """A state that was prepared in slices, while commands went on, equals what the new build would restore
 from a snapshot: the same actors in the same order, with the same indexes and timers."""
 
+import decimal
 import random
 import sys
 from contextlib import suppress
@@ -281,6 +282,40 @@ def test_a_failure_lasts_only_as_long_as_its_data(change, cents, reason):
     fold.machine.prepare_slice(1_000)
 
     assert not begun.failure and not begun.backlog
+
+
+THIRD = "len(str(Decimal(1) / 3)) - 2"
+"""The precision of the `decimal` context."""
+
+
+def points_after_the_switch(fold, change):
+    fold.apply(EntryKind.UPGRADE, BUILD)
+    return [fold.actor(shop(change).Account, key).points for key in range(3)]
+
+
+@pytest.mark.parametrize("is_prepared", [False, True])
+def test_an_upcaster_changes_the_decimal_context_for_one_actor_only(is_prepared, monkeypatch):
+    lowering = "import decimal; decimal.getcontext().prec -= 1; return"
+    upcaster = UPCASTER.replace("POINTS", THIRD).replace("return", lowering)
+    monkeypatch.setitem(CHANGES, "lowering", [VERSION, ("# fields", upcaster)])
+    with decimal.localcontext(prec=99):
+        fold, _ = prepared_with("lowering", 1, 2, 3)
+        if not is_prepared:
+            fold.machine.stop_preparing()
+
+        assert points_after_the_switch(fold, "lowering") == [98] * 3
+        assert decimal.getcontext().prec == 99
+
+
+def test_a_copy_that_was_made_in_another_decimal_context_is_not_used(monkeypatch):
+    monkeypatch.setitem(
+        CHANGES, "third", [VERSION, ("# fields", UPCASTER.replace("POINTS", THIRD))]
+    )
+    fold, begun = prepared_with("third", 1, 2, 3)
+    assert not begun.backlog
+
+    with decimal.localcontext(prec=5):  # As the loader does for the leader's record.
+        assert points_after_the_switch(fold, "third") == [5] * 3
 
 
 def test_dropped_values_are_counted_as_commands_change_them():
