@@ -20,6 +20,7 @@ from attrs import Factory, define, evolve
 from ... import _native
 from ...clock.instants import datetime_of
 from ...codec.records import field_names, is_record
+from ...codec.set_order import in_order, sort_key
 from ...errors import ContextMisuse
 from ...fields.hooks import state_decoder
 from ...machine_state.timers import Timer
@@ -33,7 +34,8 @@ from .dropped_values import Losses
 from .handover import Handover
 
 MAPPINGS: tuple[Any, ...] = (Counter, OrderedDict, Table, dict)
-COLLECTIONS: tuple[Any, ...] = (list, tuple, set, frozenset, deque)
+COLLECTIONS: tuple[Any, ...] = (list, tuple, deque)
+SETS: tuple[Any, ...] = (set, frozenset)
 
 
 @contextmanager
@@ -54,6 +56,27 @@ class FormerFields:
 
     def __getattr__(self, name: str) -> object:
         return self.__read(name)
+
+
+class FormerKey(SimpleNamespace):
+    """Stands in for a record that may be in a set, or the key of a dict. Each former class has a
+    subclass, so that records of different classes stay apart."""
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) in (type(self), SimpleNamespace) and vars(self) == vars(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:  # pyright: ignore[reportIncompatibleVariableOverride]
+        return hash(self._rank())  # The hash of None may be an address.
+
+    def __lt__(self, other: "FormerKey") -> bool:
+        """For an app whose sets are read in sorted order (codec/set_order.py)."""
+        return self._rank() < other._rank()
+
+    def _rank(self) -> tuple[Any, ...]:
+        return sort_key((*vars(self).values(),))
 
 
 @define(eq=False, slots=False)
@@ -141,7 +164,9 @@ class FormerState:
             if heir is not None and self._holds_all(heir, cls):
                 decode = state_decoder(heir)
                 return lambda record: decode(encode_body(record))
-            return lambda record: SimpleNamespace(**self._fields(record))
+            is_hashable = cast(object, cls.__hash__) is not None
+            namespace = type(cls.__name__, (FormerKey,), {}) if is_hashable else SimpleNamespace
+            return lambda record: namespace(**self._fields(record))
         if hasattr(cls, "_fields"):
             make = cast(Any, heir) if hasattr(heir, "_fields") else cls
             return lambda items: make(*map(copy, items))
@@ -151,6 +176,9 @@ class FormerState:
         for collection in COLLECTIONS:
             if collection in cls.__mro__:
                 return lambda items: collection(map(copy, items))
+        for kind in SETS:
+            if kind in cls.__mro__:  # The order of the copy must not depend on a replica's history.
+                return lambda items: kind(map(copy, in_order([*items])))
         return lambda scalar: scalar
 
     def _holds_all(self, heir: type, cls: type) -> bool:

@@ -470,6 +470,28 @@ def test_no_consent_is_asked_for_where_it_would_not_help(release):
         fold.roll_back()
 
 
+@pytest.mark.parametrize("is_kept", [False, True])
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        ("holds: set[Hold] = field(default_factory=set)", "set(made)"),
+        ("holds: frozenset[Hold] = frozenset()", "frozenset(made)"),
+    ],
+)
+def test_former_reads_a_set_of_records_that_lose_a_field(release, field, value, is_kept):
+    old = release(HOLD.format("    note: str = ''") + account(field))
+    code = "each.notes = ''.join(hold.note for hold in former(each).holds)"
+    fields = f"notes: str = ''\n    {field if is_kept else ''}"
+    new = release(HOLD.format("") + account(fields) + migration("copy", code))
+    made = "made = [*map(Hold, range(8, 0, -1), 'hgfedcba')]"
+    fold = started(old, a=f"{made}; self.holds = {value}")
+    fold.upgrade(new.app)
+    notes = fold.actor(new.Account, "a").notes
+    # Only an app that declares a set reads them in sorted order.
+    assert (notes if is_kept else "".join(sorted(notes))) == "abcdefgh"
+    fold.check_replay()
+
+
 def test_former_is_unaffected_by_what_the_migration_has_written(release):
     holds = "holds: Table[str, Hold] = Table()"
     old = release(HOLD.format("    note: str = ''") + account(holds))
