@@ -289,6 +289,49 @@ def test_a_failed_preparation_points_to_the_check() -> None:
     assert "`leftfold upgrade --check`" in command._report(members)["next"]
 
 
+def test_each_replica_shows_how_far_it_has_prepared(capsys: pytest.CaptureFixture[str]) -> None:
+    stages = [("preparing", 40), ("ready", 100), ("failed", 0), ("no_memory", 0)]
+    voters = [
+        {"id": id, "kind": "voter", "offers": "b", "preparation": {"stage": stage, "percent": done}}
+        for id, (stage, done) in enumerate(stages, 1)
+    ]
+    voters.append({"id": 5, "kind": "voter", "offers": "b"})
+    report = command._report({"build": "a", "rules": 8, "members": voters})
+
+    command._print(report | {"need_earlier_build": [], "refusal": None})
+
+    assert capsys.readouterr().out.splitlines()[-7:] == [
+        "replica 5 offers b",
+        "replica 1 has prepared 40% of its state",
+        "replica 2 is prepared",
+        "replica 3 cannot prepare its state",
+        "replica 4 has no memory to prepare its state, and will pause at the switch",
+        "No replica needs an earlier build or its libraries to start.",
+        "The new build takes effect once the leader and a majority have prepared their state.",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "expected"),
+    [
+        (0.0, "Clients will wait about 1 ms for that."),
+        (0.499, "Clients will wait about 499 ms for that."),
+        (0.5, "warning: All clients will wait about 0.5 s for that."),
+        (12.34, "warning: All clients will wait about 12.3 s for that."),
+    ],
+)
+def test_the_check_predicts_the_wait_and_suggests_a_job_for_a_long_one(
+    seconds: float, expected: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    result = UpgradeCheck("new", 1, 2, 0, migrations=["split"], migration_seconds=seconds)
+
+    command._print_check(result)
+
+    output = capsys.readouterr().out
+    assert expected in output
+    assert ("start a job with `context.for_each`" in output) == expected.startswith("warning")
+
+
 WHOLE = """
 from leftfold import Actor, App, command, former, migration
 
@@ -328,6 +371,7 @@ def test_a_split_loses_nothing_and_is_known_to_have_no_way_back(tmp_path: Path) 
     output = upgrade(split, "--check", NAME, "--dir", directory, code=1).stdout
     assert "cannot undo this while there is an actor of Address, which" in output
     assert "The upgrade runs split" in output and "dropped" not in output
+    assert re.search(r"lients will wait about [\d.]+ m?s for that", output)
 
     with replica(directory, NAME, app_directory=str(split)):
         refused = upgrade(tmp_path, "--dir", directory, "--back", code=1).stderr
