@@ -382,8 +382,12 @@ class Lookup:
             steps.append(f"declare Index({listed}) in the class's `indexes`")
         if ranged and not search.order.fields:
             steps.append(f'order by "{ranged[0]}"')
-        if search.limit is None or search.limit > self.scan_max // 2:
+        if search.limit is None:
             steps.append("page with `find(limit=..., after=...)` or use context.for_each")
+        elif search.limit > (most := self.scan_max // 2):
+            steps.append(
+                f"lower `limit` to {most:,} or less and continue with `after`, or use context.for_each"
+            )
         return ", and ".join(steps) or "narrow it, since an index serves a range only on its order"
 
 

@@ -39,7 +39,12 @@ def new_job(
     if running > JOBS_MAX // 2:
         near_limit("running jobs in all", running, JOBS_MAX, JOBS_REMEDY)
     call, (final, final_key) = _stored(context, route, command), _final_call(context, then)
-    total, runs = _matching(context._own_lookup(route.actor.cls), filters)
+    try:
+        total, runs = _matching(context._own_lookup(route.actor.cls), filters)
+    except ContextMisuse as error:
+        if not str(error).startswith("find: "):
+            raise
+        raise ContextMisuse(f"for_each: {str(error).removeprefix('find: ')}") from None
     id = context._state.timers.reserve(context.position)
     job = StoredJob(id, context.time_ns, call, final, final_key, total, runs)
     if filters:

@@ -247,6 +247,11 @@ def test_the_error_names_an_index_that_works(lookup, names):
     assert crowd([Index(*names)])(**lookup) == crowd([], scan_max=10_000)(**lookup)
 
 
+def test_a_limit_that_is_too_high_is_named_as_the_cause():
+    with pytest.raises(LimitExceeded, match="Order: lower `limit` to 4 or less"):
+        crowd([Index("key")], scan_max=8)()
+
+
 def test_listed_keys_need_no_index():
     assert crowd([])(key__in=[700, 3, 1, 3], size=1) == [1, 3]
 

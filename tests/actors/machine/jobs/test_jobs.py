@@ -432,7 +432,7 @@ def test_a_command_that_is_rolled_back_starts_no_job(cells):
         ("query", "its command is Cell.read; call a @command"),
         ("uncalled", "its command is Cell.touch; call a @command"),
         ("wrong value", "was sent with a wrong value"),
-        ("wrong field", "has no field colour"),
+        ("wrong field", "for_each: Cell has no field colour"),
         ("other actor", "give a method of the actor that starts the job"),
     ],
 )
