@@ -29,6 +29,7 @@ from ..context import Context
 from ..determinism.secure_random import mix_entropy
 from ..errors import ActorsError
 from ..fields.text_keys import Key
+from ..indexes.indexes import in_service
 from ..limits import MIGRATION_OUTPUTS_MAX, Limits
 from ..machine_state.forgetting import Forgetting, Sweep
 from ..machine_state.jobs import Batch, Jobs, read_batch
@@ -309,6 +310,10 @@ class Machine:
         actor = self.app.actor_types.get(record.actor_type)
         if self.active_rules.transactions and actor and record.key in self.state.actors[actor.id]:
             adoption.adopt(self.app, self.state, actor, record.key)
+            if self.active_rules.quarantined_unindexed and self.indexes:
+                instances = in_service(actor, self.state)
+                for index in self.indexes[actor.id].values():
+                    index.fill(instances)
 
     def _change_build(self, kind: int, body: bytes) -> None:
         """Switch to the build that the entry names, if any. An UPGRADE without a body rolls back to

@@ -173,6 +173,9 @@ class Rules:
     """Tuple keys are ordered part by part, a lookup may have conditions on the key, and a page in an
     index's order examines only its own actors (indexes/lookups.py). Before, tuples were ordered as
     JSON, and mixed directions or the first fields of a compound index examined all ties."""
+    quarantined_unindexed = Rule(8)
+    """A QUARANTINE entry takes its actor out of the indexes. Before, it left them only when a replica
+    next rebuilt them, and until then a lookup that found it failed."""
     jobs = Rule(8)
     """A handler can start a job, and a TIME entry may be a batch of jobs (machine_state/jobs.py)."""
     dropped_timers_kept = Rule(8)

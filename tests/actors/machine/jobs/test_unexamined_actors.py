@@ -35,3 +35,15 @@ def test_they_count_as_failed_even_after_a_retry():
     with pytest.raises(Rejected, match="may not match its filters"):
         fold.ask_system(RetryJob(id))
     fold.check_replay()
+
+
+@pytest.mark.parametrize(("rules", "count"), [(7, 3), (8, 2)])
+def test_a_quarantine_takes_an_actor_out_of_the_indexes(rules, count):
+    fold = Folded(app, rules=rules, strict=False)
+    fold.at(Market, "cup").place(0, 3)
+    bets, quarantine = fold.app.actor_type(Bet), Quarantine(1, 0, "A108", "Bet.pay", "differs")
+    record = QuarantineRecord(bets.id, bets.encode_key(0), quarantine)
+
+    fold.apply(EntryKind.QUARANTINE, record.encode())
+
+    assert fold.machine.read(lambda: Bet.count(market="cup")) == count
