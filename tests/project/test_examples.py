@@ -49,7 +49,7 @@ ELSEWHERE = {
     r"(determinism|field-types): ": "project/test_examples.py::test_the_sample_errors",
     r"fix: \[DEFAULT": "system/test_fix_engines.py::test_quickfix_trades_with_the_settings_of",
     r"security: # The shop": "project/test_examples.py::test_the_sample_token_file",
-    r"browsers: (<!--|const )": "system/test_browsers_guide.py::test_",
+    r"browsers: (<!--|const |await |lamp\.)": "system/test_browsers_guide.py::test_",
     r"browsers: import ": "runtime/web/script/test_npm_package.py::test_the_component_of_the_guide",
     r"(README|deploy): pip install": "project/test_installation.py::test_an_installation",
     r"containers: (docker|kubectl|cd deploy)": "system/test_containers.py::test_",

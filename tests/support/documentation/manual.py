@@ -48,6 +48,9 @@ LISTENING = {"run": "7700", "dev": "7700", "up": "7700", "web": "8080"}
 LISTENING |= {"console": "7780", "metrics": "9464"}
 """The commands that listen, and their default ports."""
 CONNECTING = (
+    "call",
+    "set",
+    "jobs",
     "web",
     "work",
     "effects",
@@ -59,7 +62,7 @@ CONNECTING = (
     "dead-letters",
 )
 """The commands that connect to port 7700 by default."""
-TOOLS = ("cat", "curl", "echo", "sed")
+TOOLS = ("cat", "curl", "echo", "rm", "sed")
 """The other programs that an example may run."""
 
 

@@ -25,7 +25,7 @@ from .readers.web import TYPESCRIPT
 from .running import run_case
 
 CASE_S_MAX = 900
-TSC = ("tsc", "--noEmit", "--strict", "--target", "es2022", "--module", "preserve")
+TSC = ("tsc", "--noEmit", "--strict", "--target", "es2022", "--module", "es2022")
 TSC_ERROR = re.compile(r"^(\d+)/\S+ error (TS\d+): (.*)", re.MULTILINE)
 
 
