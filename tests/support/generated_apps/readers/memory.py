@@ -51,12 +51,17 @@ def _scalars(type_, value):
         yield from _scalars(*child)
 
 
+def _failed_jobs(model):
+    return [job for job in model.jobs if job[-1]]
+
+
 def past_values(world):
     """By their bytes, the values that commands have carried, and that the manual does not count as
-    live: those are in the state, a timer, an effect, a dead letter or the app's source."""
+    live: those are in the state, a timer, an effect, a failed job, a dead letter or the source."""
     model, case = world.model, world.case
     dead_letters = (call for call in case.calls if call.source == "import")
-    kept = [call.value for call in (*model.parked, *model.pending, *dead_letters)]
+    jobs = (call for call, *_ in _failed_jobs(model))
+    kept = [call.value for call in (*model.parked, *model.pending, *dead_letters, *jobs)]
     live = source([model.state, kept, [call.key for call in case.calls]])
     live += "".join(app_source(case, version) for version in range(len(case.versions)))
     return {
@@ -86,7 +91,7 @@ def _sweep(world):
     snapshot = b"".join(scenario.machine.snapshot())
     expect("values that are left", _left_in([snapshot], past_values(world)), [])
     world.model.dropped.clear()
-    world.model.jobs.clear()
+    world.model.jobs = _failed_jobs(world.model)
     scenario.restart()
     world.check_state()
 
