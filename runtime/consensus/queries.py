@@ -10,7 +10,7 @@ without an answer asks again (I12).
 
 from attrs import define, field
 
-from ...raft import Raft
+from ...raft import Raft, Role
 from ...shm import Counters, Producer
 from ..protocol import slots
 from .ingress_split import Refusal
@@ -73,7 +73,8 @@ class Queries:
         context, self._next = self._next, self._next + 1
         self.waiting[context] = run
         accepted = self.raft.read_index(context)
-        assert accepted, "the leader takes as many as may wait"
+        # Raft may have stepped down in this very iteration, at whose end `waiting` is refused.
+        assert accepted or self.raft.role is not Role.LEADER, "a leader takes all that may wait"
 
     def _subscribe(self, slot: memoryview) -> None:
         """Subscribe a client at this replica.

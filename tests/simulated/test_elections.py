@@ -3,7 +3,7 @@
 import statistics
 
 import pytest
-from simulated_cluster import MS, Cluster, tallies
+from simulated_cluster import MS, Cluster, loaded, tallies
 
 
 def term_of(cluster):
@@ -55,3 +55,15 @@ def test_a_follower_whose_link_keeps_closing_deposes_nobody():
             follower.generation.gateway._unlink(leader.id)
             cluster.run(0.2)
         assert cluster.leader() is leader and term_of(cluster) == term
+
+
+def test_a_leader_with_a_full_disk_refuses_queries_in_the_step_that_deposes_it():
+    with loaded(pause_s=0.02) as (cluster, load):
+        (leader := cluster.leader()).pause("consensus")
+        leader.disk.is_nearly_full = True
+        cluster.leader(other_than=leader)
+        cluster.run(1)
+        leader.resume()
+        cluster.run(1)
+        leader.disk.is_nearly_full = False
+        load.wait_until_served()
