@@ -166,9 +166,7 @@ def test_the_commands_that_are_not_typed_here_have_valid_options():
 
 
 @pytest.mark.campaign
-@follows(
-    "README", "inspection", "sql", "upgrades", "troubleshooting", "corrections", "compatibility"
-)
+@follows("README", "inspection", "sql", "upgrades", "troubleshooting", "compatibility")
 def test_the_bank_and_its_history(reader: Reader):
     reader.follow(until="leftfold log")
     # A client does not wait for the entry that closes its session.
@@ -236,9 +234,16 @@ def test_the_tutorial(reader: Reader):
     reader.follow()
 
 
-@follows("actors", "testing", "large-state", "schedules")
+@follows("actors", "testing", "schedules")
 def test_plain_actors(reader: Reader):
     reader.follow()
+
+
+@follows("production")
+def test_an_app_in_production(reader: Reader):
+    reader.follow()
+
+    assert state(reader, "Bet", "1")["pick"] == "home"
 
 
 @follows("message-classes", "schema-migration")
