@@ -1,0 +1,75 @@
+"""Realistic apps with ten planted bugs each: the benchmark of `simulate`.
+
+Each app is a correct module, `NAME.py`. Its bugs are in `NAME_bugs.py`, as replacements in that
+source, each with a short history that shows it. The apps were written from the manual alone.
+
+- billing: subscriptions, coupons, invoices and declined cards
+- warehouse: reservations, shipping and returns
+"""
+
+import importlib
+import sys
+from dataclasses import dataclass
+from datetime import timedelta
+from pathlib import Path
+
+APPS = ("billing", "warehouse")
+
+
+class Call:
+    """A step that sends a command: `Call("Plan.publish", "basic", cents=500)`."""
+
+    def __init__(self, command, key, /, **arguments):
+        self.actor, self.method = command.split(".")
+        self.key, self.arguments = key, arguments
+
+
+@dataclass(frozen=True)
+class Finish:
+    """A step that gives a result to the oldest pending effect of this class."""
+
+    effect: str
+    result: object
+
+
+@dataclass(frozen=True)
+class Bug:
+    old: str
+    new: str
+    history: list[Call | Finish | timedelta]  # a timedelta lets that much time pass
+
+
+def bugs(app):
+    """The bugs of this app, by name."""
+    return importlib.import_module(f"{__name__}.{app}_bugs").BUGS
+
+
+def load(app, bug, directory):
+    """The app's module, with this bug or with None. Its `app` is the App.
+
+    The source is written to `directory`, which joins `sys.path`, because `simulate` reads the
+    handlers' source and imports the module in other processes.
+    """
+    source = Path(__file__).with_name(f"{app}.py").read_text()
+    if bug is not None:
+        planted = bugs(app)[bug]
+        assert source.count(planted.old) == 1, f"{bug} must match one place in {app}.py"
+        source = source.replace(planted.old, planted.new)
+    name = f"planted_{app}_{bug or 'clean'}"
+    Path(directory, f"{name}.py").write_text(source)
+    if str(directory) not in sys.path:
+        sys.path.append(str(directory))
+    importlib.invalidate_caches()
+    return importlib.import_module(name)
+
+
+def play(scenario, module, step):
+    """Take one step of a history."""
+    if isinstance(step, Call):
+        command = getattr(getattr(module, step.actor), step.method)
+        scenario.attempt(step.key, command(**step.arguments))
+    elif isinstance(step, Finish):
+        kind = getattr(module, step.effect)
+        scenario.finish(next(e for e in scenario.effects if isinstance(e, kind)), step.result)
+    else:
+        scenario.advance(step)

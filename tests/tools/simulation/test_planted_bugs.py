@@ -1,0 +1,31 @@
+"""Each bug of the benchmark is real: its history fails with the bug, and passes without it."""
+
+import sys
+
+import pytest
+from support.planted_bugs import APPS, bugs, load, play
+
+from leftfold.testing import BrokenInvariant, CommandFailed, Scenario
+
+pytestmark = pytest.mark.filterwarnings("ignore:W209")  # effects may time out while time passes
+
+
+@pytest.mark.parametrize(("app", "bug"), [(app, bug) for app in APPS for bug in bugs(app)])
+def test_the_history_shows_the_bug(app, bug, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    *steps, last = bugs(app)[bug].history
+
+    def before_the_last_step(module):
+        scenario = Scenario(module.app)
+        for step in steps:
+            play(scenario, module, step)
+            assert not scenario.refusal
+        return scenario
+
+    clean = load(app, None, tmp_path)
+    play(before_the_last_step(clean), clean, last)
+
+    buggy = load(app, bug, tmp_path)
+    scenario = before_the_last_step(buggy)
+    with pytest.raises((BrokenInvariant, CommandFailed)):
+        play(scenario, buggy, last)
