@@ -39,10 +39,8 @@ from leftfold.tools.terminal.spellings import respell
 ELSEWHERE = {
     r"api: ": "project/test_docstrings.py::test_the_example_runs",
     r"clients: # service.py": "runtime/client/test_web_service.py::test_the_service_of_the_docs",
-    r"message-classes: # (store|payments).py": "system/test_outside.py::test_the_worker_of_the",
-    r"message-classes: # branches.py": "actors/machine/requests/test_imports.py::test_",
     r"effects: # alarms.py": "system/test_outside.py::test_the_webhook_of_the_manual",
-    r"(order-files|cli): time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
+    r"cli: time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
     r"order-files: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
     r"README: make demo": "tools/commands/test_demo.py::test_of_three_replicas",
     r"determinism: leftfold quarantined": "system/test_differing_handlers.py::test_an_operator",

@@ -16,7 +16,7 @@ from campaign_length import rounds
 from paths import APPS
 from processes.cluster import cluster
 from processes.replica import DEADLINE_S, replica, wait_until
-from services.external_services import SERVERS, Nats, leftfold, page_module
+from services.external_services import SERVERS, Nats, app_module, leftfold, page_module
 
 from leftfold import BlockingClient
 from leftfold.actors.ledger import PayIn
@@ -100,9 +100,9 @@ def test_an_operator_sees_a_failing_effect_retries_it_and_gives_up_on_it(tmp_pat
 
 
 @pytest.mark.campaign
-def test_the_worker_of_the_manual(tmp_path):
+def test_a_worker_runs_a_function_from_a_module_of_its_own(tmp_path):
     with (
-        page_module("message-classes", "store", tmp_path) as store,
+        app_module("store", tmp_path, "payments") as store,
         replica(tmp_path / "data", "store:app", app_directory=str(tmp_path)) as running,
         BlockingClient(port=running.port) as client,
         leftfold(
@@ -285,7 +285,7 @@ def test_two_clusters_keep_the_sum_while_everything_is_killed(tmp_path):
     with contextlib.ExitStack() as stack:
         enter = stack.enter_context
         bank, server = (
-            enter(page_module("message-classes", "branches", tmp_path)),
+            enter(app_module("branches", tmp_path)),
             enter(Nats(tmp_path)),
         )
         clusters, clients, processes = {}, {}, [server]

@@ -20,7 +20,7 @@ import nats
 import psycopg
 import pytest
 import redis
-from paths import ROOT
+from paths import APPS, ROOT
 from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.actors.testing import Folded
@@ -29,12 +29,23 @@ from leftfold.tools.benchmarks.rivals import nats_server
 from leftfold.tools.replicas.local_cluster import free_ports
 
 
-@contextlib.contextmanager
 def page_module(page, name, directory):
     """Save the example files from a page of the manual, and import one of them."""
     markdown = (ROOT / f"docs/guides/{page}.md").read_text()
     for file, source in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", markdown, re.DOTALL):
         (directory / file).write_text(source)
+    return _imported(name, directory)
+
+
+def app_module(name, directory, *others):
+    """Copy test apps to where a user would keep them, and import the first."""
+    for module in (name, *others):
+        shutil.copy(APPS / f"{module}.py", directory)
+    return _imported(name, directory)
+
+
+@contextlib.contextmanager
+def _imported(name, directory):
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(directory)
         try:

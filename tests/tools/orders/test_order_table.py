@@ -227,8 +227,7 @@ def test_a_flow_goes_through_csv_unchanged(tmp_path: Path) -> None:
 
 def test_the_example_is_right_and_in_the_manual() -> None:
     assert (
-        "".join(f"    {line}\n" for line in EXAMPLE)
-        in (ROOT / "docs/reference/order-files.md").read_text()
+        "".join(f"  {line}\n" for line in EXAMPLE) in (ROOT / "docs/reference/cli.md").read_text()
     )
     assert [action.action for action in parse_csv(EXAMPLE)] == ["add", "market", "reduce", "cancel"]
 

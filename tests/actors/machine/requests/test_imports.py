@@ -5,7 +5,7 @@ import random
 
 import pytest
 from attrs import evolve
-from services.external_services import page_module
+from services.external_services import app_module
 
 from leftfold import App, Folded, Rejected
 from leftfold.actors import ledger
@@ -23,7 +23,7 @@ FEW = Limits(events_kept_max=5, events_kept_bytes_max=2_048, message_bytes_max=5
 
 @pytest.fixture
 def bank(tmp_path):
-    with page_module("message-classes", "branches", tmp_path) as module:
+    with app_module("branches", tmp_path) as module:
         module.east, module.west = Folded(module.app), Folded(module.app)
         module.both = {"east": module.east, "west": module.west}
         module.east.ask("east/ann", module.Open(100))
