@@ -5,6 +5,7 @@ source, each with a short history that shows it. The apps were written from the 
 
 - billing: subscriptions, coupons, invoices and declined cards
 - warehouse: reservations, shipping and returns
+- tickets: a box office; held out, so do not tune the search on it
 """
 
 import importlib
@@ -13,7 +14,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
 
-APPS = ("billing", "warehouse")
+APPS = ("billing", "warehouse", "tickets")
 
 
 class Call:
