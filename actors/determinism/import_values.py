@@ -73,7 +73,9 @@ def _sources(
         yield node.lineno, tainted[node.id]
     elif isinstance(node, ast.Call) and (source := refused(_resolved(node.func, names))):
         if source[1].startswith((CLOCK.remedy, RANDOMNESS.remedy)):
-            yield node.lineno, source
+            call, remedy = source
+            # A refusal's wording is replicated, but a warning may give better advice.
+            yield node.lineno, (call, "use context.now" if call.startswith("date") else remedy)
     elif not isinstance(node, ast.Lambda):
         for child in ast.iter_child_nodes(node):
             yield from _sources(child, names, tainted)

@@ -44,7 +44,7 @@ def load(tmp_path, monkeypatch):
 HIDDEN = [
     ("W107 Shop.price", "", "@functools.cache  # here\n    def price(self): ...", "pass"),
     ("W107 total", "@functools.cache  # here\ndef total(): return Shop.all()", "", "total()"),
-    ("W108 .*datetime.now", "", "made: datetime = datetime.now(UTC)  # here", "pass"),
+    ("W108 .*datetime.now.*context.now", "", "made: datetime = datetime.now(UTC)  # here", "pass"),
     ("W108 .*uuid4", "", "id: str = str(uuid.uuid4())  # here", "pass"),
     ("W108 .*time.time", "START = int(time.time())", "", "self.sold = START  # here"),
     (
