@@ -293,6 +293,7 @@ PYTHON_MINOR_MIN: int
 PYTHON_MINOR_MAX: int
 DEPTH_MAX: int
 CALL_DEPTH_MAX: int
+CHANGES_MAX: int
 STACK_CALLS_MIN: int
 
 def intercept(

@@ -30,6 +30,7 @@ from .fields.required_fields import check_fields_get_values
 from .fields.text_keys import Key
 from .indexes.domains import domains_of
 from .indexes.indexes import indexed_fields
+from .limit_warnings import RESULT_REMEDY
 from .limits import OUTSIDE_BYTES_MAX, RAISED_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
@@ -280,7 +281,8 @@ class App:
             raise TypeError(f"{type(effect).__name__} does not promise {name} as its result")
         id, body = (0, b"") if result is None else self.encode(result)
         if len(body) > OUTSIDE_BYTES_MAX:
-            raise ValueError(f"{name} has {len(body)} bytes, {OUTSIDE_BYTES_MAX} are allowed")
+            problem = f"{name} has {len(body)} bytes, {OUTSIDE_BYTES_MAX} are allowed"
+            raise ValueError(f"{problem}: {RESULT_REMEDY}")
         return Outcome(id, self.versions.get(id, 0), body)
 
     def decode_effect(self, actor_type: int, effect: PendingEffect) -> tuple[Any, Any]:

@@ -34,6 +34,7 @@ from .fields.text_keys import Key, key_as_sent
 from .limit_warnings import (
     BYTES_REMEDY,
     DEPTH_REMEDY,
+    KEY_REMEDY,
     OUTPUTS_REMEDY,
     near_limit,
 )
@@ -297,8 +298,7 @@ class Context:
         route = self._app.route_for(type(message))
         if route.method.kind != "handler":
             raise ContextMisuse(f"{route.method.name} is a {route.method.kind}; send to a @handler")
-        if self._depth >= self._limits.send_depth_max:
-            raise self._sends_too_deep()
+        self._check_send_depth(self._depth)
         encoded = self._check_key(encode_key(route.actor.key, key))
         quarantine = self._state.quarantined.get((route.actor.id, encoded))
         if quarantine is not None:
@@ -607,8 +607,11 @@ class Context:
             raise ContextMisuse(f"a query may not use {operation}: it must leave no trace")
 
     def _check_key(self, encoded: bytes) -> bytes:
-        if len(encoded) > self._limits.key_bytes_max:
-            raise LimitExceeded(f"a key has at most {self._limits.key_bytes_max} bytes")
+        if len(encoded) > (limit := self._limits.key_bytes_max) // 2:
+            if len(encoded) > limit:
+                problem = f"a key has at most {limit} bytes"
+                raise LimitExceeded(self._with_remedy(problem, KEY_REMEDY))
+            near_limit("bytes in a key", len(encoded), limit, KEY_REMEDY)
         return encoded
 
     def _encode(self, message: object) -> bytes:
@@ -633,9 +636,12 @@ class Context:
     def _with_remedy(self, problem: str, remedy: str) -> str:
         return f"{problem}: {remedy}" if self._rules.limits_adjustable else problem
 
-    def _sends_too_deep(self) -> LimitExceeded:
-        problem = f"sends are nested deeper than {self._limits.send_depth_max}"
-        return LimitExceeded(self._with_remedy(problem, DEPTH_REMEDY))
+    def _check_send_depth(self, depth: int) -> None:
+        if depth >= (limit := self._limits.send_depth_max):
+            problem = f"sends are nested deeper than {limit}"
+            raise LimitExceeded(self._with_remedy(problem, DEPTH_REMEDY))
+        if depth >= limit // 2:
+            near_limit("nested sends", depth + 1, limit, DEPTH_REMEDY)
 
     def _put(self, output: Output) -> None:
         self._check_room()

@@ -8,10 +8,13 @@ the common case costs nothing more.
 import inspect
 from contextlib import suppress
 from types import FrameType
+from typing import Any
 
 from .app_warnings import MACHINE, NOT_THE_APP, UNKNOWN, Listener, running_handler, warn
 
 NEAR_LIMIT = "W501"
+BATCHING = "leftfold.actors.cache", "leftfold.actors.fix."
+"""Their commands and replies hold as many Redis commands or FIX messages as fit."""
 
 OUTPUTS_REMEDY = (
     "use context.for_each, or raise App(outputs_per_command_max=...) if it must be atomic"
@@ -20,10 +23,16 @@ TIMERS_REMEDY = "raise App(timers_max=...)"
 JOBS_REMEDY = "start fewer and larger ones"
 BYTES_REMEDY = "keep the data in an actor, send its key, and read it with a query"
 REPLY_REMEDY = "return less, and read the rest with a query"
+REQUEST_REMEDY = "send the data in several parts"
+RESULT_REMEDY = "store the data elsewhere, and return where it is"
+KEY_REMEDY = "use an id or a hash as the key, and keep the text in a field"
+CHANGES_REMEDY = "use context.for_each, or split the work with timers"
+LEVELS_REMEDY = "keep the parts in a dict, and link them by their keys"
 DEPTH_REMEDY = "use a loop, or continue in a timer"
 ACTORS_REMEDY = "delete actors, or keep small records in a Table"
 SESSIONS_REMEDY = "share one client in each process, and close the others"
 HOLDS_REMEDY = "release those that have ended, with `leftfold streams --release`"
+SOURCES_REMEDY = "forget those that have ended, with `leftfold streams --forget`"
 
 
 def near_limit(what: str, used: int, limit: int, remedy: str, *, at: object = None) -> None:
@@ -36,6 +45,12 @@ def near_limit(what: str, used: int, limit: int, remedy: str, *, at: object = No
         name = getattr(at, "co_qualname", None) or getattr(at, "__qualname__", "The app")
         problem = f"{name} has reached {used:,} {what}, over half of the limit of {limit:,}"
         warn(NEAR_LIMIT, problem, remedy[:1].upper() + remedy[1:], at=at, about=(what, limit))
+
+
+def near_size_limit(what: str, used: int, limit: int, remedy: str, method: Any) -> None:
+    """The same for a method's arguments or reply, unless leftfold fills those on purpose."""
+    if not str(method.__module__).startswith(BATCHING):
+        near_limit(what, used, limit, remedy, at=method)
 
 
 def _running_method() -> object:

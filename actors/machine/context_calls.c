@@ -456,5 +456,5 @@ int add_context_calls(PyObject *module)
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, DEPTH_MAX) == 0 &&
-           PyModule_AddIntMacro(module, CALL_DEPTH_MAX) == 0;
+           PyModule_AddIntMacro(module, CALL_DEPTH_MAX) == 0 && PyModule_AddIntMacro(module, CHANGES_MAX) == 0;
 }

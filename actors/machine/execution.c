@@ -402,11 +402,24 @@ static int run_handler(struct command_loop *self, const struct execution *execut
     return done;
 }
 
-/* The same as a transaction. */
+/* For a warning: tell the executor if the message has more than half of the bytes that it may have. */
+static inline int measure_request(struct command_loop *self, const struct execution *execution)
+{
+    if ((Py_ssize_t)execution->body_bytes <= ((struct transaction *)self->transaction)->message_bytes_max)
+        return 1;
+    PyObject *new_none =
+        PyObject_CallMethod(self->executor, "measure_request", "Hn", execution->command->tag, (Py_ssize_t)execution->body_bytes);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+/* `run_handler` as a transaction. */
 static int run_transaction(struct command_loop *self, const struct execution *execution, struct target *target,
                            PyObject *instance)
 {
     struct transaction *transaction = (struct transaction *)self->transaction;
+    if (!measure_request(self, execution))
+        return 0;
     PyObject *new_message = decode(execution, target);
     if (!new_message)
         return end_undecoded(self, execution);
@@ -518,6 +531,8 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
 {
     struct transaction *transaction = (struct transaction *)self->transaction;
     const struct command *query = execution->command;
+    if (!measure_request(self, execution))
+        return NULL;
     PyObject *new_message = decode(execution, target);
     if (!new_message) {
         if (!PyErr_ExceptionMatches(PyExc_Exception) || PyErr_ExceptionMatches(PyExc_MemoryError))

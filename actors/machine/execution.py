@@ -29,7 +29,14 @@ from ..codec.message_codec import codec_for
 from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
 from ..errors import Rejected, StrictViolation
-from ..limit_warnings import ACTORS_REMEDY, REPLY_REMEDY, near_limit
+from ..limit_warnings import (
+    ACTORS_REMEDY,
+    KEY_REMEDY,
+    REPLY_REMEDY,
+    REQUEST_REMEDY,
+    near_limit,
+    near_size_limit,
+)
 from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from ..machine_state.jobs import StoredJob
 from ..machine_state.pending_effects import EFFECT
@@ -281,6 +288,8 @@ class Executor(ABC):
             target = targets.get(id)
             if target is not None:
                 self.note_actor(target.route, command.key)
+                if is_trusted:
+                    self.measure_request(id, len(command.body), OUTSIDE_BYTES_MAX)
             is_checked = not is_trusted and id in self.guarded
             if is_checked and (refusal := self.check_access(id, command.key, self.context.caller)):
                 return refusal
@@ -308,6 +317,7 @@ class Executor(ABC):
     ) -> Answer:
         if target is None:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d from a client" % id
+        self.measure_request(id, len(body))
         decode, route = target.decode, target.route
         if version != route.versions.current:
             refusal = route.versions.refusal(version)
@@ -327,6 +337,13 @@ class Executor(ABC):
             if refusal is not None:
                 return refusal
         return self._execute(target, key, message)
+
+    def measure_request(self, id: int, size: int, limit: int = 0) -> None:
+        """Warn if the arguments of this command or query have grown to half of their limit."""
+        limit = limit or self._limits.message_bytes_max
+        if size > limit // 2:
+            method = (self._app.commands.get(id) or self._app.queries[id]).method.function
+            near_size_limit("bytes in its arguments", size, limit, REQUEST_REMEDY, method)
 
     def run_timer(self, ordinal: int, timer: Timer) -> None:
         """Run the method of a timer that was removed, and park the timer if that fails."""
@@ -398,6 +415,7 @@ class Executor(ABC):
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d as a query" % id
         if id in self.guarded and (forbidden := self.check_query_access(id, key, caller)):
             return forbidden
+        self.measure_request(id, len(body))
         actor = target.actor
         refusal = target.route.versions.refusal(version)
         if refusal is not None:
@@ -508,8 +526,14 @@ class Executor(ABC):
             return self._text(Status.QUARANTINED, quarantine)
         if key in state.actors[actor.id]:
             return None
-        if len(key) > (0 if actor.is_keyless else self._limits.key_bytes_max):
-            return self._text(Status.BAD_REQUEST, "the key is too long")
+        if len(key) > (limit := 0 if actor.is_keyless else self._limits.key_bytes_max) // 2:
+            if len(key) > limit:
+                remedy = KEY_REMEDY if limit else "a function takes none"
+                text = self.context._with_remedy("the key is too long", remedy)
+                return self._text(Status.BAD_REQUEST, text)
+            route = self._app.commands.get(self._position[2])
+            at = route.method.function if route else actor.cls
+            near_limit("bytes in a key", len(key), limit, KEY_REMEDY, at=at)
         try:
             decode_key(actor.key, key)
         except ValueError as error:
@@ -613,7 +637,7 @@ class Executor(ABC):
             return Status.REPLY_TOO_LARGE, 0, text.encode()
         if len(body) > limit // 2:
             method = self._app.commands[id].method.function
-            near_limit("bytes in a reply", len(body), limit, REPLY_REMEDY, at=method)
+            near_size_limit("bytes in a reply", len(body), limit, REPLY_REMEDY, method)
         return OK, reply_id, body
 
     def wrong_reply(self, result: object) -> None:

@@ -5,7 +5,8 @@
 #include "type_object.h"
 
 enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
-       REPORT_COPIES, SETTLE, QUERY_WROTE, CHECK_DELETIONS, MANY_OUTPUTS, HANDLER_MODE, QUERY_MODE, NAMES };
+       REPORT_COPIES, SETTLE, QUERY_WROTE, CHECK_DELETIONS, MANY_OUTPUTS, MANY_CHANGES, DEEP_CALLS,
+       HANDLER_MODE, QUERY_MODE, NAMES };
 static PyObject *names[NAMES];
 
 struct transaction *active_transaction(void)
@@ -206,16 +207,19 @@ PyObject *run_checked(struct transaction *self, const struct route *route, PyObj
     return new_reply;
 }
 
-/* For a warning: tell the context if the command has used more than half of its outputs. */
+/* For a warning that the command has used more than half of a limit. */
+static int report_count(struct transaction *self, int name, Py_ssize_t count)
+{
+    PyObject *new_count = PyLong_FromSsize_t(count);
+    int done = new_count && call_context(self, name, new_count, NULL, NULL);
+    Py_XDECREF(new_count);
+    return done;
+}
+
 static inline int count_outputs(struct transaction *self)
 {
     Py_ssize_t count = Py_SIZE(self->outputs) + (Py_ssize_t)(self->sends.count + self->events.count);
-    if (count <= self->outputs_max / 2)
-        return 1;
-    PyObject *new_count = PyLong_FromSsize_t(count);
-    int done = new_count && call_context(self, MANY_OUTPUTS, new_count, NULL, NULL);
-    Py_XDECREF(new_count);
-    return done;
+    return count <= self->outputs_max / 2 || report_count(self, MANY_OUTPUTS, count);
 }
 
 static int deliver_sends(struct transaction *self)
@@ -264,6 +268,7 @@ static int check_state(struct transaction *self)
 int prepare_commit(struct transaction *self)
 {
     return (self->sends.count ? deliver_sends(self) : count_outputs(self)) &&
+           (self->log.count <= CHANGES_MAX / 2 || report_count(self, MANY_CHANGES, (Py_ssize_t)self->log.count)) &&
            (*context_slot(self, self->has_deleted_at) != Py_True || call_context(self, CHECK_DELETIONS, NULL, NULL, NULL)) &&
            check_state(self) && (!self->has_indexes || prepare_indexes(self));
 }
@@ -397,11 +402,22 @@ int roll_back_transaction(struct transaction *self)
 
 /* Calls */
 
-int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query)
+/* Refuse a call at the limit, and warn of the first one beyond half of it. A full stack only costs the warning. */
+static int admit_deep_call(struct transaction *self)
 {
     if (self->call_depth >= CALL_DEPTH_MAX)
         return call_context(self, TOO_DEEP, NULL, NULL, NULL) && 0;
-    if (!track_new_containers(&self->log))
+    if (self->call_depth > CALL_DEPTH_MAX / 2 || call_context(self, DEEP_CALLS, NULL, NULL, NULL))
+        return 1;
+    if (!PyErr_ExceptionMatches(PyExc_RecursionError))
+        return 0;
+    PyErr_Clear();
+    return 1;
+}
+
+int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query)
+{
+    if ((self->call_depth >= CALL_DEPTH_MAX / 2 && !admit_deep_call(self)) || !track_new_containers(&self->log))
         return 0;
     savepoint->changes = self->log.count;
     savepoint->floor = self->log.floor;
@@ -631,7 +647,8 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     static const char *strings[NAMES] = {"_admit", "_check_actors", "_wrong_reply", "_too_deep",
                                        "_watch_actor", "_copy_answer", "_keep_fields",
                                        "_release_locals", "_report_copies", "settle", "_query_wrote",
-                                       "_check_deletions", "_many_outputs", "handler", "query"};
+                                       "_check_deletions", "_many_outputs", "_many_changes", "_deep_calls",
+                                       "handler", "query"};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return NULL;

@@ -97,7 +97,7 @@ struct transaction {
     struct route *routes;
     struct actors *all_actors;
     Py_ssize_t routes_count, outputs_max, message_bytes_max, key_bytes_max;
-    int send_depth_max, is_strict;
+    int send_depth_max, is_strict; /* sizes and this depth are half of their limits: Python handles the rest */
     size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at, on_change_at, has_deleted_at; /* slots of the context */
     struct timer_calls timers;
     struct lifetime_calls lifetimes;

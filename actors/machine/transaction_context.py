@@ -30,7 +30,14 @@ from ..fields.required_fields import NOT_SET, UNSET
 from ..fields.text_keys import Key
 from ..indexes import indexes
 from ..indexes.lookups import SCAN_MAX, CombinedLookup, Lookup
-from ..limit_warnings import ACTORS_REMEDY, DEPTH_REMEDY, OUTPUTS_REMEDY, near_limit
+from ..limit_warnings import (
+    ACTORS_REMEDY,
+    CHANGES_REMEDY,
+    DEPTH_REMEDY,
+    LEVELS_REMEDY,
+    OUTPUTS_REMEDY,
+    near_limit,
+)
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain.missing_actor import MissingActor
@@ -48,6 +55,10 @@ from .warnings.second_references import SecondReferences
 Touched = list[tuple[ActorType, bytes, Any]]
 SimpleEffect = tuple[Route, _native.MessageCodec, int | None]
 """The route of its result, its codec, and its `patience_ns`."""
+
+Depths = dict[tuple[int, bytes], tuple[int, int]]
+"""For actors of a recursive type: an upper bound on their depth, which saves checks, and the bound
+above which they are measured again."""
 
 DEPTHS_KEPT_MAX = 100_000
 PATH_STEPS_MAX = 12
@@ -78,8 +89,7 @@ class TransactionContext(Context):
     _deletions: int = field(default=0, init=False)
     _has_deleted: bool = field(default=False, init=False)
     _query_writes: QueryWrites = field(factory=QueryWrites, init=False)
-    _depths: dict[tuple[int, bytes], int] = field(factory=dict[tuple[int, bytes], int], init=False)
-    """For actors of a recursive type: an upper bound on their depth, which saves checks."""
+    _depths: Depths = field(factory=Depths, init=False)
     _before: dict[tuple[ActorType, bytes], bytes] = field(
         default=Factory(dict[tuple[ActorType, bytes], bytes]), init=False
     )
@@ -189,8 +199,7 @@ class TransactionContext(Context):
     def _send(self, key: Any, message: object = None) -> None:
         self._check_handler("send")
         _, encoded, copy = self._prepare_call("handler", *key_and_message(key, message))
-        if _native.send_depth() >= self._limits.send_depth_max:
-            raise self._sends_too_deep()
+        self._check_send_depth(_native.send_depth())
         self._check_room()
         _native.queue_send(encoded, copy)
 
@@ -362,13 +371,28 @@ class TransactionContext(Context):
             name, is_recursive = (actor.id, key), shapes.is_recursive(actor.cls)
             if self._state.actors[actor.id].get(key) is not instance:
                 continue  # It was deleted, or its creation was rolled back.
-            depth = depths.get(name, _native.DEPTH_MAX + 1) + growth
-            if has_wrong_write or (is_recursive and depth > _native.DEPTH_MAX):
-                depth = check_actor(shapes.classes[actor.cls], _named(actor, key), instance)
+            depth, due = depths.get(name, (0, -1))
+            depth += growth
+            if has_wrong_write or (is_recursive and depth > due):
+                depth, due = self._measure(actor, key, instance)
                 # After a rollback the actor may be deeper again.
                 _native.on_rollback(self._forget_depth, name)
             if is_recursive:
-                depths[name] = depth
+                depths[name] = depth, due
+
+    def _measure(self, actor: ActorType, key: bytes, instance: object) -> tuple[int, int]:
+        """Check an actor, and return its entry in `_depths`."""
+        limit = _native.DEPTH_MAX
+        try:
+            depth = check_actor(self._app.shapes.classes[actor.cls], _named(actor, key), instance)
+        except WrongValue as error:
+            if "levels deep" in str(error) and isinstance(error.__cause__, OverflowError):
+                error.args = (self._with_remedy(str(error), LEVELS_REMEDY),)
+            raise
+        if depth <= limit // 2:  # One that stays just below half is not measured at each commit.
+            return depth, max(limit // 2, depth + limit // 16)
+        near_limit("levels of nesting", depth, limit, LEVELS_REMEDY, at=self._handler())
+        return depth, limit
 
     def _forget_depth(self, name: tuple[int, bytes]) -> None:
         self._depths.pop(name, None)
@@ -434,6 +458,14 @@ class TransactionContext(Context):
     def _too_deep(self) -> None:
         problem = f"calls are nested deeper than {_native.CALL_DEPTH_MAX}"
         raise LimitExceeded(self._with_remedy(problem, DEPTH_REMEDY))
+
+    def _deep_calls(self) -> None:
+        limit = _native.CALL_DEPTH_MAX
+        near_limit("nested calls", limit // 2 + 1, limit, DEPTH_REMEDY)
+
+    def _many_changes(self, count: int) -> None:
+        what, limit = "changes in one command", _native.CHANGES_MAX
+        near_limit(what, count, limit, CHANGES_REMEDY, at=self._handler())
 
     def _many_outputs(self, count: int) -> None:
         what, limit = (

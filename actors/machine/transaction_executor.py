@@ -109,9 +109,10 @@ class TransactionExecutor(Executor):
             ),
             route_numbers={target.route.message: number for number, target in enumerate(called)},
             outputs_max=limits.outputs_per_command_max,
-            message_bytes_max=limits.message_bytes_max,
-            key_bytes_max=limits.key_bytes_max,
-            send_depth_max=limits.send_depth_max,
+            # Beyond these, C calls the context, which warns or refuses.
+            message_bytes_max=limits.message_bytes_max // 2,
+            key_bytes_max=limits.key_bytes_max // 2,
+            send_depth_max=limits.send_depth_max // 2,
             is_strict=self._strict,
             covers_all_writes=self._rules.all_writes_undone,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,

@@ -36,6 +36,7 @@ from copy import copy
 from typing import Any
 
 from ...actors._native import SessionCore
+from ...actors.limit_warnings import KEY_REMEDY, REQUEST_REMEDY
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import KEY_BYTES_MAX, Position
@@ -509,12 +510,13 @@ class Session(SessionCore):
             return self.dead
         key_bytes, allowed = len(request.key), self._key_bytes_max
         if key_bytes > allowed:
-            return BadRequest(f"the key has {key_bytes} bytes, and {allowed} are allowed")
+            return BadRequest(
+                f"the key has {key_bytes} bytes, and {allowed} are allowed: {KEY_REMEDY}"
+            )
         length = COMMAND.size + key_bytes + len(request.body) + len(self.caller)
         if length > self.frame_bytes_max:
-            return BadRequest(
-                f"the request has {length} bytes, and {self.frame_bytes_max} are allowed"
-            )
+            problem = f"the request has {length} bytes, and {self.frame_bytes_max} are allowed"
+            return BadRequest(f"{problem}: {REQUEST_REMEDY}")
         return None
 
     # Refused requests

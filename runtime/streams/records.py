@@ -226,7 +226,7 @@ class MessageReader:
             command = content.command
             is_small = command and len(command.key) + len(command.body) < OUTSIDE_BYTES_MAX
             if not is_small and len(encode_body(content)) > POST_BYTES_MAX:
-                raise ValueError(f"a command has at most {OUTSIDE_BYTES_MAX} bytes")
+                raise ValueError(f"a command has at most {OUTSIDE_BYTES_MAX} bytes: split it")
         except Exception as error:  # noqa: BLE001 (a validator or a user's format may raise anything)
             return Content(unreadable=shortened(describe_error(error)))
         return content

@@ -2,13 +2,16 @@
 
 import warnings
 from contextlib import contextmanager
+from dataclasses import dataclass
 from datetime import timedelta
 
 import pytest
 
-from leftfold import Actor, App, Folded, Rejected, command, event, query, timer
+from leftfold import Actor, App, Effect, Folded, Rejected, command, effect, event, query, timer
+from leftfold.actors import _native, cache
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import Limits
+from leftfold.actors.machine_state.streams import Source
 from leftfold.testing import AppWarning, CommandFailed
 
 SMALL = Limits(outputs_per_command_max=10, timers_max=4, timers_per_entry=1, actors_max=20)
@@ -26,8 +29,61 @@ class Said:
     text: str
 
 
+@effect
+class Fetch(Effect[str]):
+    pass
+
+
+@dataclass
+class Link:
+    next: "Link | None"
+
+
+class Page(Actor[str]):
+    first: Link | None = None
+
+    @command
+    def write(self, text: str) -> None: ...
+
+    @query
+    def search(self, text: str) -> None: ...
+
+    @command
+    def lengthen(self, links: int) -> None:
+        for _ in range(links):
+            self.first = Link(self.first)
+
+
 class Customer(Actor[int]):
     renewal: int = 0
+
+    @command
+    def visit(self, key_length: int) -> None:
+        Page.at("x" * key_length)
+
+    @command
+    def forward(self, length: int) -> None:
+        self.context.send("home", Page.write("x" * length))
+
+    @command
+    def pass_on(self, sends: int) -> None:
+        if sends:
+            self.context.send(0, Customer.pass_on(sends - 1))
+
+    @command
+    def descend(self, calls: int) -> None:
+        if calls:
+            Customer.at(self.key + 1).descend(calls - 1)
+
+    @command
+    def churn(self, changes: int) -> None:
+        page = Page.at("home")
+        for number in range(changes // 2):
+            self.renewal, page.first = number + 1, None if number % 2 else END
+
+    @command
+    def fetch(self) -> None:
+        self.context.start(Fetch())
 
     @command
     def say(self, times: int, length: int = 1) -> None:
@@ -57,7 +113,8 @@ class Customer(Actor[int]):
     def renew(self) -> None: ...
 
 
-app = App(actors=[Customer])
+END = Link(None)
+app = App(actors=[Customer, Page])
 
 
 @pytest.fixture(params=[True, False], ids=["python", "c"])
@@ -81,6 +138,71 @@ def test_the_warning_comes_after_half_of_a_limit_and_names_the_method(fold, belo
         fold.ask(1, below)
     with pytest.warns(AppWarning, match=f"W501 {text}"):
         fold.ask(1, above)
+
+
+@pytest.mark.parametrize("strict", [True, False], ids=["python", "c"])
+@pytest.mark.parametrize(
+    ("call", "half", "text", "remedy"),
+    [
+        (lambda n: (1, Customer.visit(n)), 512, "Customer.visit .* 513 bytes in a key", "an id"),
+        (lambda n: ("x" * n, Page.write("")), 512, "Page.write .* 513 bytes in a key", "an id"),
+        (lambda n: (1, Customer.pass_on(n)), 8, "Customer.pass_on .* 9 nested sends", "a loop"),
+        (lambda n: (1, Customer.descend(n)), 32, "Customer.descend .* 33 nested calls", "a loop"),
+        (lambda n: (1, Customer.forward(n * 1_000)), 30, "Customer.forward .* bytes in", "its key"),
+        (lambda n: ("a", Page.write("x" * n * 1_000)), 30, "Page.write .* its arguments", None),
+        (lambda n: ("a", Page.search("x" * n * 1_000)), 30, "Page.search .* its arguments", None),
+    ],
+)
+def test_keys_nesting_and_arguments_warn_after_half_and_fail_with_a_remedy(
+    strict, call, half, text, remedy
+):
+    fold = Folded(app, strict=strict)
+    fold.at(Page, "a").write("")
+    with without_warnings():
+        fold.ask(*call(half))
+    with pytest.warns(AppWarning, match=f"W501 {text}"):
+        fold.ask(*call(half + 1))
+    if remedy:  # A client refuses to send too large a request.
+        with warnings.catch_warnings(action="ignore"), pytest.raises(CommandFailed, match=remedy):
+            fold.ask(*call(2 * half + 2))
+
+
+def test_a_state_that_grows_deeper_warns_soon_after_half():
+    page, step = Folded(app, strict=False).at(Page, "a"), _native.DEPTH_MAX // 40
+    with without_warnings():
+        for _ in range(19):
+            page.lengthen(step)
+    with pytest.warns(AppWarning, match=r"W501 Page.lengthen .* levels of nesting"):
+        page.lengthen(4 * step)
+    with pytest.raises(CommandFailed, match=r"levels deep.*link them by their keys"):
+        page.lengthen(20 * step)
+
+
+@pytest.mark.campaign
+def test_the_warning_about_changes():
+    with pytest.warns(AppWarning, match=r"W501 Customer.churn .* changes in one command"):
+        Folded(app, strict=False).at(Customer, 1).churn(_native.CHANGES_MAX // 2 + 10)
+
+
+def test_the_warning_about_a_result_names_its_effect(fold):
+    for _ in range(2):
+        fold.at(Customer, 1).fetch()
+    with without_warnings():
+        fold.finish(Fetch(), "x" * 24_000)
+    with pytest.warns(AppWarning, match=r"W501 Fetch .* bytes in its result"):
+        fold.finish(Fetch(), "x" * 25_000)
+
+
+def test_the_caches_full_batches_are_no_reason_for_a_warning():
+    commands = [[b"SET", b"key", b"x" * 40_000], [b"GET", b"key"]]
+    with without_warnings():
+        assert Folded(cache.app).ask(0, cache.Execute(commands)).done == 2
+
+
+def test_the_warning_about_sources(fold):
+    fold.machine.state.streams.sources |= {f"source {n}": Source() for n in range(33)}
+    with pytest.warns(AppWarning, match=r"33 sources of imports.*streams --forget"):
+        fold.at(Customer, 1).say(0)
 
 
 def test_the_warning_about_actors_names_the_largest_class(fold):
@@ -136,7 +258,7 @@ def test_a_build_raises_the_limits_of_a_cluster_that_exists(fold):
         fold.at(Customer, key).renew_in(30)
 
     with without_warnings():
-        fold.upgrade(App(actors=[Customer], outputs_per_command_max=100, timers_max=100))
+        fold.upgrade(App(actors=[Customer, Page], outputs_per_command_max=100, timers_max=100))
         fold.at(Customer, 9).renew_in(30, timers=40)
 
     assert len(fold.machine.state.timers.by_id) == 44

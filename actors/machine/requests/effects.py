@@ -19,7 +19,8 @@ from attrs import define, evolve
 from ...app import App
 from ...effect import Cancelled, GaveUp, options_of
 from ...errors import Rejected
-from ...limits import SECOND_NS
+from ...limit_warnings import RESULT_REMEDY, near_limit
+from ...limits import OUTSIDE_BYTES_MAX, SECOND_NS
 from ...machine_state.pending_effects import CANCELLED_NS, PendingEffect, Phase, decode_effect
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
@@ -141,6 +142,10 @@ class Effects:
             raise
         except Exception as error:
             raise Rejected(f"the result cannot be read: {describe_error(error)}") from error
+        if (size := len(outcome.body)) > OUTSIDE_BYTES_MAX // 2:
+            near_limit(
+                "bytes in its result", size, OUTSIDE_BYTES_MAX, RESULT_REMEDY, at=type(message)
+            )
         if (timer.actor_type, timer.key) in self.state.quarantined:
             self._keep(timer, effect, self.state.time_ns)
         else:

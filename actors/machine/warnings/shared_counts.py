@@ -10,7 +10,7 @@ from ... import limit_warnings as remedies
 from ...app import App
 from ...app_warnings import UNKNOWN
 from ...limit_warnings import near_limit
-from ...limits import HOLDS_MAX, Limits
+from ...limits import HOLDS_MAX, SOURCES_MAX, Limits
 from ...machine_state.pending_effects import EFFECT, decode_effect
 from ...machine_state.state import State
 
@@ -42,6 +42,9 @@ class SharedCounts:
         if (holds := len(state.streams.holds)) > HOLDS_MAX // 2:
             what = "exporters and destinations of posts"
             near_limit(what, holds, HOLDS_MAX, remedies.HOLDS_REMEDY, at=UNKNOWN)
+        if (sources := len(state.streams.sources)) > SOURCES_MAX // 2:
+            what = "sources of imports"
+            near_limit(what, sources, SOURCES_MAX, remedies.SOURCES_REMEDY, at=UNKNOWN)
 
 
 def _usual_timer(app: App, state: State) -> object:
