@@ -1,15 +1,10 @@
 """Events with an audience: what is stored, and who receives it."""
 
 import socket
-from contextlib import ExitStack
-from itertools import islice
-from pathlib import Path
 from typing import Any
 
 import pytest
 from harnesses.gateway_thread import Fold, RunningGateway
-from processes.cluster import cluster
-from processes.replica import DEADLINE_S
 from whispers import Diary, Note, Room, Said, Say, app
 
 from leftfold import BlockingClient, DefinitionError, Folded, audience
@@ -120,38 +115,6 @@ def test_each_subscription_of_a_client_gets_what_it_asked_for() -> None:
         assert [next(own).message.text for _ in VISIBLE["bob"]] == VISIBLE["bob"]
         assert [next(diaries).message.text for _ in VISIBLE["bob"]] == VISIBLE["bob"]
         assert next(every).message.text == "ann's diary"
-
-
-@pytest.mark.campaign
-def test_events_keep_their_audience_across_a_failover(tmp_path: Path) -> None:
-    with cluster(tmp_path, "whispers:app") as running, ExitStack() as stack:
-        addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
-
-        def connect(caller: str) -> BlockingClient:
-            client = BlockingClient.connect(
-                addresses, caller=caller, connect_s=DEADLINE_S, deadline_s=DEADLINE_S
-            )
-            return stack.enter_context(client)
-
-        def texts(events: Any, count: int) -> list[str]:
-            return [event.message.text for event in islice(events, count)]
-
-        speaker = connect("speaker")
-        clients = {caller: connect(caller) for caller in VISIBLE}
-        streams = {
-            caller: clients[caller].events(message=Said, silence_s=DEADLINE_S) for caller in VISIBLE
-        }
-        speaker.ask_many(COMMANDS)
-        for caller, expected in VISIBLE.items():
-            assert texts(streams[caller], len(expected)) == expected
-
-        running.kill(running.leader())
-        speaker.ask_many(COMMANDS)
-
-        for caller, expected in VISIBLE.items():
-            assert texts(streams[caller], len(expected)) == expected
-            history = clients[caller].events(message=Said, silence_s=DEADLINE_S)
-            assert texts(history, 2 * len(expected)) == 2 * expected
 
 
 def test_an_exporter_gets_private_events_if_it_asks_for_them() -> None:

@@ -78,6 +78,32 @@ def roll_out(cluster, build, between):
     cluster.run_until(lambda: all(r.machine.build.names == offered for r in cluster), "the upgrade")
 
 
+def test_new_code_takes_effect_once_the_last_replica_has_it():
+    def builds():
+        load.wait_until_served()
+        cluster.converge()
+        return {cluster.control(replica, "status")["build"] for replica in cluster}
+
+    with loaded() as (cluster, load):
+        before, (first, second, third) = builds(), cluster
+        first.kill()
+        for replica in (first, second):
+            cluster.restart(replica, tallies(1))
+            cluster.run(1)
+            assert builds() == before
+        cluster.restart(third, tallies(1))
+        cluster.run(1)
+        assert builds() == {cluster.control(third, "status")["offers"]} != before
+
+        leader = cluster.leader()
+        cluster.control(leader, "upgrade", operation="back", drop_values=True)
+        cluster.run(1)
+        assert builds() == before
+        leader.kill()  # The rollback survives a restart.
+        cluster.restart(leader)
+        assert builds() == before
+
+
 @pytest.mark.campaign
 def test_twenty_successive_versions_lose_and_repeat_no_command():
     waits_s = []

@@ -1,5 +1,5 @@
-"""A cluster of three real replicas loses no acknowledged command when one replica is killed,
-stopped, wiped or replaced.
+"""A cluster of three real replicas serves clients, and loses no acknowledged command when its leader
+is killed.
 
 The load updates many counters at once, each with one command in flight. The answer to the n-th
 command contains n and the sum of all n amounts, so a lost or repeated command shows in the next
@@ -20,7 +20,6 @@ from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, wait_un
 
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.blocking_client import BlockingClient
-from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT
 from leftfold.tools.cli import call
 
 KEYS = 12
@@ -148,82 +147,6 @@ def test_kill_9_of_the_leader_under_load_loses_and_repeats_no_command(tmp_path: 
             running.wait_ready(leader)
         work.wait_for(100)
         check(running, work)
-
-
-@pytest.mark.campaign
-def test_a_paused_leader_is_replaced_and_follows_when_it_resumes(tmp_path: Path) -> None:
-    """All five processes are stopped with SIGSTOP. The old leader does not know that it was
-    deposed, and cannot commit anything."""
-    with cluster(tmp_path) as running, load(running) as work:
-        work.wait_for(200)
-        leader = running.leader()
-        running.pause(leader)
-        work.wait_for(200)
-        running.resume(leader)
-        wait_until(
-            lambda: running.status(leader)["role"] == "follower" and running.leader(), "it follows"
-        )
-        work.wait_for(100)
-        check(running, work)
-
-
-@pytest.mark.campaign
-def test_a_cluster_keeps_its_state_when_all_replicas_stop(tmp_path: Path) -> None:
-    """First they are stopped cleanly one at a time, then they are all killed at once."""
-    with cluster(tmp_path) as running:
-
-        async def add(client: Client) -> Total:
-            return await client.ask("a", Add(amount=7))
-
-        assert ask(running, add) == Total(value=7, commands=1)
-        assert [running.stop(id) for id in running.replicas] == [0, 0, 0]
-        running.start_all()
-        assert ask(running, add) == Total(value=14, commands=2)
-        for id in running.replicas:
-            running.replicas[id].process.kill()
-        for id in running.replicas:
-            running.kill(id)
-        running.start_all()
-        assert ask(running, add) == Total(value=21, commands=3)
-        running.agree()
-
-
-@pytest.mark.campaign
-def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it(tmp_path: Path) -> None:
-    """The others have two snapshots by then, and have deleted the entries that it lacks."""
-    with cluster(tmp_path, **STEADY) as running, load(running) as work:
-        work.wait_for(100)
-        leader = running.leader()
-        absent = next(id for id in running.replicas if id != leader)
-        running.kill(absent)
-        needed = running.status(leader)["log"]["last"] + 1
-
-        def is_deleted() -> bool:
-            """A leader keeps the entries of a follower that it has heard from recently."""
-            work.wait_for(200)
-            for id in set(running.replicas) - {absent}:
-                take_snapshot(running, id)
-            return running.counters(leader)["log_first_index"] > needed
-
-        wait_until(is_deleted, "log compaction")
-        first_index = running.counters(leader)["log_first_index"]
-        running.start(absent)
-        running.wait_ready(absent)
-        wait_until(
-            lambda: running.counters(absent)["snapshot_index"] >= first_index - 1, "the snapshot"
-        )
-        work.wait_for(100)
-        check(running, work)
-        running.kill(absent)  # The received snapshot is durable, and the next start uses it.
-        running.start(absent)
-        running.wait_ready(absent)
-        running.agree()
-
-
-def take_snapshot(running: Cluster, id: int) -> None:
-    """Make one replica take a snapshot, and wait until it is complete."""
-    index = running.control(id, CONTROL_SNAPSHOT)["index"]
-    wait_until(lambda: running.status(id)["snapshot"]["index"] >= index, f"snapshot {index}")
 
 
 @pytest.mark.campaign

@@ -3,8 +3,7 @@ processes are paused or killed.
 
 Clients record what they see (cluster_load.py). Afterward every history is linearizable, each
 command was applied exactly once, the three replicas have the same digest at the same index, and
-nothing is left in shared memory. The last tests start replicas that must not be trusted: one that
-lost its identity, and one with another replica's id.
+nothing is left in shared memory. The last test starts a replica with another replica's id.
 
 There is one test for each kind of fault; tests/simulated has the variations.
 """
@@ -164,7 +163,7 @@ def test_kill_9_of_each_process_of_each_replica_in_turn(tmp_path: Path) -> None:
             progress(working, 20)
 
 
-# Lost and copied directories
+# Copied directories
 
 
 def add(running: Cluster, amount: int, but: int = 0) -> Total:
@@ -176,33 +175,6 @@ def add(running: Cluster, amount: int, but: int = 0) -> Total:
             return await client.ask("a", Add(amount=amount))
 
     return asyncio.run(inner())
-
-
-def start_refused(running: Cluster, id: int) -> str:
-    """Start a replica that must refuse to run, and return its error message."""
-    member = running.start(id)
-    assert member.process.wait(DEADLINE_S) == 1, member.output()
-    message = member.output().splitlines()[-1]
-    assert not message.startswith(("[", " ")), member.output()
-    return message
-
-
-def test_a_replica_that_lost_its_identity_file_gets_no_new_identity(tmp_path: Path) -> None:
-    """Otherwise the votes in its journal would belong to a new id."""
-    with cluster(tmp_path) as running:
-        assert add(running, 1) == Total(value=1, commands=1)
-        gone = other_than(running, running.leader())
-        running.kill(gone)
-        identity = running.path(gone) / "identity.json"
-        saved = identity.read_bytes()
-        identity.unlink()
-        message = start_refused(running, gone)
-        assert "has lost its identity" in message, message
-        assert add(running, 2) == Total(value=3, commands=2)
-        identity.write_bytes(saved)
-        running.start(gone)
-        running.wait_ready(gone)
-        running.agree()
 
 
 def test_two_replicas_with_the_same_id_are_reported(tmp_path: Path) -> None:

@@ -82,28 +82,6 @@ def upgrade(running: Cluster, working: Load, sources: Path, rng: random.Random) 
     return working.report.wait_s
 
 
-@pytest.mark.campaign
-def test_new_code_takes_effect_once_the_last_replica_has_it(tmp_path: Path) -> None:
-    with loaded(tmp_path) as (running, working):
-        before = {build_of(running, id)["build"] for id in running.replicas}
-        sources = version(tmp_path, 1)
-        first, second, third = running.replicas
-        for id in (first, second):
-            restart(running, id, sources, kill=id == first)
-            progress(working, 50)
-            assert {build_of(running, id)["build"] for id in running.replicas} == before
-        restart(running, third, sources, kill=False)
-        wait_until_active(running, build_of(running, third)["offers"])
-        progress(working, 50)
-
-        leader = running.leader()
-        running.control(leader, CONTROL_UPGRADE, operation="back", drop_values=True)
-        wait_until_active(running, *before)
-        progress(working, 50)
-        restart(running, leader, sources, kill=True)  # The rollback survives a restart.
-        assert build_of(running, leader)["build"] in before
-
-
 SHOP = """
 import logging, os, django
 from django.conf import settings

@@ -1,4 +1,4 @@
-"""Real replicas satisfy the safety properties of the Raft paper. The test checks their traces from
+"""Replicas satisfy the safety properties of the Raft paper. The test checks their traces from
 a run in which the leader is killed."""
 
 import itertools
@@ -7,9 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from processes.cluster import cluster
-from processes.replica import wait_until
-from test_cluster import check, load
+from simulated_cluster import loaded
 
 from leftfold.raft import EventKind, Membership, Observation, Role
 from leftfold.runtime.consensus.raft_trace import RaftTrace
@@ -84,22 +82,19 @@ def lines_of(path: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
-@pytest.mark.campaign
-def test_the_traces_of_real_replicas_satisfy_raft_safety(tmp_path: Path) -> None:
-    with cluster(tmp_path, raft_trace=NAME) as running, load(running) as work:
-        work.wait_for(300)
+def test_the_traces_of_a_cluster_satisfy_raft_safety() -> None:
+    with loaded(raft_trace=NAME, pause_s=0.02) as (cluster, load):
+        cluster.run(0.3)
         for _ in range(2):
-            leader = running.leader()
-            running.kill(leader)
-            work.wait_for(100)
-            running.start(leader)
-            running.wait_ready(leader)
-            wait_until(lambda: running.leader(), "a leader")
-            work.wait_for(100)
-        check(running, work)
+            (leader := cluster.leader()).kill()
+            load.wait_until_served()
+            leader.start()
+            cluster.wait_until_ready(leader)
+            load.wait_until_served()
+        merged = [line for replica in cluster for line in lines_of(replica.directory / NAME)]
+        answered = len(load.totals)
 
-    logs = {id: TracedLog(id) for id in running.replicas}
-    merged = [line for id in logs for line in lines_of(running.path(id) / NAME)]
+    logs = {replica.id: TracedLog(replica.id) for replica in cluster}
     merged.sort(key=lambda line: int(line["t_ns"]))  # A stable sort keeps the order in each file.
     leaders: dict[int, int] = {}
     committed: dict[int, int] = {}
@@ -124,8 +119,8 @@ def test_the_traces_of_real_replicas_satisfy_raft_safety(tmp_path: Path) -> None
                 "matching"
             )
     assert len(leaders) >= 3
-    # An entry holds a batch of commands, but at most one for each key of the load.
-    assert len(committed) >= max(work.answered.values())
+    # An entry holds a batch of commands, but at most one of each of the load's four tasks.
+    assert len(committed) >= answered / 4 > 10
     assert {line["what"] for line in merged} >= {"start", "message", "durable", "append", "commit"}
 
 
