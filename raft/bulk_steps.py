@@ -11,7 +11,7 @@ the core in the same state as some sequence of these calls would:
                                      regular flow, and is not under repair
     tick()                           while its own disk is not late, and, when an election timeout
                                      expires, a majority has answered since the last one
-    read_index(context)              on a single-member cluster; answered by the next ready()
+    read_index(context)              accepted
     ready() until NOTHING            after each batch of them
 
 starting when `Raft.is_steady` holds. For a follower, starting when `Raft.follows_steadily` holds,
@@ -92,6 +92,8 @@ class FastPathState:
     """Leader only: the peers that had been sent the whole log when the run began."""
     hearing: Mapping[int, PeerActivity] = Factory(dict[int, PeerActivity])
     """Leader only: the activity of every peer."""
+    reads: Sequence[tuple[int, int, int]] = ()
+    """Leader only: (context, index, round) of the reads that are not answered, oldest first."""
 
 
 # The names under which these were released.

@@ -649,7 +649,7 @@ class Raft:
 
     @property
     def is_steady(self) -> bool:
-        """Is this a leader with nothing in flight but entries, writes and their acknowledgements?
+        """Is this a leader with nothing in flight but entries, writes, reads and their answers?
 
         A peer may be behind, as long as nothing can be sent to it before it answers.
         """
@@ -665,7 +665,6 @@ class Raft:
             and not self._unsettled
             and self._peers.keys() <= self.membership.members
             and not self._transfer_target
-            and not self._reads
             and not self._send_waiting
             and not self._undurable_chunk_bytes
             and self._repair is None
@@ -751,6 +750,7 @@ class Raft:
                 if progress.keeps_up(self.log.last)
             },
             {peer: progress.hearing() for peer, progress in self._peers.items()},
+            [(read.context, read.index, read.round) for read in self._reads],
         )
 
     def import_state(self, done: FastPathState) -> None:
@@ -786,6 +786,7 @@ class Raft:
         self.commit, self._applying = done.commit, done.applying
         self.applied(done.applied)
         self._round = done.round
+        self._reads = deque(_PendingRead(*read) for read in done.reads)
         self._send_waiting = deque(
             (sequence, AppendEntriesReply(self.id, self.leader_id, term, True, index))
             for sequence, index in done.replies

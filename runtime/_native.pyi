@@ -214,6 +214,7 @@ class Lib:
     def shm_table_fits(self, calls: CData, /) -> int: ...
     def batch_crc(self, crc: int, bytes: CData, size: int, /) -> int: ...
     LEADER_WRITES: Final[int]
+    LEADER_READS: Final[int]
     LEADER_PEERS: Final[int]
     LEADER_FLIGHTS: Final[int]
     LEADER_DUE: Final[int]

@@ -33,7 +33,7 @@ class Queries:
     """Whether this replica leads, and has started its term."""
     waiting: dict[int, bytes] = field(factory=dict[int, bytes], init=False)
     """The runs that Raft has not confirmed, by context."""
-    _next: int = field(default=1, init=False)
+    next_context: int = field(default=1, init=False)
 
     @property
     def waiting_bytes(self) -> int:
@@ -55,10 +55,6 @@ class Queries:
                 queries.append(slot)
         self._refuse_each(queries)
 
-    def skip_contexts(self, runs: int) -> None:
-        """Skip the contexts of the runs that the fast path has passed on."""
-        self._next += runs
-
     def confirmed(self, context: int, index: int) -> None:
         """Raft confirms a run: logic may be given it after the entry `index`."""
         if context < 0:
@@ -70,7 +66,7 @@ class Queries:
         if not self.feed.has_subscribers:
             kinds = (kind for kind, _, _ in slots.slots_of(memoryview(run)))
             self.feed.has_subscribers = any(kind == slots.SUBSCRIBE for kind in kinds)
-        context, self._next = self._next, self._next + 1
+        context, self.next_context = self.next_context, self.next_context + 1
         self.waiting[context] = run
         accepted = self.raft.read_index(context)
         # Raft may have stepped down in this very iteration, at whose end `waiting` is refused.

@@ -54,8 +54,8 @@ class Steps:
         elif choice == 3 and self.pending_replies:
             message = self.pending_replies.pop(rng.randrange(len(self.pending_replies)))
             raft.step(message)
-        elif choice == 4 and not raft.progress:
-            raft.read_index(1)
+        elif choice == 4:
+            raft.read_index(rng.randrange(1000))
         elif choice == 5 and is_quiet(raft):
             raft.tick()
         while (ready := raft.ready()) is not NOTHING:

@@ -15,6 +15,7 @@ SEEDS_FOR_A_BUG_MAX = 100
 FINDINGS = {
     "ready_too_early": "was committed before it started",
     "commit_without_quorum": "have on disk",
+    "stale_read": "stale read",
     "reply_before_sync": "I4",
     "vote_not_persisted": "votes for",
     "emptied_member_counts_early": "counts toward a quorum",

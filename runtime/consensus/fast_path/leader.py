@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from ..process import Consensus
 
 QUERIES_BYTES_MAX = 64 * 1024
+"""Room for the queries that wait. Python takes over for more."""
 DIGESTS_BYTES_MAX = 64 * 1024
 """Room for the digests of this replica, and as much again for those of its peers."""
 CARRIED_ENTRIES_MAX = 256
@@ -35,6 +36,7 @@ TIME_MAX = (1 << 63) - 1
 
 _ENTRY = Struct("<QQII")
 _PAIR = Struct("<QQ")
+_READ = Struct("<QQQQ")
 
 
 @define(eq=False)
@@ -47,6 +49,7 @@ class LeaderLoop:
     _keep_alive: "list[CData]" = field(factory=lambda: list["CData"](), init=False, repr=False)
     """Objects to which the struct points, which must live as long as it does."""
     _slots: "CData" = field(init=False, repr=False)
+    _queries: "CData" = field(init=False, repr=False)
     _digests: "CData" = field(init=False, repr=False)
     _peer_digests: "CData" = field(init=False, repr=False)
     _initial: FastPathState = field(init=False, repr=False)
@@ -76,10 +79,9 @@ class LeaderLoop:
         lead.in_flight_max = IN_FLIGHT_ENTRIES_MAX
         self._slots = ffi.from_buffer("uint8_t[]", entry_buffer(), require_writable=True)
         self._digests = ffi.new("uint8_t[]", DIGESTS_BYTES_MAX)
-        queries = ffi.new("uint8_t[]", QUERIES_BYTES_MAX)
-        self._keep_alive.append(queries)
+        self._queries = ffi.new("uint8_t[]", QUERIES_BYTES_MAX)
         lead.slots, lead.slots_bytes_max = self._slots, len(self._slots)
-        lead.queries = queries
+        lead.queries, lead.waiting_bytes_max = self._queries, limits.queries_waiting_bytes_max
         lead.queries_bytes_max = min(QUERIES_BYTES_MAX, limits.queries_waiting_bytes_max)
         lead.digests, lead.digests_bytes_max = self._digests, DIGESTS_BYTES_MAX
         self._peer_digests = ffi.new("uint8_t[]", DIGESTS_BYTES_MAX)
@@ -128,6 +130,8 @@ class LeaderLoop:
             return False
         lead, log, feed, journal = self._lead, raft.log, consensus.feed, consensus.journal
         log_time, exported = consensus.log_time, raft.export_state()
+        if not self._copy_queries(exported):
+            return False
         self._initial = exported
         assert log_time is not None
         lead.unapplied_max = raft.config.unapplied_entries_max
@@ -157,8 +161,26 @@ class LeaderLoop:
         lead.election_elapsed = exported.election_elapsed
         lead.awaited, lead.awaited_ticks = exported.awaited, exported.awaited_ticks
         lead.round = exported.round
-        lead.unwritten_bytes = lead.given_bytes = lead.reads = lead.iterations = 0
+        lead.unwritten_bytes = lead.given_bytes = lead.confirmed_count = lead.iterations = 0
         lead.digests_first = lead.digests_bytes = lead.peer_digests_bytes = lead.dropped = 0
+        return True
+
+    def _copy_queries(self, state: FastPathState) -> bool:
+        """Give C the queries that wait. Returns False if there are too many, or if Raft is also
+        confirming a follower's request."""
+        lead, queries = self._lead, self.consensus.queries
+        if not len(queries.waiting) == len(state.reads) <= lib.LEADER_READS:
+            return False
+        size = 0
+        for at, (context, index, round) in enumerate(state.reads):
+            run = queries.waiting[context]
+            if size + len(run) > lead.queries_bytes_max:
+                return False
+            ffi.memmove(self._queries + size, run, len(run))
+            ffi.memmove(lead.reads + at, _READ.pack(context, index, round, len(run)), _READ.size)
+            size += len(run)
+        lead.read_count, lead.queries_bytes = len(state.reads), size
+        lead.next_context = queries.next_context
         return True
 
     def _copy_peers(self, state: FastPathState) -> None:
@@ -170,12 +192,12 @@ class LeaderLoop:
         for at, (id, progress) in enumerate(raft.progress.items()):
             peer, exported, activity = lead.peers[at], state.peers.get(id), state.hearing[id]
             peer.id, peer.votes, peer.match = id, id in voters, progress.match
-            peer.keeps_up = exported is not None
+            peer.keeps_up, peer.round = exported is not None, progress.round
             peer.active, peer.spoken = activity.active, activity.spoken
             peer.silent_ticks = activity.silent_ticks
             if exported is None:
                 continue
-            peer.next, peer.round = exported.next, exported.round
+            peer.next = exported.next
             peer.flight_first, peer.flight_count = 0, len(exported.in_flight)
             peer.flight_bytes = progress.in_flight_bytes
             for position, (last, size) in enumerate(exported.in_flight):
@@ -185,8 +207,6 @@ class LeaderLoop:
     def _may_enter(self) -> bool:
         consensus = self.consensus
         raft, feed, journal = consensus.raft, consensus.feed, consensus.journal
-        queries = consensus.queries
-        limits = consensus.config.limits
         if not (
             consensus.leader
             and consensus.serving
@@ -201,9 +221,7 @@ class LeaderLoop:
             and not consensus.admin_replies.waiting
             and not consensus.peers.unsent_peers
             and not consensus.peers.is_asked
-            and not queries.waiting
             and not journal.waiting
-            and limits.queries_waiting_bytes_max >= self._lead.frame_bytes_max
         ):
             return False
         log_time = consensus.log_time
@@ -286,7 +304,8 @@ class LeaderLoop:
                 packed=packed,
                 entries=entries,
                 writes=[write[1:] for write in writes],
-                round=lead.round + lead.reads,
+                round=lead.round,
+                reads=self._return_queries(),
                 election_elapsed=lead.election_elapsed,
                 heartbeat_elapsed=lead.heartbeat_elapsed,
                 awaited=lead.awaited,
@@ -305,7 +324,6 @@ class LeaderLoop:
             bytes(run[at : at + lead.unwritten_bytes]),
         )
         feed.resume(lead.fed, lead.applying, lead.unfed_bytes, lead.given_bytes)
-        consensus.queries.skip_contexts(lead.reads)
         if lead.digests_bytes:
             digests = bytes(ffi.buffer(self._digests, lead.digests_bytes))
             consensus.output_checks.applied(lead.digests_first, digests)
@@ -340,6 +358,24 @@ class LeaderLoop:
             ],
             [(through, now_ns) for through, now_ns in _PAIR.iter_unpack(reached)],
         )
+
+    def _return_queries(self) -> list[tuple[int, int, int]]:
+        """Return the queries that wait, which are refused if this leader steps down. The result
+        lists those that Raft has yet to confirm."""
+        lead, queries = self._lead, self.consensus.queries
+        held = ffi.buffer(self._queries, lead.queries_bytes)
+        table = ffi.buffer(lead.reads, lead.read_count * _READ.size)
+        queries.waiting, queries.next_context = {}, lead.next_context
+        reads: list[tuple[int, int, int]] = []
+        begin = 0
+        for at, (context, index, round, size) in enumerate(_READ.iter_unpack(table)):
+            queries.waiting[context] = bytes(held[begin : begin + size])
+            begin += size
+            if at < lead.confirmed_count:
+                queries.confirmed(context, index)
+            else:
+                reads.append((context, index, round))
+        return reads
 
     def _offset_of(self, index: int) -> int:
         """The offset of this entry's slot; also valid for the index after the last."""

@@ -20,7 +20,7 @@ struct iteration_input {
     int64_t deadline_ns, timer_due_ns;
     const uint8_t *received;
     uint64_t received_bytes;
-    uint64_t consumed_bytes, body_bytes, body_count, queries_bytes;
+    uint64_t consumed_bytes, body_bytes, body_count, queries_bytes, queries_count;
 };
 
 /* Relaxed: readers need no order between words, only whole words (shm/histogram.h). */
@@ -141,9 +141,7 @@ static int64_t entry_room(struct leader_loop *l, const struct iteration_input *f
 
 static int queries_qualify(const struct leader_loop *l, const struct wire_split *s)
 {
-    /* No peer has to confirm the queries, and logic has been given every entry that the answers must reflect. */
-    if (l->peers_count || s->body_count || l->fed != l->last || s->consumed_bytes != s->run_bytes)
-        return 0;
+    /* Python notes the first subscriber. */
     for (uint64_t at = 0; at < s->queries_bytes && !l->has_subscribers;
          at += wire_padded(wire_length(s->queries + at)))
         if (wire_type(s->queries + at) != WIRE_QUERY)
@@ -151,12 +149,12 @@ static int queries_qualify(const struct leader_loop *l, const struct wire_split 
     return 1;
 }
 
-/* Returns a leader_reason, or DONE: then the next entry's body is in `slots`, after the place for its header, or the
- * queries are in `apply`, but not committed there. */
+/* Returns a leader_reason, or DONE: then the next entry's body is in `slots`, after the place for its header, and the
+ * new queries are in `queries`, after those that wait. */
 static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
 {
     int64_t room = entry_room(l, f);
-    if (room < 0)
+    if (room < 0 || l->waiting_bytes_max - l->queries_bytes < l->frame_bytes_max || l->read_count == LEADER_READS)
         return LEADER_FULL;
     uint64_t bytes;
     const uint8_t *run = peek(l, l->inputs[5], &bytes);
@@ -170,7 +168,7 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
         .run = run, .run_bytes = bytes,
         .body = l->slots + l->slots_bytes + WIRE_ENTRY_BYTES,
         .body_bytes_max = (uint64_t)room, .body_count_max = l->entry_count_max,
-        .queries = l->queries, .queries_bytes_max = l->queries_bytes_max,
+        .queries = l->queries + l->queries_bytes, .queries_bytes_max = l->queries_bytes_max - l->queries_bytes,
     };
     if (wire_split_ingress(&s) < 0 || !s.consumed_bytes || s.drain)
         return LEADER_OTHER;
@@ -181,20 +179,13 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
         if (type != WIRE_COMMAND && type != WIRE_OPEN && type != WIRE_CLOSE)
             return LEADER_OTHER;
     }
-    if (s.queries_bytes) {
-        if (!queries_qualify(l, &s))
-            return LEADER_OTHER;
-        uint64_t address = l->calls->claim_upto(l->apply, s.queries_bytes, s.queries_bytes);
-        if (address < 16)
-            return LEADER_FULL;
-        memcpy((uint8_t *)address, l->queries, s.queries_bytes);
-    } else if (!s.body_count) {
+    if (!queries_qualify(l, &s) || !(s.body_count + s.queries_count))
         return LEADER_OTHER;
-    }
     f->consumed_bytes = s.consumed_bytes;
     f->body_bytes = s.body_bytes;
     f->body_count = s.body_count;
     f->queries_bytes = s.queries_bytes;
+    f->queries_count = s.queries_count;
     return DONE;
 }
 
@@ -299,7 +290,8 @@ static void propose(struct leader_loop *l, const struct iteration_input *f)
     l->unfed_bytes += f->body_bytes + ENTRY_OVERHEAD_BYTES;
     l->unapplied_bytes += f->body_bytes;
     l->undurable_count++;
-    l->group.request_bytes = 0;
+    l->group.request_bytes =
+        f->queries_count ? (f->body_bytes + f->queries_bytes) / (f->body_count + f->queries_count) : 0;
     add(l->entries_count, 1);
     add(l->commands_count, f->body_count);
     l->calls->record(l->entry_bytes, f->body_bytes);
@@ -344,6 +336,39 @@ static int feed(struct leader_loop *l)
         l->unfed_bytes = l->unfed_bytes > size ? l->unfed_bytes - size : 0;
     }
     return 1;
+}
+
+/* Hold the new queries, as `read_index` of raft/core.py does. They must reflect the whole log. */
+static void hold_queries(struct leader_loop *l, const struct iteration_input *f)
+{
+    leader_start_round(l);
+    l->reads[l->read_count++] = (struct leader_read){l->next_context++, l->last, l->round, f->queries_bytes};
+    l->queries_bytes += f->queries_bytes;
+}
+
+/* Count the runs of queries that may be answered, as `_take_reads` of raft/core.py does. */
+static void confirm_queries(struct leader_loop *l)
+{
+    for (; l->confirmed_count < l->read_count; l->confirmed_count++) {
+        const struct leader_read *read = &l->reads[l->confirmed_count];
+        if (read->index > l->applying || !leader_is_confirmed(l, read->round))
+            break;
+    }
+}
+
+/* Give logic the confirmed queries. Returns 0 if there was no room for all of them. */
+static int feed_queries(struct leader_loop *l)
+{
+    uint64_t count = 0, bytes = 0;
+    for (; count < l->confirmed_count; bytes += l->reads[count++].bytes)
+        if (l->reads[count].index > l->fed || l->calls->write(l->apply, l->queries + bytes, l->reads[count].bytes) != 1)
+            break;
+    l->confirmed_count -= count;
+    l->read_count -= count;
+    l->queries_bytes -= bytes;
+    memmove(l->reads, l->reads + count, l->read_count * sizeof *l->reads);
+    memmove(l->queries, l->queries + bytes, l->queries_bytes);
+    return !l->confirmed_count;
 }
 
 /* How many bytes `ingress` must hold before anything is taken from it: see `wanted_bytes` of
@@ -401,7 +426,7 @@ static int step(struct leader_loop *l, int64_t until_ns)
     }
     /* From here on, C is committed to this iteration. */
     l->iterations++;
-    int complete = 1, broken = 0, done = f.queries_bytes != 0;
+    int complete = 1, broken = 0, done = 0;
     if (ready & LEADER_PERSISTED) {
         broken |= l->calls->release(l->inputs[1], f.persisted_bytes) < 0;
         take_persisted(l, &f);
@@ -420,8 +445,13 @@ static int step(struct leader_loop *l, int64_t until_ns)
     }
     if (f.consumed_bytes)
         broken |= l->calls->release(l->inputs[5], f.consumed_bytes) < 0;
-    if (f.body_count) {
+    if (f.body_count)
         propose(l, &f);
+    if (f.queries_bytes) {
+        hold_queries(l, &f);
+        done |= l->peers_count != 0;
+    }
+    if (f.body_count) {
         leader_replicate(l); /* before persist(), so that all disks work at the same time */
         complete &= persist(l);
         done = 1;
@@ -431,20 +461,22 @@ static int step(struct leader_loop *l, int64_t until_ns)
         l->applying = durable_commit;
         done = 1;
     }
-    if (done)
+    confirm_queries(l);
+    if (done || l->confirmed_count)
         set(l->commit_count, l->commit);
     complete &= feed(l);
-    if (f.queries_bytes) {
-        l->reads++;
-        broken |= l->calls->commit(l->apply, f.queries_bytes) < 0;
-    }
+    if (l->confirmed_count)
+        complete &= feed_queries(l);
     if (broken)
         return LEADER_BROKEN;
     return complete ? DONE : LEADER_FULL;
 }
 
 /* A progress marker that changes whenever real work is done, ignoring heartbeats and ticks. */
-static uint64_t progress_marker(const struct leader_loop *l) { return l->last + l->persisted + l->applied + l->reads; }
+static uint64_t progress_marker(const struct leader_loop *l)
+{
+    return l->last + l->persisted + l->applied + l->round;
+}
 
 /* Whether the next input may arrive very soon, so that the wait begins with spinning. */
 static int should_spin(struct leader_loop *l, uint64_t slept_at)

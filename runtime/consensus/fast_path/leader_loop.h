@@ -3,8 +3,8 @@
  * While nothing changes in its term, a leader handles a batch by arithmetic. Commands from `ingress` become an entry,
  * which goes to `persist`, and to `send` once for each peer that was sent all entries before it. The journal's reports
  * on `persisted` and the peers' answers on `receive` raise the commit index, by majority. Entries that are committed
- * and durable go to `apply`, and logic confirms them on `applied`. If the replica is alone, queries go to `apply` at
- * once, as long as logic has been given every proposed entry.
+ * and durable go to `apply`, and logic confirms them on `applied`. Each run of queries starts a round of
+ * heartbeats, and follows the entries before it to `apply` once a majority has answered that round or a later one.
  *
  * Only one side owns the state at a time: Python copies it to `struct leader_loop` (`enter` in
  * leader.py), C loops and waits, and Python takes it back (`leave`) as if it had run every
@@ -17,6 +17,7 @@
  * - C writes the same bytes to the rings that Python would write.
  * - Nothing goes to `apply` that is not committed and durable (I4, I5), and no commit index goes to `persist` that
  *   exceeds the durable entries (I6).
+ * - No query goes to `apply` on the strength of a heartbeat that was sent before it arrived.
  * - C never waits for room in a ring (I12).
  *
  * C handles a tick if it only sends heartbeats and a quorum has replied. Python does everything

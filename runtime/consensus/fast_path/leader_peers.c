@@ -219,6 +219,20 @@ int leader_tick(struct leader_loop *l)
     return sent;
 }
 
+void leader_start_round(struct leader_loop *l)
+{
+    l->round++;
+    send_heartbeats(l);
+}
+
+int leader_is_confirmed(const struct leader_loop *l, uint64_t round)
+{
+    uint64_t answered = 1;
+    for (uint64_t at = 0; at < l->peers_count; at++)
+        answered += l->peers[at].votes && l->peers[at].round >= round;
+    return answered >= l->majority;
+}
+
 void leader_replicate(struct leader_loop *l)
 {
     for (uint64_t at = 0; at < l->peers_count; at++) {

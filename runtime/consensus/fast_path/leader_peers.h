@@ -15,6 +15,12 @@ int leader_tick_is_quiet(const struct leader_loop *l);
 /* Do the tick. Returns whether something was sent. */
 int leader_tick(struct leader_loop *l);
 
+/* Start the next round of heartbeats, which confirms the queries that have arrived so far. */
+void leader_start_round(struct leader_loop *l);
+
+/* Whether a majority of the voters, this replica included, has answered this round or a later one. */
+int leader_is_confirmed(const struct leader_loop *l, uint64_t round);
+
 /* Send the newest entry to each peer that was sent all entries before it. */
 void leader_replicate(struct leader_loop *l);
 

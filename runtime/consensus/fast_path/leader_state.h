@@ -14,6 +14,7 @@ enum {
     LEADER_ENTRIES = 4096,    /* the maximum per run */
     LEADER_WRITES = 1024,     /* the maximum of unconfirmed writes */
     LEADER_REACHED = 1024,
+    LEADER_READS = 256,       /* the maximum of runs of queries that wait */
     LEADER_INPUTS = 6,
     LEADER_PEERS = 8,
     LEADER_FLIGHTS = 64       /* the maximum of unanswered messages per peer */
@@ -38,6 +39,9 @@ struct leader_write { uint64_t handed_bytes, sequence, last, commit; };
 
 /* The entries up to `through` became durable at `now_ns`; recorded in the histograms when the next ones are applied. */
 struct leader_reached { uint64_t through, now_ns; };
+
+/* A run of queries that waits until a quorum has answered the heartbeat `round`, and logic has the entry `index`. */
+struct leader_read { uint64_t context, index, round, bytes; };
 
 struct leader_flight { uint64_t last, bytes; };
 
@@ -67,6 +71,7 @@ struct leader_loop {
     uint64_t gathered_bytes;               /* GATHERED_BYTES of runtime/consensus/ingress_split.py */
     uint64_t behind_max, behind_bytes_max; /* BEHIND_ENTRIES_MAX and BEHIND_BYTES_MAX of the same file */
     uint64_t in_flight_max, unapplied_max, unapplied_bytes_max;
+    uint64_t waiting_bytes_max;            /* the limit for the queries that wait, in C or in Python */
     uint64_t slots_bytes_max, queries_bytes_max, digests_bytes_max, peer_digests_bytes_max;
     uint8_t *slots, *queries, *digests, *peer_digests;
     uint64_t *commands_count, *entries_count, *commit_count, *applied_count; /* counters */
@@ -102,11 +107,13 @@ struct leader_loop {
     uint64_t heartbeat_elapsed, election_elapsed; /* ticks */
     uint64_t awaited, awaited_ticks;       /* the entry that must be durable by the next tick; how long it is overdue */
     uint64_t round;                        /* the number of the last round of reads, which heartbeats carry */
+    uint64_t next_context;                 /* of the next run of queries, as ../queries.py numbers them */
+    uint64_t read_count, queries_bytes;    /* what waits in `reads`, and its slots in `queries`, oldest first */
     /* of one run */
     uint64_t slots_bytes;
     uint64_t unwritten_at, unwritten_bytes; /* the part of `slots` that `persist` had no room for */
     uint64_t given_bytes;                  /* what logic was given, as ../snapshot_schedule.py counts it */
-    uint64_t reads;                        /* the number of runs of queries */
+    uint64_t confirmed_count;              /* how many of `reads` wait only for room in `apply` */
     uint64_t digests_first, digests_bytes;
     uint64_t peer_digests_bytes;           /* the size of the DIGESTS messages of peers */
     uint64_t dropped;                      /* the number of messages that `send` had no room for */
@@ -115,6 +122,7 @@ struct leader_loop {
     struct leader_entry entries[4096];    /* LEADER_ENTRIES; entry `index` is at `index - first` */
     struct leader_write writes[1024];     /* LEADER_WRITES, a circular buffer from write_first on */
     struct leader_reached reached[1024];  /* LEADER_REACHED */
+    struct leader_read reads[256];        /* LEADER_READS */
 };
 
 #ifndef CFFI_CDEF

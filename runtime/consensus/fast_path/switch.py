@@ -11,8 +11,8 @@ through.
 unusual is in progress, and `leave` restores exactly the state that Python would have reached. The
 tests feed the same input to two replicas, one without C, and compare every byte and field.
 
-If C keeps returning after an iteration or two (commands mixed with queries, or a peer that always
-lags), Python continues alone for a while, since copying the state would cost more than C saves.
+If C keeps returning after an iteration or two (for example, because a peer always lags), Python
+continues alone for a while, since copying the state would cost more than C saves.
 
 `leftfold run --no-fast-path` runs everything in Python, which helps to isolate a fault.
 """

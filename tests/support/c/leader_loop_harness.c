@@ -20,7 +20,7 @@ static struct leader_loop *lead;
 static struct shm_calls calls;
 static int64_t now_ns = 1000;
 static uint64_t words[4], times[3 * 16], histograms[3][HISTOGRAM_HEADER_WORDS + HISTOGRAM_BUCKETS];
-static uint64_t taken_bytes, durable, applied, iterations, entries, messages, stays, odd;
+static uint64_t taken_bytes, durable, applied, iterations, entries, messages, stays, odd, queries;
 
 static int64_t clock_ns(void) { return now_ns; }
 
@@ -59,8 +59,8 @@ static void put(int ring, const uint64_t *numbers, int count, uint16_t type, uin
 static void client(void)
 {
     uint8_t slot[700] = {0};
-    uint32_t length = WIRE_COMMAND_BYTES + (uint32_t)draw(600);
-    wire_header(slot, length, draw(12) ? WIRE_COMMAND : draw(40) ? WIRE_QUERY : WIRE_CONTROL, 1);
+    uint32_t length = WIRE_COMMAND_BYTES + (uint32_t)draw(draw(2) ? 600 : 30);
+    wire_header(slot, length, draw(4) ? WIRE_COMMAND : draw(100) ? WIRE_QUERY : WIRE_CONTROL, 1);
     ring_write(others[INGRESS], slot, wire_padded(length));
 }
 
@@ -90,8 +90,11 @@ static void logic(void)
     uint64_t peeked = ring_peek_upto(others[APPLY], 1 + draw(2000)), bytes = (uint32_t)peeked;
     const uint8_t *run = ring_data(others[APPLY]) + (peeked >> 32);
     for (uint64_t at = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
-        if (wire_type(run + at) != WIRE_ENTRY)
+        if (wire_type(run + at) != WIRE_ENTRY) {
+            need(wire_type(run + at) == WIRE_QUERY, "queries that have waited are intact");
+            queries++;
             continue;
+        }
         need(wire_u64(run + at + 8) == ++applied, "I5");
         need(applied <= durable, "I4");
         if (draw(2))
@@ -113,7 +116,7 @@ static void peer(uint64_t id)
     if (draw(2))
         put(RECEIVE, (uint64_t[]){1, id, lead->term, index, 0, 0, draw(40) != 0, draw(40) == 0}, 8, 41, 4);
     else if (draw(3))
-        put(RECEIVE, (uint64_t[]){1, id, lead->term - (draw(40) == 0), draw(9)}, 4, 41, 6);
+        put(RECEIVE, (uint64_t[]){1, id, lead->term - (draw(40) == 0), draw(lead->round + 1)}, 4, 41, 6);
     else
         put(RECEIVE, (uint64_t[]){1, id, lead->term, index, 5}, 5, 41, 10);
 }
@@ -147,7 +150,7 @@ static void begin(void)
     }
     lead->first = first;
     lead->slots_bytes = bytes;
-    lead->given_bytes = lead->reads = lead->iterations = lead->digests_bytes = lead->peer_digests_bytes = 0;
+    lead->given_bytes = lead->iterations = lead->digests_bytes = lead->peer_digests_bytes = 0;
     lead->deadline_ns = -1;
     lead->timer_due_ns = INT64_MAX;
     for (uint64_t at = 0; at < lead->peers_count; at++) { /* Python catches up lagging peers */
@@ -180,6 +183,7 @@ int main(int argc, char **argv)
     lead->gathered_bytes = 300, lead->behind_max = 40, lead->behind_bytes_max = 1 << 13;
     lead->slots = malloc(lead->slots_bytes_max = SLOTS_BYTES);
     lead->queries = malloc(lead->queries_bytes_max = QUERIES_BYTES);
+    lead->waiting_bytes_max = 2 * QUERIES_BYTES;
     lead->digests = malloc(lead->digests_bytes_max = DIGESTS_BYTES);
     lead->peer_digests = malloc(lead->peer_digests_bytes_max = DIGESTS_BYTES);
     lead->commands_count = words, lead->entries_count = words + 1;
@@ -215,7 +219,7 @@ int main(int argc, char **argv)
             begin();
         }
     }
-    printf("iterations %lu entries %lu messages %lu stays %lu odd %lu\n", iterations + lead->iterations, entries,
-           messages + !lead->peers_count, stays, odd);
+    printf("iterations %lu entries %lu messages %lu stays %lu odd %lu queries %lu\n", iterations + lead->iterations,
+           entries, messages + !lead->peers_count, stays, odd, queries);
     return 0;
 }

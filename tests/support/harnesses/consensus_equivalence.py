@@ -309,7 +309,7 @@ class ConsensusProcess:
         values["proposals"] = fields_of(shell.proposals, "counters")
         values["peers"] = {"dropped": shell.peers.dropped}
         values["output_checks"] = fields_of(shell.output_checks, "raft")
-        values["queries"] = {"next": shell.queries._next, "waiting": shell.queries.waiting}
+        values["queries"] = {"next": shell.queries.next_context, "waiting": shell.queries.waiting}
         values["metrics"] = self.counters_file.read_bytes()
         values["consumed"] = {name: ring.position for name, ring in shell.consumers.items()}
         values["produced"] = {name: ring.position for name, ring in shell.producers.items()}

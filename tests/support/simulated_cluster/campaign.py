@@ -49,6 +49,7 @@ REPORTED_PATHS = {
 RARE_PATHS = (
     *REPORTED_PATHS,
     *("leader in C", "follower in C", "logic waits for a ring", "ingress is full"),
+    *("query held in C", "query taken back from C"),
     *("lost write", "torn write", "crash in a disk call", "write to a full disk"),
     *("silent link", "refused entries", "snapshot chunk", "acknowledgement under repair"),
     *("member added", "member removed", "rollback", "graceful stop", "log compacted", "sweep"),

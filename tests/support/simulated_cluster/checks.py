@@ -5,10 +5,10 @@ disk has synced. The numbers are those of ARCHITECTURE.md. I1 to I3 and I11 hold
 processes.py checks I12, and workload.py checks what clients see, which includes I9.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import NamedTuple
 
-from leftfold.actors.protocol.slot_layout import EVENT, REPLY, SlotType
+from leftfold.actors.protocol.slot_layout import COMMAND, EVENT, REPLY, SlotType
 from leftfold.raft import (
     AppendEntries,
     AppendEntriesReply,
@@ -41,6 +41,14 @@ def require(condition, text):
         raise Violation(text)
 
 
+def is_quorum(ids, membership):
+    return all(2 * len(voters & ids) > len(voters) for voters in membership.quorum)
+
+
+def membership_of(replica):
+    return replica.generation.consensus.consensus.raft.membership
+
+
 class Checks:
     def __init__(self, reached):
         self.reached = reached
@@ -57,6 +65,10 @@ class Checks:
         self._applied = {}
         self._leaders = {}
         self._digests = {}
+        self._heartbeat_replies = defaultdict(Counter)
+        """For each leader, how many of its heartbeats each peer has answered."""
+        self._queries = {}
+        """Those numbers and the membership, as they were when each query arrived."""
 
     def starting(self, replica):
         self._committed_at_start[replica.id] = self.committed
@@ -89,7 +101,7 @@ class Checks:
         holders = {id for id, last in self._longest.items() if last >= commit}
         require(
             any(
-                all(2 * len(voters & holders) > len(voters) for voters in membership.quorum)
+                is_quorum(holders, membership)
                 for membership in (membership_before, consensus.raft.membership)
             ),
             f"I4: replica {replica.id} commits entry {commit}, which only {sorted(holders)} have on disk",
@@ -110,6 +122,24 @@ class Checks:
                 f"I7: after entry {index}, replica {id} has another digest than replica {first} had",
             )
 
+    def requests_arrived(self, replica, run):
+        for kind, _, slot in slots.slots_of(run):
+            if kind == SlotType.QUERY and replica.generation.consensus.consensus is not None:
+                key = replica.id, *COMMAND.unpack_from(slot)[3:5]
+                before = self._heartbeat_replies[replica.id].copy()
+                self._queries.setdefault(key, (before, membership_of(replica)))
+
+    def _query_answered(self, replica, session, number):
+        """Unless a quorum has followed this leader since the query arrived, another leader may have
+        changed the state. Clients would see that only if one happened to exist."""
+        before, membership = self._queries.pop((replica.id, session, number), (None, None))
+        if membership == membership_of(replica):
+            followers = {replica.id, *(self._heartbeat_replies[replica.id] - before)}
+            require(
+                is_quorum(followers, membership),
+                f"replica {replica.id} risks a stale read: only {sorted(followers)} have confirmed it",
+            )
+
     def outputs_sent(self, replica, run):
         """I4, I8: a reply or an event comes from an entry that is committed, and on this disk."""
         durable = min(self.committed, self._longest[replica.id])
@@ -117,6 +147,8 @@ class Checks:
             if kind == SlotType.REPLY:
                 index = REPLY.unpack_from(slot)[5]
                 require(index <= durable, f"I4: replica {replica.id} replies for entry {index}")
+            elif kind == SlotType.ANSWER:
+                self._query_answered(replica, *REPLY.unpack_from(slot)[3:5])
             elif kind == SlotType.EVENT:
                 index = EVENT.unpack_from(slot)[3]
                 require(index <= self.committed, f"I8: replica {replica.id} emits from {index}")
@@ -125,6 +157,7 @@ class Checks:
         length, _, tag = slots.HEADER.unpack_from(slot)
         kind, id = KINDS[tag], replica.id
         if kind is HeartbeatReply:
+            self._heartbeat_replies[int.from_bytes(slot[8:16], "little")][id] += 1
             return
         if kind in (Heartbeat, AppendEntries, InstallSnapshot):
             term = int.from_bytes(slot[24:32], "little")

@@ -169,6 +169,7 @@ class Gateway(Process):
             )
             run = memoryview(ffi.buffer(_slots, size)[:])
             if run:
+                self.checks.requests_arrived(self.replica, run)
                 self._ingress.extend(map(bytes, slots.pieces(run, ring.slot_bytes_max)))
         if self._ingress:
             self.replica.reached["ingress is full"] += 1

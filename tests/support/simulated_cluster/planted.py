@@ -4,6 +4,7 @@ from unittest import mock
 
 from leftfold.actors.snapshot import writer
 from leftfold.raft import core, repair
+from leftfold.runtime.consensus.fast_path.leader import LeaderLoop
 from leftfold.runtime.consensus.leader_commit import LeaderCommit
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.protocol import slots
@@ -16,6 +17,22 @@ def ready_too_early():
 
 def commit_without_quorum():
     return mock.patch.object(core, "agreed", lambda quorum, indexes: max(indexes.values()))
+
+
+def stale_read():
+    """The leader's loop in C takes heartbeats from before a query for its confirmation."""
+    run = LeaderLoop.run
+
+    def with_all_rounds_answered(self, *times):
+        lead = self._lead
+        for peer in lead.peers:
+            peer.round = 1 << 60
+        reason = run(self, *times)
+        for peer in lead.peers:
+            peer.round = lead.round
+        return reason
+
+    return mock.patch.object(LeaderLoop, "run", with_all_rounds_answered)
 
 
 def reply_before_sync():
@@ -50,6 +67,7 @@ PLANTED = {
     for bug in (
         ready_too_early,
         commit_without_quorum,
+        stale_read,
         reply_before_sync,
         vote_not_persisted,
         emptied_member_counts_early,

@@ -146,6 +146,8 @@ class ConsensusProcess(Process):
     def _run_c(self):
         """Returns how long C sleeps, or None if it has given the state back."""
         reason = self._c_loop.run(self.consensus.next_housekeeping_ns, 0)
+        if self.consensus.leader and self.consensus.raft.progress:
+            self.replica.reached["query held in C"] += self._c_loop._lead.read_count > 0
         if reason == (lib.LEADER_SIGNAL if self.consensus.leader else lib.FOLLOWER_SIGNAL):
             return self.replica.cluster.c_calls.timeout_ns
         self.leave_c()
@@ -154,6 +156,7 @@ class ConsensusProcess(Process):
     def leave_c(self):
         if self._c_loop is not None:
             self.fast_path.leave(self._c_loop)
+            self.replica.reached["query taken back from C"] += bool(self.consensus.queries.waiting)
             self._c_loop = None
 
 

@@ -8,7 +8,7 @@ from campaign_length import rounds
 from harnesses.consensus_equivalence import ConsensusProcess, ScriptedClock, limits_of
 
 from leftfold.raft import AppendEntriesReply, HeartbeatReply
-from leftfold.runtime._native import ffi
+from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.consensus.fast_path.switch import SKIPPED_MAX
 from leftfold.runtime.consensus.process import HOUSEKEEPING_NS
 from leftfold.runtime.protocol import client_frames as frames
@@ -88,8 +88,8 @@ def command(rng, number, size):
     return padded(frames.command(7, SESSION, number, 1, b"key", rng.randbytes(size)))
 
 
-def query(rng, number):
-    return padded(frames.query(8, SESSION, number, b"key", rng.randbytes(rng.randrange(40))))
+def query(rng, number, size=0):
+    return padded(frames.query(8, SESSION, number, b"key", rng.randbytes(size + rng.randrange(40))))
 
 
 class Script:
@@ -127,6 +127,7 @@ class Script:
         run = b"".join(
             command(rng, self.number + at, rng.randrange(600)) for at in range(rng.choice((1, 2)))
         )
+        run += query(rng, self.number) if rng.random() < 0.2 else b""
         self.number += 2
         number, heartbeat = rng.randrange(1000), rng.random() < 0.3
 
@@ -157,7 +158,7 @@ class Script:
                 self.cut, self.cut_steps = rng.randrange(2, self.size + 1), rng.randrange(150)
         if rng.random() < 0.01:
             self.lazy = rng.randrange(40)
-        choices = [self.commands, self.commands, self.time, self.both]
+        choices = [self.commands, self.commands, self.queries, self.time, self.both]
         if not self.lazy:
             choices += [self.journal, self.journal, self.logic, self.logic]
         if self.size > 1:
@@ -179,6 +180,13 @@ class Script:
         for _ in range(rng.choice((1, 1, 1, 2, 5))):
             self.number += 1
             run += command(rng, self.number, rng.randrange(size + 1))
+        return lambda process: process.put("ingress", run)
+
+    def queries(self):
+        rng = self.rng
+        self.number += 1
+        size = rng.choice((0, 0, 0, 800 if self.smallest else 30_000))
+        run = query(rng, self.number, size) * rng.choice((1, 1, 3))
         return lambda process: process.put("ingress", run)
 
     def journal(self):
@@ -387,6 +395,75 @@ def test_logic_is_sent_waiting_entries_as_soon_as_its_ring_has_room(processes):
         assert feed.fed == last, "logic does not report queries, so only the ring signals room"
 
 
+def given_to_logic(process):
+    return [kind for kind, _, _ in process.take("apply", 1000)]
+
+
+def run_steps(process, *steps):
+    process.steps.extend(steps)
+    process.settle()
+
+
+def ask_query(process):
+    process.put("ingress", query(random.Random(1), 1))
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_query_waits_until_a_majority_has_answered_a_later_heartbeat(processes, size):
+    python, native = processes(size=size)
+    *others, last = range(2, size // 2 + 2)
+    for process in (python, native):
+        run_steps(process, ask_query, ask_query)
+        for peer in others:
+            run_steps(process, lambda process, peer=peer: process.peer(peer, 100))
+        assert given_to_logic(process) == []
+        for _ in range(2):  # The first heartbeat was sent before the second query arrived.
+            run_steps(process, lambda process: process.peer(last, 1))
+            assert given_to_logic(process) == [slots.QUERY]
+    assert native.iterations == 4 + len(others), "C has done all of it"
+    assert_same(python, native)
+
+
+def test_a_confirmed_query_waits_for_the_commands_before_it(processes):
+    both = command(random.Random(1), 1, 10) + query(random.Random(1), 2)
+    python, native = processes(size=3)
+    for process in (python, native):
+        run_steps(process, lambda p: p.put("ingress", both), lambda p: p.peer(2, 100))
+        assert given_to_logic(process) == []
+        run_steps(process, lambda process: process.journal(100))
+        assert given_to_logic(process) == [slots.ENTRY, slots.QUERY]
+    assert native.iterations == 3, "C has done all of it"
+    assert_same(python, native)
+
+
+@pytest.mark.parametrize("count", [1, lib.LEADER_READS + 20])
+def test_the_queries_that_wait_in_c_are_refused_when_the_leader_steps_down(processes, count):
+    python, native = processes(size=3)
+    for process in (python, native):
+        newer = HeartbeatReply(2, 1, process.shell.raft.term + 1, 1 << 20)
+        run_steps(process, *[ask_query] * count, lambda p, newer=newer: p.receive(newer))
+        assert [kind for kind, _, _ in process.take("send", 10_000)].count(slots.REFUSED) == count
+        assert given_to_logic(process) == []
+    assert native.iterations == min(count, lib.LEADER_READS)
+    assert_same(python, native)
+
+
+def test_confirmed_queries_are_given_to_logic_as_soon_as_its_ring_has_room(processes):
+    python, native = processes(size=3, smallest=True)
+
+    def fill_and_confirm(process):
+        while process.shell.apply.write(padded(frames.close_session(SESSION))):
+            pass
+        process.peer(2, 100)
+
+    for process in (python, native):
+        run_steps(process, ask_query, ask_query, fill_and_confirm)
+        assert slots.QUERY not in given_to_logic(process)
+        process.settle()
+        assert given_to_logic(process) == [slots.QUERY] * 2
+    assert_same(python, native)
+
+
 def test_the_fast_path_backs_off_while_the_load_would_end_each_run_at_once(processes):
     rng = random.Random(1)
     _, native = processes()
@@ -407,9 +484,10 @@ def test_the_fast_path_backs_off_while_the_load_would_end_each_run_at_once(proce
         native.runs = native.iterations = 0
         native.settle()
 
-    ask(command(rng, 1, 10) + query(rng, 2), 200)
-    assert 0 < native.runs < 50, "with mixed input, a run in C costs more than it saves"
-    ask(command(rng, 3, 10), 200)
+    status = slots.pack_control(slots.Control(slots.CONTROL_STATUS, SESSION, 2, b""))
+    ask(command(rng, 1, 10) + status, 200)
+    assert 0 < native.runs < 50, "with such input, a run in C costs more than it saves"
+    ask(command(rng, 3, 10) + query(rng, 4), 200)
     assert native.iterations > 3 * 200 - 4 * SKIPPED_MAX
 
 
