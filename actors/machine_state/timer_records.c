@@ -32,8 +32,29 @@ static int read_stored(struct reader *reader, struct stored_timer *stored)
     return (stored->numbers[TIMER_ACTOR_TYPE] | stored->numbers[TIMER_KEY] | stored->numbers[TIMER_MESSAGE_ID]) <= UINT16_MAX;
 }
 
+static void prefetch_cell(const struct hash_table *table, const void *bytes, size_t length)
+{
+    struct key key;
+    make_key(&key, KEY_BYTES, bytes, (uint32_t)length);
+    if (is_large(table))
+        __builtin_prefetch(&table->cells[key.hash & table->mask]);
+}
+
+/* Adding a timer would wait for two cache misses, one after the other. A wrong key here only costs time. */
+static void prefetch_cells(const struct timer_table *self, const struct stored_timer *stored)
+{
+    struct {
+        uint16_t type;
+        uint8_t key[64];
+    } actor = {.type = (uint16_t)stored->numbers[TIMER_ACTOR_TYPE]};
+    size_t key_bytes = stored->numbers[TIMER_KEY] < sizeof actor.key ? stored->numbers[TIMER_KEY] : sizeof actor.key;
+    memcpy(actor.key, stored->key, key_bytes);
+    prefetch_cell(&self->by_actor, &actor, sizeof actor.type + key_bytes);
+    prefetch_cell(&self->by_id, &(struct timer_id){stored->numbers[TIMER_ID], 0}, sizeof(struct timer_id));
+}
+
 /* Whether the reader holds exactly one array of timers. It is left at the first. */
-static int is_known(struct reader *reader)
+static int is_known(const struct timer_table *self, struct reader *reader)
 {
     const uint8_t *head = next(reader, 1);
     uint64_t count = head ? *head & 0x0f : 0;
@@ -41,8 +62,8 @@ static int is_known(struct reader *reader)
         return 0;
     struct reader trial = *reader;
     struct stored_timer stored;
-    while (count && read_stored(&trial, &stored))
-        count--;
+    for (; count && read_stored(&trial, &stored); count--)
+        prefetch_cells(self, &stored);
     return !count && trial.at == trial.end;
 }
 
@@ -66,7 +87,7 @@ PyObject *load_timers(PyObject *object, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "y*O!", &payload, &PySet_Type, &usual))
         return NULL;
     struct reader reader = {payload.buf, (const uint8_t *)payload.buf + payload.len};
-    PyObject *new_others = is_known(&reader) ? PyList_New(0) : Py_NewRef(Py_None);
+    PyObject *new_others = is_known(self, &reader) ? PyList_New(0) : Py_NewRef(Py_None);
     struct stored_timer stored;
     for (int last_usual = -1; new_others && new_others != Py_None && read_stored(&reader, &stored);) {
         const struct timer *timer = add_stored(self, &stored);

@@ -20,6 +20,7 @@ import contextlib
 import os
 import re
 from collections.abc import Callable, Generator
+from functools import partial
 from pathlib import Path
 
 from attrs import define, field, frozen
@@ -29,6 +30,7 @@ from ..protocol.snapshot_file import (
     Owner,
     SnapshotHeader,
     check,
+    check_crcs,
     read_header,
     read_trailer,
     resealed,
@@ -86,7 +88,7 @@ class SnapshotStore:
 
     @classmethod
     def open(cls, directory: Path, owner: Owner, *, disk: Disk | None = None) -> "SnapshotStore":
-        """Open or create the store. This reads and checks the two newest snapshots completely.
+        """Open or create the store. This checks all CRCs of the two newest snapshots.
 
         Raises OperatorError (ForeignSnapshot, NewerFormat, or if a file cannot be read).
         """
@@ -170,7 +172,7 @@ class SnapshotStore:
             self.directory / snapshot_name(index),
         )
         try:
-            kept = self._examine(temporary, index, path)
+            kept = self._examine(temporary, index, path, partial(check, pause=self.pause))
         except CorruptSnapshot as damage:
             raise SnapshotFailed(
                 f"{damage.file} was read back and is damaged at offset {damage.offset}: "
@@ -203,14 +205,16 @@ class SnapshotStore:
     def _find(self, candidates: list[tuple[int, Path]]) -> None:
         """Find the valid snapshots.
 
-        The two newest are checked completely, because the log before them may be removed. Of older
-        ones, only header and trailer are read.
+        The two newest are read completely, because the log before them may be removed. Their CRCs
+        suffice, since `admit` has checked their content. Of older ones, only header and trailer are
+        read.
         """
         kept: list[StoredSnapshot] = []
         damaged: list[CorruptSnapshot] = []
         for index, path in candidates:
+            verify = check_crcs if len(kept) < SNAPSHOTS_KEPT else read_header
             try:
-                kept.insert(0, self._examine(path, index, path, fully=len(kept) < SNAPSHOTS_KEPT))
+                kept.insert(0, self._examine(path, index, path, verify))
             except CorruptSnapshot as damage:
                 damaged.append(damage)
                 self.disk.rename_file(path, path.with_name(path.name + _DAMAGED))
@@ -229,14 +233,15 @@ class SnapshotStore:
     def _newest_name(self) -> str:
         return self.kept[-1].path.name if self.kept else ""
 
-    def _examine(self, path: Path, index: int, name: Path, *, fully: bool = True) -> StoredSnapshot:
+    def _examine(
+        self, path: Path, index: int, name: Path, verify: Callable[[Path], object]
+    ) -> StoredSnapshot:
         """Check the file at `path`, and return its description with the path `name`."""
         header = read_header(path)
         header.refuse_foreign(path, self.owner)
         if header.index != index:
             raise CorruptSnapshot(path, 48, f"it is the snapshot of entry {header.index}")
-        if fully:
-            check(path, self.pause)
+        verify(path)
         trailer = read_trailer(path)
         return StoredSnapshot(header, name, path.stat().st_size, trailer.content_bytes)
 

@@ -417,6 +417,18 @@ def check(path: Path, pause: Callable[[], None] | None = None) -> SnapshotHeader
     return read_header(path)
 
 
+def check_crcs(path: Path) -> None:
+    """Read the whole file, but decompress nothing. This finds damage to a file that has once passed
+    `check`, in a small part of the time. Raises the same errors as `read_header`."""
+    with _Reader.open(path) as reader:
+        seed = reader.header().seed
+        sizes = [size for _, size, _ in reader.frames(seed)]
+        start = reader.offset - _LENGTH.size
+        trailer = reader.trailer(seed)
+        if (trailer.content_bytes, trailer.chunks) != (sum(sizes), len(sizes)):
+            raise CorruptSnapshot(path, start, "the trailer does not match the content")
+
+
 def resealed(path: Path, owner: Owner, origin: int = 0) -> Iterator[bytes]:
     """Yield the bytes of the same snapshot with the header of another owner.
 

@@ -331,3 +331,10 @@ def test_a_crash_at_any_step_leaves_a_usable_snapshot(tmp_path, starts):
         for snapshot in store.kept:
             assert list(contents(snapshot.path)) == pieces_of(snapshot.index)
         assert not list(directory.glob("*.tmp"))
+
+
+def test_a_start_decompresses_nothing(tmp_path, monkeypatch):
+    admitted(SnapshotStore.open(tmp_path, OWNER), 10, 20)
+    monkeypatch.setattr("leftfold.runtime.protocol.snapshot_file.ZstdDecompressor", None)
+
+    assert [snapshot.index for snapshot in SnapshotStore.open(tmp_path, OWNER).kept] == [10, 20]
