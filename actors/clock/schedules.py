@@ -77,10 +77,16 @@ def take_run(state: State, timer: Timer, rules: Rules) -> None:
         timers.schedules[timer.id] = schedule
 
 
+def changes_zones(former_build: bytes, build: bytes) -> bool:
+    """Whether a build brings other time zone rules. Only then does it have to read the schedules."""
+    zones = environment_of(build).zones
+    return bool(zones) and zones != environment_of(former_build).zones
+
+
 def check_zones(state: State, build: bytes) -> None:
     """Raises ActorsError if this build cannot continue a schedule, because its tzdata is too old."""
     zones = environment_of(build).zones
-    for schedule in state.timers.schedules.values() if zones else ():
+    for schedule in state.timers.schedules.values() if changes_zones(state.build, build) else ():
         if schedule.cron and zone_of(schedule.zone, zones) is None:
             raise ActorsError(
                 f"a schedule uses the time zone {schedule.zone}, which its tzdata lacks: "
@@ -93,7 +99,9 @@ def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
     time: otherwise they could make that time come again, or have it pass unnoticed."""
     old, new = environment_of(former_build).zones, environment_of(state.build).zones
     timers = state.timers
-    for id, schedule in timers.schedules.items() if new and new != old else ():
+    for id, schedule in (
+        timers.schedules.items() if changes_zones(former_build, state.build) else ()
+    ):
         if old.get(schedule.zone) == new.get(schedule.zone) or not schedule.cron:
             continue
         timer, parked = timers.by_id[id], timers.parked.get(id)

@@ -522,7 +522,7 @@ static int wrote_only_unindexed(const struct transaction *transaction)
         return 0;
     for (size_t at = 0; at < log->count; at++) {
         const struct change *change = &log->changes[at];
-        if (change->kind == &field_written
+        if (change->kind == &field_written && change->owner != transaction->timers.all
                 ? (PyObject *)Py_TYPE(change->owner) != actors->class || actors->indexed_slots & slot_bit((size_t)change->at)
                 : change->kind == &entry_changed)
             return 0;

@@ -43,8 +43,8 @@ PyObject *encode_key(const struct transaction *self, const struct actors *actors
     return new_bytes;
 }
 
-/* The sends and events that count against the limit, but are not in `outputs`. */
-static Py_ssize_t count_buffered(const struct transaction *self) { return (Py_ssize_t)(self->sends.count + self->events.count); }
+/* The sends, events and timers that count against the limit, but are not in `outputs`. */
+static Py_ssize_t count_buffered(const struct transaction *self) { return (Py_ssize_t)(self->sends.count + self->buffered.count); }
 
 int has_room(const struct transaction *self) { return Py_SIZE(self->outputs) + count_buffered(self) < self->outputs_max; }
 
@@ -54,18 +54,26 @@ struct transaction *ready_for_output(PyObject *context)
     return self && self->context == context && self->current && !self->is_read_only && has_room(self) ? self : NULL;
 }
 
-int add_output(struct transaction *self, const struct output_class *class, PyObject *const *new_values)
+PyObject *make_output(const struct output_class *class, PyObject *const *new_values)
 {
     PyObject *new_output = PyType_GenericAlloc(class->type, 0);
-    int done = new_output != NULL;
+    int is_whole = 1;
     for (size_t at = 0; at < class->count; at++) {
-        done = done && new_values[at];
+        is_whole = is_whole && new_values[at];
         if (new_output)
             *(PyObject **)((char *)new_output + class->offsets[at]) = new_values[at];
         else
             Py_XDECREF(new_values[at]);
     }
-    done = done && PyList_Append(self->outputs, new_output) == 0;
+    if (!is_whole)
+        Py_CLEAR(new_output);
+    return new_output;
+}
+
+int add_output(struct transaction *self, const struct output_class *class, PyObject *const *new_values)
+{
+    PyObject *new_output = make_output(class, new_values);
+    int done = new_output && PyList_Append(self->outputs, new_output) == 0;
     Py_XDECREF(new_output);
     return done;
 }
@@ -76,12 +84,6 @@ int find_output_fields(struct output_class *class, const char *const *fields)
         if (!(class->offsets[class->count] = slot_offset(class->type, fields[class->count])))
             return 0;
     return 1;
-}
-
-static void reuse_later(struct transaction *self, PyObject *message)
-{
-    if (self->spent_count < SPENT_MAX)
-        self->spent[self->spent_count++] = Py_NewRef(message);
 }
 
 /* The message as its receiver would decode it; NULL, without an exception: it is left to Python. */
@@ -177,38 +179,41 @@ static PyObject *ask(PyObject *context, PyObject *const *arguments, Py_ssize_t c
 /* Events */
 
 /* An `Emit` of context.py. */
-static PyObject *event_tuple(const struct buffered_event *event)
+static PyObject *event_tuple(const struct buffered_output *event)
 {
     const char *key = (const char *)(event + 1);
     return Py_BuildValue("Hy#Hy#", event->actor_type, key, (Py_ssize_t)event->key_length, event->id, key + event->key_length,
                          (Py_ssize_t)(event->length - sizeof *event - event->key_length));
 }
 
-int unbuffer_events(struct transaction *self)
+int unbuffer_outputs(struct transaction *self)
 {
-    if (!self->events.count)
+    if (!self->buffered.count)
         return 1;
-    PyObject *new_events = PyList_New((Py_ssize_t)self->events.count);
-    for (Py_ssize_t at = 0; self->events.count; at++, fifo_drop_first(&self->events)) {
-        PyObject *new_event = new_events ? event_tuple((const struct buffered_event *)fifo_first(&self->events)) : NULL;
-        if (!new_event || PyList_SetItem(new_events, at, new_event) < 0)
-            Py_CLEAR(new_events);
+    PyObject *new_outputs = PyList_New((Py_ssize_t)self->buffered.count);
+    for (Py_ssize_t at = 0; self->buffered.count; at++, fifo_drop_first(&self->buffered)) {
+        const struct buffered_output *output = first_buffered(self);
+        PyObject *new_output = !new_outputs                   ? NULL
+                               : output->kind == BUFFERED_EVENT ? event_tuple(output)
+                                                                : unbuffered_timer(self, (const struct buffered_timer *)output);
+        if (!new_output || PyList_SetItem(new_outputs, at, new_output) < 0)
+            Py_CLEAR(new_outputs);
     }
-    int done = new_events && PyList_SetSlice(self->outputs, 0, 0, new_events) == 0;
-    Py_XDECREF(new_events);
+    int done = new_outputs && PyList_SetSlice(self->outputs, 0, 0, new_outputs) == 0;
+    Py_XDECREF(new_outputs);
     return done;
 }
 
 /* Encode an event in the free room of the buffer, without adding it. NULL, without an exception: it is left to Python. */
-static const struct buffered_event *encode_event(struct transaction *self, PyObject *id, const struct message_codec *codec,
+static const struct buffered_output *encode_event(struct transaction *self, PyObject *id, const struct message_codec *codec,
                                                  PyObject *message)
 {
     PyObject *key = *context_slot(self, self->key_at);
-    size_t key_length = (size_t)Py_SIZE(key), head_bytes = sizeof(struct buffered_event) + key_length;
+    size_t key_length = (size_t)Py_SIZE(key), head_bytes = sizeof(struct buffered_output) + key_length;
     /* An allocation may run a finalizer that emits, and so moves the buffer. */
     uint8_t body[CODEC_TEXT_BYTES];
     size_t length = codec->has_forms ? codec_encode(codec, message, body) : 0;
-    uint8_t *room = fifo_room(&self->events, slot_padded(head_bytes + CODEC_TEXT_BYTES));
+    uint8_t *room = fifo_room(&self->buffered, slot_padded(head_bytes + CODEC_TEXT_BYTES));
     if (!room)
         return NULL;
     if (codec->has_forms)
@@ -217,11 +222,12 @@ static const struct buffered_event *encode_event(struct transaction *self, PyObj
         length = codec_encode(codec, message, room + head_bytes);
     if (!length || (Py_ssize_t)length > self->message_bytes_max)
         return NULL;
-    struct buffered_event *event = (struct buffered_event *)room;
+    struct buffered_output *event = (struct buffered_output *)room;
     event->length = (uint32_t)(head_bytes + length);
     event->actor_type = (uint16_t)PyLong_AsSize_t(self->current->id);
     event->id = (uint16_t)PyLong_AsSize_t(id);
     event->key_length = (uint16_t)key_length;
+    event->kind = BUFFERED_EVENT;
     memcpy(event + 1, PyBytes_AsString(key), key_length);
     return event;
 }
@@ -339,10 +345,10 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
         if (!done)
             return NULL;
     } else {
-        const struct buffered_event *event = encode_event(self, id, codec, arguments[0]);
+        const struct buffered_output *event = encode_event(self, id, codec, arguments[0]);
         if (!event)
             return call_context_method(self->context, "_emit", arguments, count, names);
-        fifo_grow(&self->events, slot_padded(event->length));
+        fifo_grow(&self->buffered, slot_padded(event->length));
     }
     if (!codec->has_forms) /* it would be a second reference to a record, which the commit would then copy */
         reuse_later(self, arguments[0]);
@@ -450,7 +456,7 @@ int add_context_calls(PyObject *module)
         {"set_private_event_class", set_private_event_class, METH_O, "(class): the output that `emit` makes for `to=`."},
         {"queue_send", queue_send, METH_VARARGS, "(key as bytes, message): deliver it when the first handler has returned."},
         {"call_actor", call_actor, METH_VARARGS, "(key as bytes, message): run its handler now, behind a savepoint."},
-        {"buffered_outputs", buffered_outputs, METH_NOARGS, "The number of sends and events that C holds."},
+        {"buffered_outputs", buffered_outputs, METH_NOARGS, "The number of sends, events and timers that C holds."},
         {"send_depth", send_depth, METH_NOARGS, "The number of sends that led to the running handler."},
         {"on_rollback", on_rollback, METH_VARARGS, "(function, argument[, also at a commit]): call it then."},
         {NULL, NULL, 0, NULL},

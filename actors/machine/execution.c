@@ -277,18 +277,24 @@ static int commit(struct command_loop *self, const struct execution *execution)
     return PyList_SetSlice(self->outputs, 0, count, NULL) == 0;
 }
 
-/* The same for a transaction, which may have buffered its events. */
+/* The same for a transaction, which may have buffered its outputs. */
 static inline int commit_outputs(struct command_loop *self, const struct execution *execution, struct transaction *transaction)
 {
     if (Py_SIZE(self->outputs))
-        return unbuffer_events(transaction) && commit(self, execution);
-    for (uint32_t number = 1; transaction->events.count; number++, fifo_drop_first(&transaction->events)) {
-        const struct buffered_event *buffered = (const struct buffered_event *)fifo_first(&transaction->events);
+        return unbuffer_outputs(transaction) && commit(self, execution);
+    for (uint32_t events = 0; transaction->buffered.count;) {
+        const struct buffered_output *buffered = first_buffered(transaction);
+        if (buffered->kind != BUFFERED_EVENT) {
+            if (!commit_buffered_timer(transaction))
+                return 0;
+            continue;
+        }
         const uint8_t *key = (const uint8_t *)(buffered + 1);
-        struct event event = event_head(self, execution, number, buffered->actor_type, buffered->id, buffered->key_length);
+        struct event event = event_head(self, execution, ++events, buffered->actor_type, buffered->id, buffered->key_length);
         if (!put_event(self->slots, self->events, &event, key, key + buffered->key_length,
                        buffered->length - sizeof *buffered - buffered->key_length))
             return 0;
+        fifo_drop_first(&transaction->buffered);
     }
     return 1;
 }

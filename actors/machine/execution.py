@@ -564,9 +564,10 @@ class Executor(ABC):
                 number += 1
                 self._emit(*output.event, number, output.audience)
             elif type(output) is Lifetime:
-                if output.begins or state.creations or self.timers:
+                if output.begins or state.creations.table or self.timers:
                     lifetimes.apply(state, output, self.context.position)
-                if not output.begins and self._rules.dropped_orphans_refused:
+                has_dropped = state.timers.dropped or state.timers.dropped_timers
+                if has_dropped and not output.begins and self._rules.dropped_orphans_refused:
                     state.timers.orphan_dropped((output.actor_type, output.key))
             elif type(output) is SetTimer and output.key in state.actors[output.actor_type]:
                 state.timers.restore(

@@ -4,26 +4,16 @@
  * be recorded. It also defines `delete`, of which this file has the common case.
  */
 #include "plain.h"
+#include "tracked.h"
 
-enum { ACTORS_COUNT, ACTOR, CALLER, CHECK_CREATION, NOTE_CREATION, RECHECK_FIELDS, NAMES };
+enum { ACTOR, CALLER, CHECK_CREATION, NOTE_CREATION, RECHECK_FIELDS, NAMES };
 static PyObject *names[NAMES];
 
-/* Negative: an exception is set. */
-static Py_ssize_t count_actors(const struct transaction *self)
-{
-    PyObject *new_count = PyObject_GetAttr(self->lifetimes.state, names[ACTORS_COUNT]);
-    Py_ssize_t count = new_count ? PyLong_AsSsize_t(new_count) : -1;
-    Py_XDECREF(new_count);
-    return count;
-}
+static int64_t count_actors(const struct transaction *self) { return read_counter(self->lifetimes.state, self->lifetimes.count_at); }
 
-static int add_to_count(const struct transaction *self, Py_ssize_t added)
+static int add_to_count(struct transaction *self, int added)
 {
-    Py_ssize_t count = count_actors(self);
-    PyObject *new_count = count < 0 ? NULL : PyLong_FromSsize_t(count + added);
-    int done = new_count && PyObject_SetAttr(self->lifetimes.state, names[ACTORS_COUNT], new_count) == 0;
-    Py_XDECREF(new_count);
-    return done;
+    return write_counter(&self->log, self->lifetimes.state, self->lifetimes.count_at, count_actors(self) + added);
 }
 
 static PyObject *find_actor(const struct actors *actors, PyObject *key)
@@ -68,10 +58,9 @@ static int check_defaults(struct transaction *self, const struct shape *shape, P
 
 int create_actor(struct transaction *self, const struct actors *actors, PyObject *key)
 {
-    Py_ssize_t count = count_actors(self);
-    int may_be_refused =
-        count >= self->lifetimes.actors_max || actors->has_text_keys || PyDict_Size(self->quarantined) || find_actor(actors, key);
-    if (count < 0 || (may_be_refused && !tell_context(self, names[CHECK_CREATION], actors->actor, key, NULL)))
+    int may_be_refused = count_actors(self) >= self->lifetimes.actors_max || actors->has_text_keys || PyDict_Size(self->quarantined) ||
+                         find_actor(actors, key);
+    if (may_be_refused && !tell_context(self, names[CHECK_CREATION], actors->actor, key, NULL))
         return 0;
     struct shape *shape = class_shape(&self->log, (PyTypeObject *)actors->class);
     PyObject *new_instance = call_in_mode(self->command_times->mode, actors->create, NULL, 0, NULL);
@@ -134,7 +123,7 @@ PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t
 
 int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyTypeObject *context_type)
 {
-    static const char *strings[NAMES] = {"actors_count", "actor", "caller", "_check_creation", "_note_creation", "_recheck_fields"};
+    static const char *strings[NAMES] = {"actor", "caller", "_check_creation", "_note_creation", "_recheck_fields"};
     static char *parameters[] = {"state", "creation", "lifetime", "actors_max", "sample", NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
@@ -142,6 +131,7 @@ int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyType
     return parse_named(described, "OOO!nn", parameters, &self->state, &self->creation, &PyType_Type, &self->lifetime.type,
                        &self->actors_max, &self->sample) &&
            find_output_fields(&self->lifetime, (const char *[]){"actor_type", "key", "begins", "check", NULL}) &&
+           (self->count_at = slot_offset(Py_TYPE(self->state), "actors_count")) &&
            (self->deletions_at = slot_offset(context_type, "_deletions")) &&
            (self->starts_position_at = slot_offset(PyType_GetSlot(context_type, Py_tp_base), "_starts_position"));
 }

@@ -23,9 +23,10 @@ def apply(state: State, change: Lifetime, position: tuple[int, int]) -> None:
     """One output of a command."""
     name = change.actor_type, change.key
     if change.begins:
-        state.creations[name] = position
+        state.creations.add([(name, position)])
         return
-    state.creations.pop(name, None)
+    if state.creations.table:
+        state.creations.remove(name)
     for timer in state.timers.of_actor(*name):
         if timer.message_id != EFFECT or not is_returned_post(decode_effect(timer.body)):
             state.timers.take(timer.id)
@@ -45,7 +46,7 @@ def is_orphaned(state: State, actor_type: int, key: bytes, effect: PendingEffect
     if effect.outcome is None or not is_returned_post(effect):
         return False
     posted = decode_post(effect.outcome.body).posted
-    created = state.creations.get((actor_type, key), (0, 0))
+    created = state.creations.position_of((actor_type, key))
     return key not in state.actors[actor_type] or (posted is not UNSET and created > posted)
 
 

@@ -24,7 +24,7 @@ from attrs import Factory, define, evolve
 
 from .. import _native
 from ..app import App
-from ..clock.schedules import check_zones, follow_new_zones, take_run
+from ..clock.schedules import changes_zones, check_zones, follow_new_zones, take_run
 from ..context import Context
 from ..determinism.secure_random import mix_entropy
 from ..errors import ActorsError
@@ -358,7 +358,9 @@ class Machine:
         state = self.state
         if not is_converted:
             indexes = build_change.keep_indexes(self.app, state, Rules(record.rules), indexes)
-        restore_timers = state.timers.checkpoint() if pending else lambda: None
+        restore_timers = state.timers.checkpoint(
+            with_schedules=bool(pending) and changes_zones(former.build, body)
+        )
         is_same = before is not None and (
             before.name == record.name or record.is_called(before.name)
         )

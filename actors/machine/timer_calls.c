@@ -3,68 +3,108 @@
  * As in context_calls.c, the common case is done here: a delay, and a message that C can encode. Everything else goes to
  * context.py, execution.py and machine.py, which define the behavior and every error.
  */
+#include "tracked.h"
 #include "transaction.h"
 
-enum { AFTER, AFTER_NS, DAYS, SECONDS, MICROSECONDS, NEXT_ID, NAMES };
+#include <structmember.h>
+
+enum { AFTER, AFTER_NS, NAMES };
 static PyObject *names[NAMES];
 
-static int64_t number_in(const struct transaction *self, size_t offset) { return PyLong_AsLongLong(*context_slot(self, offset)); }
+enum { DAYS, SECONDS, MICROSECONDS, DELAY_PARTS };
 
-static int64_t attribute_of(PyObject *object, int name)
+static int64_t part_of_delay(const struct transaction *self, PyObject *delay, int part)
 {
-    PyObject *new_number = PyObject_GetAttr(object, names[name]);
-    int64_t number = new_number ? PyLong_AsLongLong(new_number) : -1;
-    Py_XDECREF(new_number);
-    return number;
+    return *(int *)((char *)delay + self->timers.delay_at[part]);
 }
 
-/* Negative, perhaps with an exception: it is left to Python. */
+/* Negative: it is left to Python. */
 static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObject *delay)
 {
     enum { DAYS_MAX = 100000 }; /* so that nanoseconds do not overflow */
     int64_t delay_ns = -1, days, deadline_ns;
     if (name == names[AFTER_NS] && PyLong_CheckExact(delay))
-        delay_ns = PyLong_AsLongLong(delay);
-    else if (name == names[AFTER] && Py_TYPE(delay) == self->timers.delay_type && (days = attribute_of(delay, DAYS)) >= 0 && days < DAYS_MAX)
-        delay_ns = ((days * 86400 + attribute_of(delay, SECONDS)) * 1000000 + attribute_of(delay, MICROSECONDS)) * 1000;
-    int64_t time_ns = delay_ns < 0 ? -1 : number_in(self, self->timers.time_at);
+        delay_ns = natural_number(delay);
+    else if (name == names[AFTER] && Py_TYPE(delay) == self->timers.delay_type && (days = part_of_delay(self, delay, DAYS)) >= 0 &&
+             days < DAYS_MAX)
+        delay_ns = ((days * 86400 + part_of_delay(self, delay, SECONDS)) * 1000000 + part_of_delay(self, delay, MICROSECONDS)) * 1000;
+    int64_t time_ns = delay_ns < 0 ? -1 : read_counter(self->context, self->timers.time_at);
     return time_ns < 0 || __builtin_add_overflow(time_ns, delay_ns, &deadline_ns) ? -1 : deadline_ns;
 }
 
-/* What `Timers.reserve` would return; negative, perhaps with an exception: it is left to Python. */
+/* What `Timers.reserve` would return; negative: it is left to Python. */
 static int64_t next_id_of(const struct transaction *self)
 {
     const struct timer_calls *timers = &self->timers;
-    int64_t index = number_in(self, timers->index_at), next_id = attribute_of(timers->all, NEXT_ID);
+    int64_t index = read_counter(self->context, timers->index_at), next_id = read_counter(timers->all, timers->next_id_at);
     if (index < 0 || next_id < 0 || index >> (62 - timers->index_shift) || next_id >> 62)
         return -1;
     int64_t first_id = index << timers->index_shift | (int64_t)((uint64_t *)timers->position.buf)[1] << timers->ordinal_shift;
     return next_id > first_id ? next_id : first_id;
 }
 
+/* At the limit, context.py looks through the outputs for a cancellation that makes room. */
+static int is_below_limit(const struct transaction *self) { return count_timers(self->timers.by_id) < self->timers.timers_max; }
+
+/* Add a timer of the current actor, or a cancellation, to the outputs. It is buffered, unless it follows one that is not. */
+static int add_timer_output(struct transaction *self, struct buffered_timer timer, const uint8_t *body, size_t body_bytes)
+{
+    PyObject *key = *context_slot(self, self->key_at);
+    size_t key_bytes = (size_t)Py_SIZE(key);
+    timer.head.length = (uint32_t)(sizeof timer + key_bytes + body_bytes);
+    timer.head.actor_type = (uint16_t)PyLong_AsSize_t(self->current->id);
+    timer.head.key_length = (uint16_t)key_bytes;
+    uint8_t *room = fifo_room(&self->buffered, slot_padded(timer.head.length));
+    if (!room)
+        return PyErr_NoMemory() != NULL;
+    memcpy(room, &timer, sizeof timer);
+    memcpy(room + sizeof timer, PyBytes_AsString(key), key_bytes);
+    memcpy(room + sizeof timer + key_bytes, body, body_bytes);
+    if (!Py_SIZE(self->outputs) && !self->timers.is_witnessed && is_below_limit(self)) {
+        fifo_grow(&self->buffered, slot_padded(timer.head.length));
+        return 1;
+    }
+    PyObject *new_output = unbuffered_timer(self, (struct buffered_timer *)room);
+    int done = new_output && PyList_Append(self->outputs, new_output) == 0;
+    Py_XDECREF(new_output);
+    return done;
+}
+
+static const uint8_t *key_of(const struct buffered_timer *timer) { return (const uint8_t *)(timer + 1); }
+static const uint8_t *body_of(const struct buffered_timer *timer) { return key_of(timer) + timer->head.key_length; }
+static size_t body_bytes_of(const struct buffered_timer *timer) { return timer->head.length - sizeof *timer - timer->head.key_length; }
+
+PyObject *unbuffered_timer(const struct transaction *self, const struct buffered_timer *timer)
+{
+    PyObject *new_id = PyLong_FromLongLong(timer->id), *new_type = PyLong_FromLong(timer->head.actor_type);
+    PyObject *new_key = bytes_from(key_of(timer), timer->head.key_length);
+    if (timer->head.kind == BUFFERED_CANCELLATION)
+        return make_output(&self->timers.cancellation, (PyObject *[]){new_id, new_type, new_key});
+    return make_output(&self->timers.timer, (PyObject *[]){new_id, PyLong_FromLongLong(timer->deadline_ns), new_type, new_key,
+                                                           PyLong_FromLong(timer->head.id), bytes_from(body_of(timer), body_bytes_of(timer))});
+}
+
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
     struct transaction *self = count == 1 && keywords && Py_SIZE(keywords) == 1 ? ready_for_output(context) : NULL;
     PyObject *id_and_codec = self ? look_up_class(self, self->current->timers, (PyObject *)Py_TYPE(arguments[0])) : NULL;
+    const struct message_codec *codec = id_and_codec ? (struct message_codec *)PyTuple_GetItem(id_and_codec, 1) : NULL;
     uint8_t body[CODEC_TEXT_BYTES];
     size_t length = 0;
     int64_t deadline_ns = -1, id = -1;
-    if (id_and_codec && count_timers(self->timers.by_id) < self->timers.timers_max)
-        length = codec_encode((struct message_codec *)PyTuple_GetItem(id_and_codec, 1), arguments[0], body);
+    if (codec && is_below_limit(self))
+        length = codec_encode(codec, arguments[0], body);
     if (!length || (Py_ssize_t)length > self->message_bytes_max ||
         (deadline_ns = deadline_of(self, PyTuple_GetItem(keywords, 0), arguments[1])) < 0 || (id = next_id_of(self)) < 0) {
         PyErr_Clear();
         return call_context_method(context, "_set_timer", arguments, count, keywords);
     }
-    PyObject *new_id = PyLong_FromLongLong(id), *new_next = PyLong_FromLongLong(id + 1);
-    if (!new_id || !new_next || PyObject_SetAttr(self->timers.all, names[NEXT_ID], new_next) < 0 ||
-        !add_output(self, &self->timers.timer,
-                    (PyObject *[]){Py_NewRef(new_id), PyLong_FromLongLong(deadline_ns), Py_NewRef(self->current->id),
-                                   Py_NewRef(*context_slot(self, self->key_at)), Py_NewRef(PyTuple_GetItem(id_and_codec, 0)),
-                                   bytes_from(body, length)}))
-        Py_CLEAR(new_id);
-    Py_XDECREF(new_next);
-    return new_id;
+    if (!codec->has_forms) /* as in `emit` */
+        reuse_later(self, arguments[0]);
+    uint16_t message_id = (uint16_t)PyLong_AsSize_t(PyTuple_GetItem(id_and_codec, 0));
+    struct buffered_timer timer = {{.id = message_id, .kind = BUFFERED_TIMER}, id, deadline_ns};
+    int done = write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1) && add_timer_output(self, timer, body, length);
+    return done ? PyLong_FromLongLong(id) : NULL;
 }
 
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
@@ -72,6 +112,9 @@ PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t
     struct transaction *self = count == 1 && !keywords ? ready_for_output(context) : NULL;
     if (!self)
         return call_context_method(context, "_cancel_timer", arguments, count, keywords);
+    struct buffered_timer cancellation = {{.kind = BUFFERED_CANCELLATION}, natural_number(arguments[0]), 0};
+    if (cancellation.id >= 0)
+        return add_timer_output(self, cancellation, (const uint8_t *)"", 0) ? Py_NewRef(Py_None) : NULL;
     PyObject *new_values[] = {Py_NewRef(arguments[0]), Py_NewRef(self->current->id), Py_NewRef(*context_slot(self, self->key_at))};
     return add_output(self, &self->timers.cancellation, new_values) ? Py_NewRef(Py_None) : NULL;
 }
@@ -92,13 +135,32 @@ int is_timer_output(const struct transaction *self, PyObject *output)
             (Py_TYPE(output) == self->timers.cancellation.type && PyLong_CheckExact(cancelled(self, output, CANCELLED_ID))));
 }
 
-static int discard(PyObject *dict, PyObject *key) { return !PyDict_Size(dict) || !PyDict_GetItem(dict, key) || PyDict_DelItem(dict, key) == 0; }
+static int has_schedules(const struct transaction *self) { return items_of(self->timers.schedules)->count != 0; }
+
+static int discard(PyObject *mapping, PyObject *key)
+{
+    int contains = PySequence_Contains(mapping, key);
+    return !contains || (contains > 0 && PyObject_DelItem(mapping, key) == 0);
+}
 
 /* `Timers.take`, for a timer that holds no effect. */
-static int take_timer(struct transaction *self, struct timer *timer, PyObject *id)
+static int take_timer(struct transaction *self, struct timer *timer)
 {
+    struct timer_id id = timer->id;
     remove_timer((struct timer_table *)self->timers.by_id, timer);
-    return discard(self->timers.parked, id) && discard(self->timers.schedules, id);
+    if (!PyDict_Size(self->timers.parked) && !has_schedules(self))
+        return 1;
+    PyObject *new_id = timer_id_object(&id);
+    int done = new_id && discard(self->timers.parked, new_id) && discard(self->timers.schedules, new_id);
+    Py_XDECREF(new_id);
+    return done;
+}
+
+/* `Timers.cancel`. The timer may be NULL. */
+static int cancel(struct transaction *self, struct timer *timer, long actor_type, const uint8_t *key, size_t key_bytes)
+{
+    int is_own = timer && timer->actor_type == actor_type && timer->key_bytes == key_bytes && are_equal(timer->bytes, key, key_bytes);
+    return !is_own || timer->message_id == EFFECT || take_timer(self, timer);
 }
 
 /* A command that deletes an actor is committed in Python, so the actor of a new timer exists. */
@@ -107,13 +169,40 @@ int commit_timer(struct transaction *self, PyObject *output)
     struct timer_table *table = (struct timer_table *)self->timers.by_id;
     if (Py_TYPE(output) == self->timers.timer.type)
         return put_timer(table, output);
-    PyObject *id = cancelled(self, output, CANCELLED_ID), *key = cancelled(self, output, CANCELLED_KEY);
-    struct timer *timer = find_timer(table, id);
+    PyObject *key = cancelled(self, output, CANCELLED_KEY);
+    struct timer *timer = find_timer(table, cancelled(self, output, CANCELLED_ID));
+    long actor_type = PyLong_AsLong(cancelled(self, output, CANCELLED_ACTOR_TYPE));
+    return !PyErr_Occurred() && cancel(self, timer, actor_type, (uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key));
+}
+
+static int commit_buffered(struct transaction *self, const struct buffered_timer *buffered)
+{
+    struct timer_table *table = (struct timer_table *)self->timers.by_id;
+    const struct buffered_output *head = &buffered->head;
+    struct timer_id id = {(uint64_t)buffered->id, 0};
+    if (head->kind == BUFFERED_CANCELLATION)
+        return cancel(self, timer_with_id(table, &id), head->actor_type, key_of(buffered), head->key_length);
+    struct timer *timer = allocate_timer(head->actor_type, key_of(buffered), head->key_length, body_of(buffered), body_bytes_of(buffered));
     if (!timer)
-        return !PyErr_Occurred();
-    int is_own = timer->actor_type == PyLong_AsLong(cancelled(self, output, CANCELLED_ACTOR_TYPE)) &&
-                 timer->key_bytes == Py_SIZE(key) && are_equal(timer->bytes, (uint8_t *)PyBytes_AsString(key), timer->key_bytes);
-    return !is_own || timer->message_id == EFFECT || take_timer(self, timer, id);
+        return 0;
+    timer->id = id;
+    timer->deadline_ns = (uint64_t)buffered->deadline_ns;
+    timer->message_id = head->id;
+    return add_timer(table, timer);
+}
+
+int commit_buffered_timer(struct transaction *self)
+{
+    const struct buffered_timer *first = (const struct buffered_timer *)fifo_first(&self->buffered);
+    fifo_drop_first(&self->buffered);
+    /* For a restart, the new timer comes first. Its actor then keeps its place in the table. */
+    const struct buffered_timer *next = (const struct buffered_timer *)fifo_first(&self->buffered);
+    if (self->buffered.count && first->head.kind == BUFFERED_CANCELLATION && next->head.kind == BUFFERED_TIMER && next->id != first->id) {
+        fifo_drop_first(&self->buffered);
+        if (!commit_buffered(self, next))
+            return 0;
+    }
+    return commit_buffered(self, first);
 }
 
 PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed)
@@ -133,7 +222,11 @@ static void set_cause(struct transaction *self, PyObject *cause)
 
 static int commit_outputs(struct transaction *self, PyObject *commit)
 {
-    if (!unbuffer_events(self))
+    /* From the first event on, the outputs are left to Python. */
+    while (self->buffered.count && !Py_SIZE(self->outputs) && first_buffered(self)->kind != BUFFERED_EVENT)
+        if (!commit_buffered_timer(self))
+            return 0;
+    if (!unbuffer_outputs(self))
         return 0;
     Py_ssize_t count = Py_SIZE(self->outputs);
     for (Py_ssize_t at = 0; at < count; at++) {
@@ -174,10 +267,10 @@ PyObject *fire_timers(PyObject *object, PyObject *arguments)
         return NULL;
     for (; ordinal < Py_SIZE(due) && !PyDict_Size(self->quarantined); ordinal++) {
         PyObject *fired = PyList_GetItem(due, ordinal), *id = timer_field(table, fired, TIMER_ID);
-        PyObject *number = PyDict_GetItem(routes, timer_field(table, fired, TIMER_MESSAGE_ID));
+        PyObject *number = PyDict_GetItemWithError(routes, timer_field(table, fired, TIMER_MESSAGE_ID));
         const struct route *route = number ? &self->routes[PyLong_AsSize_t(number)] : NULL;
         struct timer *timer = route && route->codec ? find_timer(table, id) : NULL;
-        if (!timer || PyDict_GetItem(self->timers.schedules, id))
+        if (!timer || (has_schedules(self) && PySequence_Contains(self->timers.schedules, id)))
             break;
         PyObject *new_message = codec_decode(route->codec, timer->bytes + timer->key_bytes, timer->body_bytes);
         if (!new_message)
@@ -187,9 +280,9 @@ PyObject *fire_timers(PyObject *object, PyObject *arguments)
         position[2] = timer->message_id;
         set_cause(self, fired);
         PyObject *key = timer_field(table, fired, TIMER_KEY);
-        PyObject *new_error = take_timer(self, timer, id) ? run_timer(self, route, key, new_message, commit) : NULL;
+        PyObject *new_error = take_timer(self, timer) ? run_timer(self, route, key, new_message, commit) : NULL;
         set_cause(self, Py_None);
-        Py_DECREF(new_message);
+        release_message_of(route->codec, new_message);
         if (new_error != Py_None)
             return new_error ? Py_BuildValue("nN", ordinal, new_error) : NULL;
         Py_DECREF(new_error);
@@ -197,20 +290,31 @@ PyObject *fire_timers(PyObject *object, PyObject *arguments)
     return PyErr_Occurred() ? NULL : Py_BuildValue("nO", ordinal, Py_None);
 }
 
+/* They are C integers, which the class publishes as members. */
+static int find_delay_parts(struct timer_calls *self)
+{
+    static const char *parts[DELAY_PARTS] = {"days", "seconds", "microseconds"};
+    for (int part = 0; part < DELAY_PARTS; part++)
+        if (!(self->delay_at[part] = member_offset(self->delay_type, parts[part], T_INT)))
+            return 0;
+    return 1;
+}
+
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type)
 {
-    static const char *strings[NAMES] = {"after", "after_ns", "days", "seconds", "microseconds", "next_id"};
+    static const char *strings[NAMES] = {"after", "after_ns"};
     static char *parameters[] = {"all",        "by_id",    "parked",     "schedules",     "timer",       "cancellation",
                                  "delay_type", "position", "timers_max", "ordinal_shift", "index_shift", NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return 0;
     return parse_named(described, "OO!O!O!O!O!O!y*nii", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
-                       &self->parked, &PyDict_Type, &self->schedules, &PyType_Type,
+                       &self->parked, table_type, &self->schedules, &PyType_Type,
                        &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
                        &self->timers_max, &self->ordinal_shift, &self->index_shift) &&
            find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", NULL}) &&
            find_output_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}) &&
            (self->time_at = slot_offset(context_type, "time_ns")) && (self->index_at = slot_offset(context_type, "_index")) &&
-           (self->cause_at = slot_offset(context_type, "_cause"));
+           (self->cause_at = slot_offset(context_type, "_cause")) && (self->next_id_at = slot_offset(Py_TYPE(self->all), "next_id")) &&
+           find_delay_parts(self);
 }

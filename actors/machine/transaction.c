@@ -218,7 +218,7 @@ static int report_count(struct transaction *self, int name, Py_ssize_t count)
 
 static inline int count_outputs(struct transaction *self)
 {
-    Py_ssize_t count = Py_SIZE(self->outputs) + (Py_ssize_t)(self->sends.count + self->events.count);
+    Py_ssize_t count = Py_SIZE(self->outputs) + (Py_ssize_t)(self->sends.count + self->buffered.count);
     return count <= self->outputs_max / 2 || report_count(self, MANY_OUTPUTS, count);
 }
 
@@ -387,7 +387,7 @@ int roll_back_transaction(struct transaction *self)
 {
     release_locals(self);
     active_log = NULL;
-    fifo_truncate(&self->events, 0, 0);
+    fifo_truncate(&self->buffered, 0, 0);
     int done = roll_back(self, 0, 0) && is_whole(self);
     if (done && self->is_query && *context_slot(self, self->reads_at) != Py_None) {
         PyObject *new_type, *new_error, *new_traceback;
@@ -422,8 +422,8 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     savepoint->changes = self->log.count;
     savepoint->floor = self->log.floor;
     savepoint->sends = self->sends.count;
-    savepoint->events = self->events.count;
-    savepoint->event_bytes = fifo_bytes(&self->events);
+    savepoint->buffered = self->buffered.count;
+    savepoint->buffered_bytes = fifo_bytes(&self->buffered);
     savepoint->outputs = Py_SIZE(self->outputs);
     savepoint->current = self->current;
     savepoint->key = Py_NewRef(*context_slot(self, self->key_at));
@@ -479,7 +479,7 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
     if (!new_reply || is_query) {
         release_locals(self);
         drop_visits(&self->sends, savepoint->sends);
-        fifo_truncate(&self->events, savepoint->events, savepoint->event_bytes);
+        fifo_truncate(&self->buffered, savepoint->buffered, savepoint->buffered_bytes);
         self->has_rolled_back = 1;
         if (!roll_back(self, savepoint->changes, savepoint->outputs))
             Py_CLEAR(new_reply);
@@ -561,7 +561,7 @@ static PyObject *commit(PyObject *object, PyObject *unused)
 {
     (void)unused;
     struct transaction *self = (struct transaction *)object;
-    return none_if(is_active(self) && commit_transaction(self) && unbuffer_events(self));
+    return none_if(is_active(self) && commit_transaction(self) && unbuffer_outputs(self));
 }
 
 static PyObject *roll_back_all(PyObject *object, PyObject *unused)
@@ -682,7 +682,7 @@ static void transaction_end(PyObject *object)
     free(self->log.changes);
     free(self->touched.all);
     free(self->sends.all);
-    fifo_free(&self->events);
+    fifo_free(&self->buffered);
     free(self->routes);
     free(self->all_actors);
     if (self->timers.position.obj)

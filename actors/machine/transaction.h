@@ -55,10 +55,18 @@ struct visits {
     size_t count, capacity;
 };
 
-/* An event in the transaction's buffer. Its actor's key and its body follow. */
-struct buffered_event {
+enum { BUFFERED_EVENT, BUFFERED_TIMER, BUFFERED_CANCELLATION };
+
+/* An output in the transaction's buffer. An event's key and body follow it. */
+struct buffered_output {
     uint32_t length; /* as in every slot of a fifo */
-    uint16_t actor_type, id, key_length;
+    uint16_t actor_type, id, key_length, kind;
+};
+
+/* A timer or its cancellation in that buffer. Its actor's key and its body follow. */
+struct buffered_timer {
+    struct buffered_output head;
+    int64_t id, deadline_ns;
 };
 
 /* An attrs class whose instances C adds to the outputs. */
@@ -77,6 +85,7 @@ struct timer_calls {
     Py_ssize_t timers_max;
     int ordinal_shift, index_shift;
     size_t time_at, index_at, cause_at; /* slots of the context */
+    size_t next_id_at, delay_at[3];     /* of `Timers`; of a timedelta's days, seconds and microseconds */
 };
 
 /* What lifetime_calls.c needs. */
@@ -85,6 +94,7 @@ struct lifetime_calls {
     struct output_class lifetime;
     Py_ssize_t actors_max, sample; /* sample: DELETIONS_SAMPLE of lost_writes.py */
     size_t deletions_at, starts_position_at; /* slots of the context */
+    size_t count_at;                         /* of the state */
 };
 
 struct transaction {
@@ -112,7 +122,7 @@ struct transaction {
     struct visits touched, sends;
     PyObject *spent[SPENT_MAX]; /* references to messages that were sent or emitted, so that they can be reused at the end */
     size_t spent_count;
-    struct fifo events; /* the events that were emitted while `outputs` was empty, which precede all of those */
+    struct fifo buffered; /* the events and timers from while `outputs` was empty, which precede all of those */
     PyObject *decimal_context; /* a reference */
     size_t decimal_bytes;
     uint8_t decimal_settings[DECIMAL_BYTES_MAX];
@@ -123,7 +133,7 @@ struct transaction {
 
 /* What a nested handler call restores when it returns. */
 struct savepoint {
-    size_t changes, floor, sends, events, event_bytes;
+    size_t changes, floor, sends, buffered, buffered_bytes;
     Py_ssize_t outputs;
     struct actors *current;
     PyObject *key;
@@ -137,6 +147,17 @@ extern PyType_Spec transaction_spec;
 static inline PyObject **context_slot(const struct transaction *self, size_t offset)
 {
     return (PyObject **)((char *)self->context + offset);
+}
+
+static inline const struct buffered_output *first_buffered(const struct transaction *self)
+{
+    return (const struct buffered_output *)fifo_first(&self->buffered);
+}
+
+static inline void reuse_later(struct transaction *self, PyObject *message)
+{
+    if (self->spent_count < SPENT_MAX)
+        self->spent[self->spent_count++] = Py_NewRef(message);
 }
 
 /* Precision, rounding, traps and flags lie within the object, and its pointers never change. */
@@ -190,7 +211,7 @@ PyObject *run_route(struct transaction *self, const struct route *route, PyObjec
 PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
 /* Deliver the sends, and check what was written. */
 int prepare_commit(struct transaction *self);
-/* If either of these two fails, the state is unusable. A commit leaves `events` and `outputs` to the caller. */
+/* If either of these two fails, the state is unusable. A commit leaves `buffered` and `outputs` to the caller. */
 int commit_transaction(struct transaction *self);
 /* An exception that is set stays set. */
 int roll_back_transaction(struct transaction *self);
@@ -229,6 +250,10 @@ PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t
 /* Whether `commit_timer` can apply this output. */
 int is_timer_output(const struct transaction *self, PyObject *output);
 int commit_timer(struct transaction *self, PyObject *output);
+/* Apply the first buffered output, which is no event, and drop it. */
+int commit_buffered_timer(struct transaction *self);
+/* A new `Timer` or `CancelTimer`. */
+PyObject *unbuffered_timer(const struct transaction *self, const struct buffered_timer *buffered);
 PyObject *fire_timers(PyObject *self, PyObject *arguments);
 PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed);
 
@@ -256,15 +281,17 @@ PyObject *call_context_method(PyObject *context, const char *name, PyObject *con
 int has_room(const struct transaction *self);
 /* The running transaction, if it is this context's and its handler may add an output; otherwise NULL, without an exception. */
 struct transaction *ready_for_output(PyObject *context);
-/* Append an instance of an attrs class, without running its __init__. Steals the values, of which any may be NULL. */
+/* An instance of an attrs class, without running its __init__. Steals the values, of which any may be NULL. */
+PyObject *make_output(const struct output_class *class, PyObject *const *new_values);
+/* The same, and append it. */
 int add_output(struct transaction *self, const struct output_class *class, PyObject *const *new_values);
 /* `fields` ends with NULL. */
 int find_output_fields(struct output_class *class, const char *const *fields);
 
 /* A key as bytes; NULL, without an exception: it is left to Python. */
 PyObject *encode_key(const struct transaction *self, const struct actors *actors, PyObject *key);
-/* Move the buffered events to the front of `outputs`, where Python can see them. */
-int unbuffer_events(struct transaction *self);
+/* Move the buffered outputs to the front of `outputs`, where Python can see them. */
+int unbuffer_outputs(struct transaction *self);
 /* The tuple of an output that is an event, else NULL. Sets `*audience`, to NULL for a public one. */
 PyObject *event_in(PyObject *output, PyObject **audience);
 int add_context_calls(PyObject *module);

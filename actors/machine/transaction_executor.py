@@ -278,6 +278,7 @@ class TransactionExecutor(Executor):
         *earlier, last = routes
         self.begin(0, last.message_id)
         self.context._scan_max = sys.maxsize
+        self._transaction.set_witnessed(True)  # The judge has to see their timers.
         try:
             self._transact(self._sends[last.message_id], NO_KEY, last.message(), earlier, judge)
         except FATAL:

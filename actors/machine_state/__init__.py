@@ -7,6 +7,7 @@ timers.py            messages scheduled for later
 timer_table.c        finds timers by id, actor and deadline
 timer_records.c      reads them from a snapshot
 pending_effects.py   effects that have no result yet
+creations.py         when the actors that can post were created
 jobs.py              commands for many actors, and who has yet to get them
 streams.py           exporters' retention holds and importers' positions
 receipts.py          replies by idempotency key

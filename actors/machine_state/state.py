@@ -7,6 +7,7 @@ snapshot can write and rebuild it.
 from attrs import Factory, define, field, frozen
 
 from ..table import Table
+from .creations import Creations
 from .forgetting import Forgetting
 from .jobs import Jobs
 from .receipts import Receipts
@@ -83,11 +84,7 @@ class State:
     migrations: dict[str, AppliedMigration] = field(
         factory=dict[str, AppliedMigration], repr=False, kw_only=True
     )
-    # The log position at which each actor was created, for actors to which a post may be returned
-    # (machine/lifetimes.py).
-    creations: dict[tuple[int, bytes], tuple[int, int]] = field(
-        factory=dict[tuple[int, bytes], tuple[int, int]], repr=False
-    )
+    creations: Creations = field(factory=Creations, repr=False)
     # Up to cluster version 6: the minor version of the Python that writes the entries, if the log
     # names it. It is not in a snapshot's content (Machine.note_sole_writer).
     writer_python: int | None = field(default=None, repr=False, eq=False, kw_only=True)

@@ -32,13 +32,14 @@ static void sift(struct timer_queue *queue, uint32_t place, struct queued_timer 
     for (uint32_t parent; place && fires_before(&queued, queued_at(queue, parent = (place - 1) / CHILDREN)); place = parent)
         set_place(queue, place, *queued_at(queue, parent));
     for (uint64_t first; (first = (uint64_t)place * CHILDREN + 1) < queue->count;) {
-        uint32_t least = (uint32_t)first;
-        for (uint32_t child = least + 1; child < first + CHILDREN && child < queue->count; child++)
-            if (fires_before(queued_at(queue, child), queued_at(queue, least)))
-                least = child;
-        if (!fires_before(queued_at(queue, least), &queued))
+        uint32_t least = (uint32_t)first, end = first + CHILDREN < queue->count ? least + CHILDREN : queue->count;
+        struct queued_timer earliest = *queued_at(queue, least);
+        for (uint32_t child = least + 1; child < end; child++)
+            if (fires_before(queued_at(queue, child), &earliest))
+                earliest = *queued_at(queue, least = child);
+        if (!fires_before(&earliest, &queued))
             break;
-        set_place(queue, place, *queued_at(queue, least));
+        set_place(queue, place, earliest);
         place = least;
     }
     set_place(queue, place, queued);
@@ -62,14 +63,14 @@ static void enqueue(struct timer_table *self, struct timer *timer, int is_held)
 {
     struct timer_queue *queue = is_held ? &self->held : &self->pending;
     timer->is_held = (uint16_t)is_held;
-    sift(queue, queue->count++, (struct queued_timer){timer->deadline_ns, timer});
+    (is_held ? set_place : sift)(queue, queue->count++, (struct queued_timer){timer->deadline_ns, timer});
 }
 
 static void dequeue(struct timer_table *self, const struct timer *timer)
 {
     struct timer_queue *queue = timer->is_held ? &self->held : &self->pending;
     if (timer->place < --queue->count)
-        sift(queue, timer->place, *queued_at(queue, queue->count));
+        (timer->is_held ? set_place : sift)(queue, timer->place, *queued_at(queue, queue->count));
     if (queue->count + 2 * PAGE_TIMERS < queue->pages_count * PAGE_TIMERS)
         free(queue->pages[--queue->pages_count]);
 }
@@ -126,7 +127,7 @@ static int read_id(PyObject *object, struct timer_id *id)
     return result;
 }
 
-static PyObject *id_object(const struct timer_id *id)
+PyObject *timer_id_object(const struct timer_id *id)
 {
     if (!id->high)
         return PyLong_FromUnsignedLongLong(id->low);
@@ -256,7 +257,7 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
 PyObject *timer_object(const struct timer_table *self, const struct timer *timer)
 {
     PyObject *new_values[TIMER_FIELDS] = {
-        id_object(&timer->id),
+        timer_id_object(&timer->id),
         PyLong_FromUnsignedLongLong(timer->deadline_ns),
         PyLong_FromLong(timer->actor_type),
         bytes_from(timer->bytes, timer->key_bytes),
@@ -281,11 +282,16 @@ static void append_new(PyObject **new_list, PyObject *new_item)
     Py_XDECREF(new_item);
 }
 
+struct timer *timer_with_id(const struct timer_table *self, const struct timer_id *id)
+{
+    struct key key;
+    return timer_in(find_id(self, id, &key));
+}
+
 struct timer *find_timer(struct timer_table *self, PyObject *id_object)
 {
     struct timer_id id;
-    struct key key;
-    return read_id(id_object, &id) > 0 ? timer_in(find_id(self, &id, &key)) : NULL;
+    return read_id(id_object, &id) > 0 ? timer_with_id(self, &id) : NULL;
 }
 
 static int is_of_same_actor(const struct timer *left, const struct timer *right)

@@ -41,7 +41,7 @@ struct timer_table {
     PyObject_HEAD
     struct hash_table by_id, by_actor; /* the values are timers; an actor's is its oldest */
     struct hash_table kinds;           /* how many there are, by message id and actor type */
-    struct timer_queue pending, held;  /* heaps. A timer is held from when it is due until it is removed or woken */
+    struct timer_queue pending, held;  /* a heap, and those in no order that are due and have not been removed or woken */
     PyTypeObject *timer_type;
     size_t offsets[TIMER_FIELDS];
 };
@@ -59,6 +59,8 @@ static inline PyObject *timer_field(const struct timer_table *self, PyObject *ti
 
 /* NULL: there is none, or an exception is set. */
 struct timer *find_timer(struct timer_table *self, PyObject *id);
+struct timer *timer_with_id(const struct timer_table *self, const struct timer_id *id);
+PyObject *timer_id_object(const struct timer_id *id);
 /* Add a `Timer`. If there is one with its id, it takes that one's place in the order of insertion. */
 int put_timer(struct timer_table *self, PyObject *timer);
 void remove_timer(struct timer_table *self, struct timer *timer);

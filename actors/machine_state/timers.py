@@ -18,6 +18,7 @@ import msgspec
 from attrs import define, evolve, field, frozen, setters
 
 from .. import _native
+from ..table import Table
 from .pending_effects import (
     CANCELLED_NS,
     EFFECT,
@@ -133,7 +134,7 @@ class Timers:
     by_id: TimerTable = field(factory=TimerTable)
     """Only the methods below and timer_calls.c change it."""
     effects: EffectIndex = field(factory=EffectIndex, eq=False)
-    schedules: dict[int, Schedule] = field(factory=dict[int, Schedule], kw_only=True)
+    schedules: Table[int, Schedule] = field(factory=Table[int, Schedule], kw_only=True)
     """By timer id."""
     parked: dict[int, Parked] = field(factory=dict[int, Parked])
     """By timer id. These timers stay in `by_id`, and are never due."""
@@ -233,11 +234,12 @@ class Timers:
         """Make a parked timer due again."""
         self.restore(evolve(self.by_id[id], deadline_ns=self.parked.pop(id).deadline_ns))
 
-    def checkpoint(self) -> Callable[[], None]:
+    def checkpoint(self, *, with_schedules: bool) -> Callable[[], None]:
         """Returns a function that undoes what the activation of a build does to timers: it unparks
-        them, and moves the runs of schedules."""
+        them, and may move the runs of schedules."""
         parked = dict(self.parked)
-        timers = [self.by_id[id] for id in (*parked, *self.schedules) if id in self.by_id]
+        ids = chain(parked, self.schedules if with_schedules else ())
+        timers = [self.by_id[id] for id in ids if id in self.by_id]
 
         def undo() -> None:
             for timer in timers:

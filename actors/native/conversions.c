@@ -123,11 +123,13 @@ PyObject *get_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank)
     return value;
 }
 
-size_t slot_offset(PyTypeObject *type, const char *name)
+size_t slot_offset(PyTypeObject *type, const char *name) { return member_offset(type, name, T_OBJECT_EX); }
+
+size_t member_offset(PyTypeObject *type, const char *name, int kind)
 {
     const PyMemberDef *member = PyType_GetSlot(type, Py_tp_members);
     for (; member && member->name; member++)
-        if (member->type == T_OBJECT_EX && strcmp(member->name, name) == 0)
+        if (member->type == kind && strcmp(member->name, name) == 0)
             return (size_t)member->offset;
     PyErr_Format(PyExc_ValueError, "there is no slot %s", name);
     return 0;

@@ -103,3 +103,12 @@ void end_instance(PyObject *self);
 PyObject *get_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank);
 /* Where a class keeps the value of a field; 0 with ValueError: it has no such slot. */
 size_t slot_offset(PyTypeObject *type, const char *name);
+/* The same for a member of another kind, such as T_INT. */
+size_t member_offset(PyTypeObject *type, const char *name, int kind);
+
+/* Negative, without an exception, unless it is exactly an int from 0 to 2^63 - 1. */
+static inline int64_t natural_number(PyObject *number)
+{
+    int overflow;
+    return number && PyLong_CheckExact(number) ? PyLong_AsLongLongAndOverflow(number, &overflow) : -1;
+}

@@ -194,6 +194,5 @@ def _timers(state: State) -> Timers:
     for timer in timers.by_id.values() if state.quarantined else ():
         if (timer.actor_type, timer.key) not in state.quarantined:
             healthy.put(timer)
-    return Timers(
-        0, healthy, schedules={id: s for id, s in timers.schedules.items() if id in healthy}
-    )
+    schedules = StateTable((id, each) for id, each in timers.schedules.items() if id in healthy)
+    return Timers(0, healthy, schedules=schedules)

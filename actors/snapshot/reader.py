@@ -301,7 +301,7 @@ class Reader:
         }
 
     def _creations(self, payload: memoryview) -> None:
-        self.state.creations.update(records.decode_creations(payload))
+        self.state.creations.add(records.decode_creations(payload))
 
     def _dropped(self, payload: memoryview) -> None:
         for item in records.decode_dropped(payload):
@@ -309,7 +309,7 @@ class Reader:
 
     def _schedules(self, payload: memoryview) -> None:
         schedules = records.decode_schedules(payload)
-        self.state.timers.schedules |= {schedule.timer_id: schedule for schedule in schedules}
+        self.state.timers.schedules.extend((each.timer_id for each in schedules), schedules)
 
     def _jobs(self, payload: memoryview) -> None:
         jobs.read_jobs(self.state.jobs, payload, self.app, self._schema)

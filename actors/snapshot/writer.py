@@ -170,7 +170,7 @@ class Writer:
         yield from self._items(Kind.SESSIONS, sessions, records.decode_sessions)
         yield from self._items(Kind.TIMERS, state.timers.by_id.values(), records.decode_timers)
         yield from self._items(Kind.PARKED, state.timers.parked.values(), records.decode_parked)
-        yield from self._items(Kind.CREATIONS, state.creations.items(), records.decode_creations)
+        yield from self._items(Kind.CREATIONS, state.creations, records.decode_creations)
         yield from self._items(Kind.DROPPED, state.timers.all_dropped(), records.decode_dropped)
         schedules = state.timers.schedules.values()
         yield from self._items(Kind.SCHEDULES, schedules, records.decode_schedules)

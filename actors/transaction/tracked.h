@@ -59,6 +59,9 @@ int adopt_deque_items(const struct shape *declared, PyObject *deque, Py_ssize_t 
 extern const struct change_kind field_written, field_read;
 /* Before a handler may change an object whose class has a hook or a validator. */
 int touch_object(struct undo_log *log, PyObject *object);
+/* A slot of the machine's own that holds a count. It is logged like a field, but has no declared type to check. */
+static inline int64_t read_counter(PyObject *object, size_t offset) { return natural_number(*(PyObject **)((char *)object + offset)); }
+int write_counter(struct undo_log *log, PyObject *object, size_t offset, int64_t count);
 int add_tracked_fields(PyObject *module);
 
 /* instance_dicts.c */

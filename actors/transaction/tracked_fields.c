@@ -130,6 +130,28 @@ static inline int needs_no_check(struct undo_log *log, PyObject *object, const s
     return declared && is_settled(declared->shape, value);
 }
 
+/* Consecutive writes of scalars to one slot share a change. */
+static inline __attribute__((always_inline)) struct change *log_write(struct undo_log *log, PyObject *object, const struct part *field,
+                                                                      PyObject *old, int is_scalar)
+{
+    struct change *change = log->count > log->floor && log->count > log->indexed ? &log->changes[log->count - 1] : NULL;
+    int is_repeated = change && change->owner == object && change->kind == &field_written && field->offset &&
+                      (size_t)change->at == field->offset && !change->value && is_scalar;
+    if (!is_repeated && (change = log_change(log, &field_written, object))) {
+        change->key = Py_XNewRef(field->name);
+        change->at = (Py_ssize_t)field->offset;
+        change->old = Py_NewRef(old);
+    }
+    return change;
+}
+
+int write_counter(struct undo_log *log, PyObject *object, size_t offset, int64_t count)
+{
+    struct part field = {.offset = offset};
+    PyObject *new_count = log_write(log, object, &field, get_field(object, &field), 1) ? PyLong_FromLongLong(count) : NULL;
+    return new_count && set_field(object, &field, new_count);
+}
+
 static inline __attribute__((always_inline)) int write_field(PyObject *object, const struct part *field, PyObject *old,
                                                              PyObject *value)
 {
@@ -140,17 +162,10 @@ static inline __attribute__((always_inline)) int write_field(PyObject *object, c
     }
     /* A field that is not set belongs to an object under construction, or was deleted, which is logged. */
     if (log && old && old != value) {
-        struct change *change = log->count > log->floor && log->count > log->indexed ? &log->changes[log->count - 1] : NULL;
         int is_scalar = value && kind_of(value);
-        int is_repeated = change && change->owner == object && change->kind == &field_written && field->offset &&
-                          (size_t)change->at == field->offset && !change->value && is_scalar;
-        if (!is_repeated) {
-            if (!(change = log_change(log, &field_written, object)))
-                return -1;
-            change->key = Py_XNewRef(field->name);
-            change->at = (Py_ssize_t)field->offset;
-            change->old = Py_NewRef(old);
-        }
+        struct change *change = log_write(log, object, field, old, is_scalar);
+        if (!change)
+            return -1;
         if (!is_scalar || !needs_no_check(log, object, field, value)) {
             set_pending(change, is_scalar ? NULL : value);
             const struct shape *shape = class_shape(log, Py_TYPE(object));

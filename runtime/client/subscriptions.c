@@ -116,6 +116,20 @@ struct event_reader {
     PyObject *key_class, *readers, *position_class;
 };
 
+/* `class(numbers)`, for a subclass of tuple without slots. Calling the class would take a tenth of an event's time. */
+static PyObject *as_position_of(PyObject *class, PyObject *numbers)
+{
+    PyObject *position = PyType_GenericAlloc((PyTypeObject *)class, 3);
+    for (int at = 0; position && at < 3; at++) {
+        PyObject *number = PyTuple_GetItem(numbers, at);
+        if (!number || PyTuple_SetItem(position, at, Py_NewRef(number)) < 0)
+            Py_CLEAR(position);
+    }
+    if (position)
+        PyObject_GC_UnTrack(position);
+    return position;
+}
+
 /* NULL without an exception leaves the frame to Python. */
 static PyObject *new_event(const struct event_reader *reader, PyObject *frame)
 {
@@ -132,7 +146,7 @@ static PyObject *new_event(const struct event_reader *reader, PyObject *frame)
     if (key) {
         Py_DECREF(values[KEY]);
         values[KEY] = key;
-        PyObject *position = PyObject_CallFunctionObjArgs(reader->position_class, values[POSITION], NULL);
+        PyObject *position = as_position_of(reader->position_class, values[POSITION]);
         Py_DECREF(values[POSITION]);
         values[POSITION] = position;
         return new_filled(reader->type, reader->offsets, values);

@@ -16,6 +16,7 @@ from leftfold import (
     Rejected,
     command,
     effect,
+    event,
     index,
     timer,
 )
@@ -117,6 +118,62 @@ def test_the_shortcuts_change_no_output_and_no_state(seed, monkeypatch):
     monkeypatch.setattr(transaction_context, "codec_for", lambda cls: None)
 
     assert history(seed) == fast
+
+
+@event
+class Rang:
+    seed: int
+
+
+class Clock(Actor[int]):
+    """It has only the outputs that C buffers, and a private event, which ends the buffering."""
+
+    ids: list[int] = []  # noqa: RUF012
+
+    @command
+    def wind(self, seed: int) -> None:
+        rng, context = Random(seed), self.context
+        for _ in range(rng.randrange(6)):
+            match rng.randrange(12):
+                case 0 | 1 | 2 | 3:
+                    message = Clock.ring(rng.getrandbits(32))
+                    self.ids.append(context.set_timer(message, after_ns=rng.randrange(3) * 10**9))
+                case 4 | 5 | 6 | 7:  # Perhaps another actor's, or one that is not set yet.
+                    ids = Clock.at(rng.choice([0, self.key])).ids[-3:] or [0]
+                    context.cancel_timer(rng.choice(ids) + rng.choice([0, 0, 1]))
+                case 8 | 9:
+                    context.emit(Rang(seed))
+                case 10:
+                    with suppress(Rejected):
+                        Clock.at(rng.randrange(3)).wind(rng.getrandbits(32))
+                case _:
+                    context.emit(Rang(seed), to=["ann"])
+        if rng.random() < 0.2:
+            raise Rejected("undo it")
+
+    @timer
+    def ring(self, seed: int) -> None:
+        self.wind(seed)
+
+
+def clock_history(seed):
+    fold, rng, digests = Folded(App(actors=[Clock]), strict=False), Random(seed), []
+    for _ in range(300):
+        with suppress(Rejected):
+            fold.ask(rng.randrange(3), Clock.wind(rng.getrandbits(32)))
+        fold.advance(seconds=rng.choice([0, 0, 1]))
+        digests.append((fold.machine.digest, list(fold.machine.state.timers.by_id.values())))
+    return digests, fold.machine.state_digest()
+
+
+@pytest.mark.filterwarnings("ignore:W202")
+@pytest.mark.parametrize("seed", range(2))
+def test_buffered_timers_and_events_take_effect_in_their_order(seed, monkeypatch):
+    fast = clock_history(seed)
+    for name in ("set_timer", "cancel_timer", "emit"):
+        monkeypatch.setattr(TransactionContext, name, getattr(Context, name))
+
+    assert clock_history(seed) == fast
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2**32 - 1, 2**32, 2**64 - 1])

@@ -102,7 +102,7 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     timer = next(iter(state.timers.by_id.values()))
     state.timers.parked[timer.id] = Parked(timer.id, timer.deadline_ns, "a bug")
     state.timers.schedules[timer.id] = Schedule(timer.id, 10**9, "", "UTC", True)
-    state.creations[timer.actor_type, timer.key] = 3, 0
+    state.creations.add([(timer.owner, (3, 0))])
     state.timers.dropped[1] = Dropped(attrs.evolve(timer, id=1), "rejected")
     state.forgetting.period_ns = 10**15
     state.random_key = bytes(range(32))
