@@ -27,12 +27,21 @@ struct plans {
     int moves; /* plain containers are not copied */
 };
 
+/* The slot may be inherited. */
+static size_t find_slot(PyTypeObject *type, const char *name)
+{
+    size_t offset;
+    while (!(offset = slot_offset(type, name)) && (type = PyType_GetSlot(type, Py_tp_base)))
+        PyErr_Clear();
+    return offset;
+}
+
 /* `owner` is a class with that slot, or the shape of any class. */
 static int find_field(struct part *field, PyObject *owner, PyObject *name)
 {
     if (PyType_Check(owner)) {
         const char *text = PyUnicode_AsUTF8AndSize(name, NULL);
-        return text && (field->offset = slot_offset((PyTypeObject *)owner, text));
+        return text && (field->offset = find_slot((PyTypeObject *)owner, text));
     }
     const struct shape *shape = Py_TYPE(owner) == shape_type ? (struct shape *)owner : NULL;
     for (Py_ssize_t at = 0; shape && at < shape->count; at++) {

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from leftfold import Actor, Folded, command
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.errors import ActorsError, SnapshotRefused
 from leftfold.actors.limits import Limits
@@ -158,3 +159,26 @@ def test_an_unencodable_quarantined_actor_converts_the_same_after_a_restore() ->
 
     assert [instance.a for instance in direct.actors[1].values()] == [1, 1, 9]  # type: ignore[attr-defined]
     assert writer.digest(new, direct, SEED) == writer.digest(new, after_restore, SEED)
+
+
+def test_an_actor_keeps_the_fields_that_it_inherits():
+    def build():
+        class Vehicle(Actor[int]):
+            miles: int = 0
+
+        class Car(Vehicle):
+            seats: int = 0
+
+            @command
+            def drive(self) -> None:
+                self.miles, self.seats = 7, 4
+
+        return Car
+
+    old, new = build(), build()
+    fold = Folded(App(actors=[old]))
+    fold.at(old, 1).drive()
+
+    fold.upgrade(App(actors=[new]))
+
+    assert (fold.actor(new, 1).miles, fold.actor(new, 1).seats) == (7, 4)
