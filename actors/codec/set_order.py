@@ -47,11 +47,16 @@ def install() -> None:
 
 def in_order(members: list[Any]) -> list[Any]:
     """Sorted. Members that no field could hold have no order, and stay as they are."""
-    kinds = set(map(type, members))
     with suppress(TypeError):
-        is_plain = len(kinds) <= 1 and kinds <= SELF_ORDERED
-        return sorted(members, key=None if is_plain else sort_key)
+        return strictly_in_order(members)
     return members
+
+
+def strictly_in_order(members: list[Any]) -> list[Any]:
+    """Sorted; raises TypeError if they have no order."""
+    kinds = set(map(type, members))
+    is_plain = len(kinds) <= 1 and kinds <= SELF_ORDERED
+    return sorted(members, key=None if is_plain else sort_key)
 
 
 def sort_key(value: Any) -> tuple[Any, ...]:

@@ -7,7 +7,7 @@ that enters, also by a rollback, and drops the list when it can no longer follow
 
 from bisect import insort
 from functools import partial
-from typing import Any, cast
+from typing import Any
 from weakref import ref
 
 from attrs import define
@@ -25,21 +25,29 @@ class _Order:
     owner: object
     """A weak reference to the set, which drops this order with it."""
     members: list[Any]
+    entered: dict[Any, Any]
+    """The members that were added since the sort. An equal one that has left, such as 1 for True,
+    may still be listed."""
     start: int = 0
     """The members before this position have been popped."""
 
 
 def least(members: set[Any]) -> Any:
     """The first in sorted order of a set that is not empty. The caller must remove it."""
-    order = _order_of(members) if len(members) > SMALL_SET else None
-    if order is None:
+    if len(members) <= SMALL_SET:
         return set_order.least(members)
-    while (member := order.members[order.start]) not in members:
+    try:
+        order = _order_of(members)
+    except TypeError:  # It holds something that no field could, and so has no order.
+        return set_order.least(members)
+    while True:
+        member = order.members[order.start]
+        if member in members and order.entered.get(member, member) is member:
+            return member
         order.start += 1
-    return member
 
 
-def _order_of(members: set[Any]) -> _Order | None:
+def _order_of(members: set[Any]) -> _Order:
     known = _native.POP_ORDERS.pop(id(members), None)
     added, order = known or (list[Any](), None)
     if (
@@ -47,24 +55,11 @@ def _order_of(members: set[Any]) -> _Order | None:
         or len(added) > len(members) // SORT_AGAIN_SHARE + 1
         or len(order.members) > 2 * len(members)
     ):
-        listed = [*set[Any].__iter__(members)]
-        if not _are_distinct(listed):
-            return None
         owner = ref(members, partial(_native.POP_ORDERS.pop, id(members)))
-        order = _Order(owner, set_order.in_order(listed))
-    elif _are_distinct(added):
+        order = _Order(owner, set_order.strictly_in_order([*set[Any].__iter__(members)]), {})
+    else:
         for member in added:
             insort(order.members, member, order.start, key=set_order.sort_key)
-    else:
-        return None
+            order.entered[member] = member
     _native.POP_ORDERS[id(members)] = [], order
     return order
-
-
-def _are_distinct(values: list[Any] | tuple[Any, ...]) -> bool:
-    """Whether each can stand for any of these types that equals it, as 1 cannot for True."""
-    kinds = {*map(type, values)} - set_order.SELF_ORDERED
-    return not kinds or (
-        kinds == {tuple}
-        and all(_are_distinct(cast(tuple[Any, ...], one)) for one in values if type(one) is tuple)
-    )

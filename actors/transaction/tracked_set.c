@@ -29,7 +29,39 @@ int add_member(PyObject *set, PyObject *member)
     return PySet_Add(set, member) == 0;
 }
 
-int add_pop_orders(PyObject *module) { return (pop_orders = PyDict_New()) && PyModule_AddObjectRef(module, "POP_ORDERS", pop_orders) == 0; }
+/* A set has no method that returns its own member for an equal value. A probe has that value's hash, so a lookup compares
+ * it with that member, and it keeps what it was compared with. */
+struct probe {
+    PyObject_HEAD
+    PyObject *value, *found; /* references; `found` may be NULL */
+};
+static PyTypeObject *probe_type;
+
+static Py_hash_t probe_hash(PyObject *self) { return PyObject_Hash(((struct probe *)self)->value); }
+
+static PyObject *probe_compare(PyObject *object, PyObject *other, int operation)
+{
+    struct probe *self = (struct probe *)object;
+    int is_equal = operation == Py_EQ && !self->found ? PyObject_RichCompareBool(other, self->value, Py_EQ) : 0;
+    if (is_equal > 0)
+        self->found = Py_NewRef(other);
+    return is_equal < 0 ? NULL : PyBool_FromLong(is_equal);
+}
+
+static void probe_end(PyObject *self)
+{
+    Py_XDECREF(((struct probe *)self)->value);
+    Py_XDECREF(((struct probe *)self)->found);
+    end_instance(self);
+}
+
+int add_pop_orders(PyObject *module)
+{
+    static PyType_Slot parts[] = {{Py_tp_hash, probe_hash}, {Py_tp_richcompare, probe_compare}, {Py_tp_dealloc, probe_end}, {0, NULL}};
+    static PyType_Spec spec = {"leftfold.actors._native.Probe", sizeof(struct probe), 0, Py_TPFLAGS_DEFAULT, parts};
+    return (probe_type = (PyTypeObject *)PyType_FromSpec(&spec)) && (pop_orders = PyDict_New()) &&
+           PyModule_AddObjectRef(module, "POP_ORDERS", pop_orders) == 0;
+}
 
 static int undo_addition(struct change *change) { return PySet_Discard(change->owner, change->key) >= 0; }
 static int undo_removal(struct change *change) { return add_member(change->owner, change->key); }
@@ -88,11 +120,30 @@ static int is_canonical(const struct shape *declared, PyObject *value)
     return shape && shape->kind == LEAF && shape->holds;
 }
 
-/* The member that equals this value, as a new reference. */
+/* The member that equals this value, as a new reference. NULL, without an exception: its `__eq__` does not defer to
+ * strangers. */
+static PyObject *probed_member(PyObject *set, PyObject *value)
+{
+    struct probe *new_probe = new_instance(probe_type);
+    PyObject *new_member = NULL;
+    if (new_probe) {
+        new_probe->value = Py_NewRef(value);
+        if (PySet_Contains(set, (PyObject *)new_probe) > 0)
+            new_member = Py_XNewRef(new_probe->found);
+        Py_DECREF((PyObject *)new_probe);
+    }
+    PyErr_Clear();
+    return new_member;
+}
+
+/* The same for any member. */
 static PyObject *stored_member(PyObject *set, PyObject *value)
 {
     if (is_canonical(shape_of(set)->parts[0].shape, value))
         return Py_NewRef(value);
+    PyObject *new_found = probed_member(set, value);
+    if (new_found)
+        return new_found;
     /* The base's iterator does not sort. */
     PyObject *new_iterator = PyObject_CallMethod((PyObject *)&PySet_Type, "__iter__", "O", set), *new_member = NULL;
     while (new_iterator && (new_member = PyIter_Next(new_iterator)) && !PyObject_RichCompareBool(new_member, value, Py_EQ))

@@ -3,6 +3,8 @@
 
 import gc
 from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import Enum
 from random import Random
 
 import pytest
@@ -11,7 +13,27 @@ from leftfold import Actor, App, Folded, Rejected, command, query
 from leftfold.actors import _native
 from leftfold.actors.codec import set_order
 
+Color = Enum("Color", {f"C{number}": -number for number in range(-50, 1_000)}, module=__name__)
+
+
+@dataclass(frozen=True)
+class Voucher:
+    note: int = field(compare=False)
+    code: int
+
+
+@dataclass(frozen=True)
+class Picky:
+    number: int
+
+    def __eq__(self, other):
+        return self.number == other.number
+
+
 MEMBERS = {
+    "colors": lambda number: Color(-number),
+    "vouchers": lambda number: Voucher(number % 7, number // 2),
+    "picky": Picky,
     "numbers": lambda number: number,
     "pairs": lambda number: (f"code {number % 7}", number),
     "mixed": lambda number: (None, True, str(number), number, number, number)[number % 6],
@@ -20,6 +42,9 @@ MEMBERS = {
 
 class Pool(Actor[str]):
     numbers: set[int] = set()
+    colors: set[Color] = set()
+    vouchers: set[Voucher] = set()
+    picky: set[Picky] = set()
     pairs: set[tuple[str, int]] = set()
     mixed: set[int | str | bool | None] = set()
 
@@ -30,6 +55,15 @@ class Pool(Actor[str]):
     @command
     def take(self) -> int:
         return self.numbers.pop()
+
+    @command
+    def drop(self, field: str) -> None:
+        getattr(self, field).pop()
+
+    @command
+    def fail_after_discarding(self, note: int, code: int) -> None:
+        self.vouchers.discard(Voucher(note, code))
+        raise Rejected("on purpose")
 
     @query
     def peek(self) -> int:
@@ -70,17 +104,42 @@ def test_pop_agrees_with_iteration_through_changes_and_rollbacks(field):
 
 
 def test_a_set_is_sorted_once_for_many_pops(monkeypatch):
-    pool, sorted_sizes, in_order = Folded(app, strict=False).at(Pool, "a"), [], set_order.in_order
+    pool, sorted_sizes = Folded(app, strict=False).at(Pool, "a"), []
+    in_order = set_order.strictly_in_order
     pool.fill("numbers", 1_000)
 
     def counted(members):
         sorted_sizes.append(len(members))
         return in_order(members)
 
-    monkeypatch.setattr(set_order, "in_order", counted)
+    monkeypatch.setattr(set_order, "strictly_in_order", counted)
 
     assert [(pool.peek(), pool.take()) for _ in range(200)] == [(n, n) for n in range(200)]
     assert sorted_sizes == [1_000]
+
+
+@pytest.mark.parametrize("field", ["colors", "vouchers", "mixed"])
+def test_later_pops_of_any_members_look_at_a_few_of_them(field, monkeypatch):
+    pool, looks, equals = Folded(app, strict=False).at(Pool, "a"), [], Voucher.__eq__
+    pool.fill(field, 1_000)
+    pool.drop(field)
+    monkeypatch.setattr(set_order, "sort_key", looks.append)
+    monkeypatch.setattr(Voucher, "__eq__", lambda *both: looks.append(both) or equals(*both))
+
+    for _ in range(20):
+        pool.drop(field)
+
+    assert len(looks) <= 3 * 20
+
+
+def test_a_rollback_restores_the_member_itself_and_not_an_equal_one():
+    fold = Folded(app, strict=False)
+    fold.at(Pool, "a").fill("vouchers", 1)
+
+    with pytest.raises(Rejected):
+        fold.at(Pool, "a").fail_after_discarding(5, 0)
+
+    assert [voucher.note for voucher in fold.actor(Pool, "a").vouchers] == [0]
 
 
 def test_the_order_is_freed_with_its_set():
