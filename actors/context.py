@@ -336,7 +336,8 @@ class Context:
     @abstractmethod
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
         """Start a job that sends the command to every actor of its class, or to those that `find`
-        returns for these filters now. Returns an id for `cancel_job`.
+        returns for these filters now. A base that the App does not list stands for its subclasses.
+        Returns an id for `cancel_job`.
 
         Each actor gets it exactly once, in a later transaction of its own. A rejection or a failure
         is counted, and does not stop the job. `then` is a message for this actor or for a function,

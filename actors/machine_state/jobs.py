@@ -19,6 +19,7 @@ from ..table import Table
 
 RUN_KEYS = 1_024
 """Keys are stored in runs of up to this many, each a msgpack array."""
+MARK_BYTES = 2
 MISSES_SHOWN = 5
 ENDED_MAX = 1_000
 ENDED_KEYS_MAX = 2_000_000
@@ -103,6 +104,7 @@ class StoredCall:
 class Miss:
     """A visit that was rolled back."""
 
+    actor_type: int
     key: bytes
     reason: str
 
@@ -137,6 +139,23 @@ class StoredJob:
     unexamined: int = 0
     """How many of the `failed` were quarantined when the filters were applied. They may not match,
     so no retry visits them."""
+    others: list[StoredCall] = Factory(list[StoredCall])
+    """The commands for further classes, if the job is for all subclasses of a base. Each run then
+    begins with the number of its command."""
+
+    @property
+    def commands(self) -> list[StoredCall]:
+        """One for each class."""
+        return [self.command, *self.others]
+
+    def mark(self, number: int) -> bytes:
+        """What the runs for this one of `commands` begin with."""
+        return number.to_bytes(MARK_BYTES) if self.others else b""
+
+    def read_run(self, run: bytes) -> tuple[int, list[bytes]]:
+        """The number of its command, and its keys."""
+        start = MARK_BYTES if self.others else 0
+        return int.from_bytes(run[:start]), decode_keys(run[start:])
 
     @property
     def left(self) -> int:

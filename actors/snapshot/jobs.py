@@ -54,13 +54,13 @@ def read_jobs(jobs: Jobs, payload: memoryview, app: App, written_schema: bytes) 
         if not is_running:
             continue
         try:
-            job.command = current_call(app, job.command)
+            job.command, *job.others = (current_call(app, call) for call in job.commands)
             job.then = job.then and current_call(app, job.then)
         except MemoryError:
             raise
         except Exception as error:
             raise SnapshotRefused(f"job {job.id} is running, and {error}: {REMEDY}") from error
-        message_ids |= {call.message_id for call in (job.command, job.then) if call}
+        message_ids |= {call.message_id for call in (*job.commands, job.then) if call}
     if message_ids and written_schema != app.schema_json():
         for change in of_stored(written_schema, app.schema(), (), message_ids):
             if change.breaks:

@@ -10,7 +10,7 @@ from math import ceil
 from attrs import define, field
 
 from ...app import App
-from ...machine_state.jobs import BATCH_STEPS_MAX, Batch
+from ...machine_state.jobs import BATCH_STEPS_MAX, Batch, StoredJob
 from ...machine_state.state import State
 
 BATCH_NS = 2_000_000
@@ -18,7 +18,10 @@ BATCH_BYTES = 1 << 20
 """The time that a batch should take, and the size of its events."""
 BATCH_JOBS_MAX = 32
 FIRST_STEPS = 16
-"""A command's pace starts here, and each batch at most doubles or halves it."""
+"""A command's pace starts here, and each batch at most doubles it."""
+LOAD_MAX = 4
+"""A batch that overruns may only have lost its core, so the pace falls by no more than half, unless
+the next one would still be this many times too large."""
 HOLD_SHARE = 4
 """Jobs wait while 1/N of a hold's limit is used. That leaves the rest to clients' commands."""
 
@@ -31,6 +34,11 @@ def awaited_hold(state: State) -> str | None:
         if not hold.dropped and kept.size_bytes > room and kept.bytes_after(hold.position) > room:
             return name
     return None
+
+
+def _frees(app: App, job: StoredJob) -> bool:
+    ids = (call.message_id for call in job.commands)
+    return all((app.commands.get(id) or app.timers[id]).method.frees for id in ids)
 
 
 @define(eq=False)
@@ -48,8 +56,7 @@ class Pacer:
         share, room = 0.0, BATCH_STEPS_MAX
         for job in state.jobs.running.values():
             id = job.command.message_id
-            method = (app.commands.get(id) or app.timers[id]).method
-            if job.waiting and (must_wait or (must_free and not method.frees)):
+            if job.waiting and (must_wait or (must_free and not _frees(app, job))):
                 continue
             pace = self._paces.get(id, FIRST_STEPS)
             steps = min(job.steps_left, ceil((1 - share) * pace), room)
@@ -69,7 +76,7 @@ class Pacer:
         share = sum(steps[id] / pace for id, pace in paces.items())
         holds = (hold.bytes_max // HOLD_SHARE for hold in state.streams.holds.values())
         load = max(took_ns / BATCH_NS, output_bytes / max(1, min([BATCH_BYTES, *holds])), 1e-9)
-        # A small batch says little about a full one, and a slow one may only have lost its core.
-        factor = min(max(share / load, 0.5), 2 if share > 0.5 else 1)
+        # A small batch says little about a full one.
+        factor = min(max(share / load, min(0.5, LOAD_MAX / load)), 2 if share > 0.5 else 1)
         for id, pace in paces.items():
             self._paces[id] = min(max(1, factor * pace), BATCH_STEPS_MAX)

@@ -28,36 +28,51 @@ def new_job(
     context: "TransactionContext", command: object, filters: dict[str, Any], then: object
 ) -> StoredJob:
     """Raises if the job could never run."""
-    route = _route_of(context, command, "its command")
-    if route.actor.is_keyless:
-        raise ContextMisuse(f"for_each: {route.method.name} is a function, and has no actors")
-    if filters and not issubclass(route.actor.cls, _native.ActorBase):
-        raise ContextMisuse(f"for_each: filters need a subclass of Actor, not {route.actor.name}")
+    commands = _for_each_class(context, command)
+    routes = [_route_of(context, each, "its command") for each in commands]
+    actor = routes[0].actor
+    if actor.is_keyless:
+        raise ContextMisuse(f"for_each: {routes[0].method.name} is a function, and has no actors")
+    if filters and not issubclass(actor.cls, _native.ActorBase):
+        raise ContextMisuse(f"for_each: filters need a subclass of Actor, not {actor.name}")
     running = len(context._state.jobs.running)
     if running >= JOBS_MAX:
         raise Rejected(f"{JOBS_MAX} jobs are running: try again later, or {JOBS_REMEDY}")
     if running > JOBS_MAX // 2:
         near_limit("running jobs in all", running, JOBS_MAX, JOBS_REMEDY)
-    call, (final, final_key) = _stored(context, route, command), _final_call(context, then)
+    call, *others = (_stored(context, *pair) for pair in zip(routes, commands, strict=True))
+    final, final_key = _final_call(context, then)
     try:
-        total, runs = _matching(context._own_lookup(route.actor.cls), filters)
+        matches = [_matching(context._own_lookup(route.actor.cls), filters) for route in routes]
     except ContextMisuse as error:
         if not str(error).startswith("find: "):
             raise
         raise ContextMisuse(f"for_each: {str(error).removeprefix('find: ')}") from None
     id = context._state.timers.reserve(context.position)
-    job = StoredJob(id, context.time_ns, call, final, final_key, total, runs)
+    job = StoredJob(id, context.time_ns, call, final, final_key, 0, [], others=others)
+    for number, (total, runs) in enumerate(matches):
+        job.total += total
+        job.waiting += map(job.mark(number).__add__, runs)
     if filters:
         _count_quarantined(job, context._state)
     return job
 
 
+def _for_each_class(context: "TransactionContext", command: object) -> list[object]:
+    """A base that the App does not list stands for its subclasses, as it does in `find`."""
+    owner, _ = getattr(command, "__method__", (None, ""))
+    subclasses = context._subclasses(owner) if isinstance(owner, type) else []
+    subclasses.sort(key=lambda cls: context._app.actor_type(cls).id)
+    return [as_inherited(command, cls) for cls in subclasses] or [command]
+
+
 def _count_quarantined(job: StoredJob, state: State) -> None:
     """Replicas may disagree about whether they match, so each of them counts as failed."""
-    keys = sorted(key for id, key in state.quarantined if id == job.command.actor_type)
-    job.failed = job.unexamined = len(keys)
-    job.total += len(keys)
-    job.misses = [Miss(key, UNEXAMINED) for key in keys[:MISSES_SHOWN]]
+    types = {call.actor_type for call in job.commands}
+    actors = sorted(actor for actor in state.quarantined if actor[0] in types)
+    job.failed = job.unexamined = len(actors)
+    job.total += len(actors)
+    job.misses = [Miss(*actor, UNEXAMINED) for actor in actors[:MISSES_SHOWN]]
 
 
 def _route_of(context: "TransactionContext", message: object, role: str) -> Route:

@@ -22,7 +22,6 @@ from ...machine_state.jobs import (
     Miss,
     StoredCall,
     StoredJob,
-    decode_keys,
     encode_keys,
 )
 from ...machine_state.state import State
@@ -89,11 +88,12 @@ class Visits:
 
     def _visit_some(self, job: StoredJob, count: int) -> None:
         """Up to this many actors of the first run."""
-        run = decode_keys(job.waiting[0])
+        number, run = job.read_run(job.waiting[0])
+        call = job.commands[number]
         keys, missed, at = run[job.taken : job.taken + count], list[bytes](), 0
-        target = self._begin(job, job.command, keys, is_final=False)
+        target = self._begin(job, call, keys, is_final=False)
         while at < len(keys) and job.waiting:
-            end, error = self._visit_in_c(job, target, keys, at)
+            end, error = self._visit_in_c(job, call, target, keys, at)
             job.done, self.ordinal, at = job.done + end - at, self.ordinal + end - at, end
             if error is None and (at == len(keys) or not job.waiting):
                 break
@@ -101,7 +101,7 @@ class Visits:
             status, reason = (
                 self._rolled_back(error, target, key)
                 if error is not None
-                else self._step(job.command, target, key)
+                else self._step(call, target, key)
             )
             if status is Status.OK:
                 job.done += 1
@@ -109,26 +109,27 @@ class Visits:
                 job.deleted += 1
             else:
                 missed.append(key)
-                _count_miss(job, Miss(key, reason), is_rejection=status is Status.REJECTED)
+                miss = Miss(call.actor_type, key, reason)
+                _count_miss(job, miss, is_rejection=status is Status.REJECTED)
             self.ordinal, at = self.ordinal + 1, at + 1
         if missed:
-            job.missed.append(encode_keys(missed))
+            job.missed.append(job.mark(number) + encode_keys(missed))
         if job.waiting:
             job.taken = (job.taken + at) % len(run)
             if not job.taken:
                 del job.waiting[0]
 
     def _visit_in_c(
-        self, job: StoredJob, target: Target, keys: list[bytes], at: int
+        self, job: StoredJob, call: StoredCall, target: Target, keys: list[bytes], at: int
     ) -> tuple[int, BaseException | None]:
         """Where it has stopped, and the exception if that visit was rolled back."""
         executor, state = self.executor, self.state
         is_observed = executor._watch or self.skips or type(executor.witness) is not Witness
         if is_observed or executor._strict or state.quarantined:
             return at, None
-        call = executor._numbers[target.route], job.command.message_id, job.command.body
+        message = executor._numbers[target.route], call.message_id, call.body
         position = state.index, self.ordinal, state.time_ns
-        return self.commands.visit(call, target.decode, keys, at, job.waiting, position)
+        return self.commands.visit(message, target.decode, keys, at, job.waiting, position)
 
     def _finish(self, job: StoredJob) -> None:
         if job.then is not None:

@@ -75,7 +75,8 @@ class JobRequests:
                 )
             raise Rejected("nothing of this job was rejected or has failed")
         self._check_room()
-        job.command, job.then = self._readable(job.command), job.then and self._readable(job.then)
+        commands, then = [*map(self._readable, job.commands)], job.then and self._readable(job.then)
+        (job.command, *job.others), job.then = commands, then
         self.state.jobs.retry(job)
         return self._row(job, {})
 
@@ -108,10 +109,9 @@ class JobRequests:
 
     def _row(self, job: StoredJob, explained: dict[str, str]) -> requests.JobRow:
         """A later build may have removed the classes of an ended job."""
-        actor = self.app.actor_types.get(job.command.actor_type)
 
         def miss_row(miss: Miss) -> requests.MissRow:
-            name = "a removed actor"
+            actor, name = self.app.actor_types.get(miss.actor_type), "a removed actor"
             if actor is not None:
                 with suppress(ValueError):  # Its class has another type of key by now.
                     name = shortened(named(actor, miss.key))
@@ -128,6 +128,7 @@ class JobRequests:
 
 
 def command_name(app: App, job: StoredJob) -> str:
-    """As in `Bet.pay`."""
+    """As in `Bet.pay`, or `Single.pay and 2 more` for the subclasses of a base."""
     cls = app.messages.get(job.command.message_id)
-    return f"message {job.command.message_id}" if cls is None else cls.__name__
+    name = f"message {job.command.message_id}" if cls is None else cls.__name__
+    return f"{name} and {len(job.others)} more" if job.others else name

@@ -265,7 +265,7 @@ class Handover:
     def _job_losses(self) -> Iterator[Loss]:
         """If the method of a running job is gone, the conversion refuses the build."""
         jobs = self.state.jobs.running.values()
-        calls = [call for job in jobs for call in (job.command, job.then) if call is not None]
+        calls = [call for job in jobs for call in (*job.commands, job.then) if call is not None]
         for id, losses in self._losses("messages", {call.message_id for call in calls}).items():
             held = losses.count(self.old.decode(id, c.body) for c in calls if c.message_id == id)
             for lost in sorted(held):

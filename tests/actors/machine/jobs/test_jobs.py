@@ -608,3 +608,71 @@ def test_a_scenario_can_begin_with_a_visit_or_with_the_final_method():
 
     assert [event.message for event in scenario.events] == [Paid(7, 10)]
     assert endings(scenario) == [(1, 2, 3, 0, 4)]
+
+
+class Wager(Actor[int]):
+    market: str = index(default="")
+    paid: int = 0
+    is_void: bool = False
+
+    @command
+    def place(self, market: str, is_void: bool = False) -> None:
+        self.market, self.is_void = market, is_void
+
+    @command
+    def pay(self, cents: int) -> None:
+        if self.is_void:
+            raise Rejected("void")
+        self.paid += cents
+
+
+class Single(Wager):
+    pass
+
+
+class Double(Wager):
+    @command
+    def pay(self, cents: int) -> None:
+        super().pay(2 * cents)
+
+
+class Bookmaker(Actor[str]):
+    ended: list[tuple[int, int, int]] = []  # noqa: RUF012
+
+    @command
+    def settle(self) -> int:
+        return self.context.for_each(Wager.pay(5), market="cup", then=Bookmaker.settled())
+
+    @timer
+    def settled(self) -> None:
+        job = self.context.job
+        self.ended.append((job.total, job.done, job.rejected))
+
+
+@pytest.mark.parametrize("strict", [True, False], ids=["python", "c"])
+def test_a_base_that_is_not_listed_stands_for_its_subclasses_in_one_job(strict):
+    fold = Folded(App(actors=[Single, Double, Bookmaker]), strict=strict)
+    wagers = [(cls, key) for cls in (Single, Double) for key in range(3)]
+    for cls, key in wagers:
+        fold.at(cls, key).place("cup" if key else "league", is_void=key == 2)
+    id = fold.at(Bookmaker, "b").settle()
+    fold.run_jobs(1)
+
+    with pytest.raises(UpgradeRefused, match="Double"):
+        fold.upgrade(App(actors=[Single, Bookmaker]))
+    fold.upgrade(App(actors=[Bookmaker, Double, Single]))
+    fold.check_replay()
+    fold.advance()
+
+    assert [fold.actor(*wager).paid for wager in wagers] == [0, 5, 0, 0, 10, 0]
+    (row,) = fold.ask_system(ListJobs()).rows
+    assert {miss.actor for miss in row.misses} == {"Single 2", "Double 2"}
+    assert row.command.endswith(".pay and 1 more")
+
+    for cls in Single, Double:
+        fold.at(cls, 2).place("cup")
+    fold.retry_job(id)
+
+    assert [fold.actor(*wager).paid for wager in wagers] == [0, 5, 5, 0, 10, 10]
+    assert fold.actor(Bookmaker, "b").ended == [(4, 2, 2), (4, 4, 0)]
+    fold.check_replay()

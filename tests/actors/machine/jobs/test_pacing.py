@@ -35,6 +35,19 @@ def test_the_pace_follows_the_time_and_the_events_of_a_step(step_ns, step_bytes,
     assert count == pytest.approx(steps, abs=1)
 
 
+def test_the_pace_falls_at_once_when_steps_become_slow_and_recovers_after_them():
+    fold, pacer = market_of(5_000), Pacer()
+    fold.at(Market, "cup").settle("home")
+    state, counts = fold.machine.state, []
+    for step_ns in [100] * 12 + [BATCH_NS] * 4 + [100] * 13:
+        ((_, count),) = batch = pacer.plan(fold.app, state)
+        pacer.learn(batch, state, count * step_ns, 0)
+        counts.append(count)
+
+    assert counts[12:16] == [BATCH_STEPS_MAX, 4, 2, 1]
+    assert counts[-1] == BATCH_STEPS_MAX
+
+
 def test_small_jobs_share_a_batch_and_do_not_wait_for_a_large_one():
     fold, pacer = market_of(1_000), Pacer()
     large = fold.at(Market, "cup").settle("home")
