@@ -105,6 +105,8 @@ class PrepareCall(Command[PreparedCall]):
 @system_message()
 class Json:
     text: str
+    compressed: bytes = b""
+    """In place of a text that is too long for an answer: zlib's form of it."""
 
 
 @system_message(105, since=8)
@@ -114,6 +116,21 @@ class ShowReply(Command[Json]):
     message_id: Uint16
     version: Uint16
     body: bytes
+
+
+@system_message(108, since=8)
+class ShowAnswer(Command[Json]):
+    """A query: run one of the application's, whose answer may be too large for a `ShowReply`."""
+
+    command: EncodedCommand
+
+
+@system_message(109, since=8, role="gateway")
+class ShowAnswerAs(Command[Json]):
+    """A query: the same for a caller."""
+
+    caller: Caller
+    command: EncodedCommand
 
 
 @attrs.frozen

@@ -19,6 +19,8 @@ from ...actors.system_messages.operator_requests import (
     PrepareCall,
     PrepareCorrection,
     QueryAs,
+    ShowAnswer,
+    ShowAnswerAs,
     ShowReply,
 )
 from ...actors.system_messages.system_requests import SYSTEM, ListEffects, ListParked
@@ -42,6 +44,10 @@ ANSWERS_NS = 1_000_000
 """Queries that arrive together are answered together, up to this size and time, so that the gateway
 is woken once for many."""
 CRASHED = "this query has crashed the replica's logic process, and is not run again"
+LARGE = (
+    *(TrackQuery, QueryAs, ListParked, ListEffects),
+    *(PrepareCall, PrepareCorrection, ShowReply, ShowAnswer, ShowAnswerAs),
+)
 _SHIPPED = tuple(SHIPPED)
 
 
@@ -126,5 +132,4 @@ class QueryGuard:
 def _may_be_large(query: memoryview) -> bool:
     """The machine's other answers stay whole, since older clients read all of them."""
     _, _, id, *_, version = COMMAND.unpack_from(query)
-    large = TrackQuery, QueryAs, ListParked, ListEffects, PrepareCall, PrepareCorrection, ShowReply
-    return id != SYSTEM or version in map(message_version, large)
+    return id != SYSTEM or version in map(message_version, LARGE)

@@ -19,7 +19,7 @@ from ...actors.system_messages.operator_requests import (
 )
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.errors import OperatorError
-from ..replicas.operator_client import OperatorClient, attribution, operator_client
+from ..replicas.operator_client import OperatorClient, attribution, operator_client, print_json
 from ..replicas.system_client import default_addresses
 
 
@@ -56,7 +56,7 @@ def call(
         Print the list of methods as JSON, and a reply on one line.
     """
     with operator_client(connect or default_addresses()) as client:
-        prepared = client.query(NO_KEY, PrepareCall([*words], has_key=not each))
+        prepared = client.prepare(PrepareCall([*words], has_key=not each))
         if prepared.command is None:
             _list(_methods(client, prepared.method), json)
         elif each:
@@ -66,9 +66,10 @@ def call(
                 if json
                 else f"Started job {id}: see `leftfold jobs`."
             )
+        elif prepared.is_query:
+            print_json(client.query_encoded(prepared.command, caller), is_compact=json)
         else:
-            reply = _send(client, prepared, caller, reason)
-            client.print_reply(reply, is_query=prepared.is_query, is_compact=json)
+            client.print_reply(_send(client, prepared, caller, reason), is_compact=json)
 
 
 def _start_job(client: OperatorClient, prepared: PreparedCall, caller: str, reason: str) -> int:
@@ -87,10 +88,10 @@ def _send(client: OperatorClient, prepared: PreparedCall, caller: str, reason: s
     assert prepared.command is not None
     if prepared.is_internal and not reason:
         raise OperatorError(f"{prepared.method} is internal: say why you call it, with --reason.")
-    if reason and not prepared.is_query:
+    if reason:
         why = attribution(f"call {prepared.method}", reason)
         return client.send_wrapped(CallAsOperator(why, caller, prepared.command))
-    return client.send_encoded(prepared.command, prepared.is_query, caller)
+    return client.send_encoded(prepared.command, caller)
 
 
 def _methods(client: OperatorClient, actor: str) -> list[MethodRow]:

@@ -61,7 +61,7 @@ def set(
         raise OperatorError("Name something to change, as in cents=500 or --remove 'holds[h1]'.")
     why = attribution(f"set {actor}", reason)
     with operator_client(connect or default_addresses()) as client:
-        prepared = client.query(NO_KEY, PrepareCorrection(actor, key, [*assignments], [*remove]))
+        prepared = client.prepare(PrepareCorrection(actor, key, [*assignments], [*remove]))
         if not (json and yes):
             lines = [f"{actor} {key}", *map(_line, prepared.rows)]
             print(*map(one_line, lines), sep="\n", file=sys.stderr if json else sys.stdout)

@@ -3,9 +3,10 @@
 import getpass
 import socket
 import sys
+import zlib
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from attrs import frozen
@@ -22,7 +23,9 @@ from ...actors.system_messages.operator_requests import (
     REASON_MAX,
     AskAs,
     Attribution,
-    QueryAs,
+    Json,
+    ShowAnswer,
+    ShowAnswerAs,
     ShowReply,
 )
 from ...actors.system_messages.system_requests import NO_KEY
@@ -33,6 +36,8 @@ from ...runtime.client.request import Request
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from .system_client import system_client
+
+R = TypeVar("R")
 
 
 @frozen
@@ -54,17 +59,28 @@ class _Undecoded(Call):
 class OperatorClient(BlockingClient):
     """Also takes commands that the cluster has encoded."""
 
-    def send_encoded(self, command: EncodedCommand, is_query: bool, caller: str) -> ShowReply:
+    def prepare(self, request: Command[R]) -> R:
+        """Have the cluster read what the operator has typed. A mistake in it is no rejection."""
+        try:
+            return self.query(NO_KEY, request)
+        except Rejected as mistake:
+            raise OperatorError(_sentence(mistake.reason)) from None
+
+    def query_encoded(self, query: EncodedCommand, caller: str) -> Json:
+        """The answer to a query."""
+        request = ShowAnswerAs(caller, query) if caller else ShowAnswer(query)
+        return msgspec.msgpack.decode(self.send_wrapped(request, is_query=True).body, type=Json)
+
+    def send_encoded(self, command: EncodedCommand, caller: str) -> ShowReply:
         """Send it as any client would."""
         if caller:
-            wrapper = (QueryAs if is_query else AskAs)(caller, command)
-            return self.send_wrapped(wrapper, is_query=is_query)
+            return self.send_wrapped(AskAs(caller, command))
         sent: Any = _Undecoded(
             command.message_id, command.key, command.body, object, command.version
         )
-        return self._outcome(self._call(NO_KEY, sent, is_query, None))
+        return self._outcome(self._call(NO_KEY, sent, False, None))
 
-    def send_wrapped(self, request: Command[None], *, is_query: bool = False) -> ShowReply:
+    def send_wrapped(self, request: Command[Any], *, is_query: bool = False) -> ShowReply:
         """Send a system request that is answered with the reply of the command in it."""
         encoded = call(NO_KEY, request)
         sent: Any = _Undecoded(encoded.message_id, NO_KEY, encoded.body, object, encoded.version)
@@ -77,21 +93,27 @@ class OperatorClient(BlockingClient):
             return message.request(is_query)
         return super()._request(key, message, is_query, *others, **named)
 
-    def print_reply(self, reply: ShowReply, *, is_query: bool, is_compact: bool) -> None:
+    def print_reply(self, reply: ShowReply, *, is_compact: bool) -> None:
         """A failure to show it must not look like the failure of a command."""
         try:
-            text = self.query(NO_KEY, reply).text.encode() if reply.message_id else b"null"
+            shown = self.query(NO_KEY, reply) if reply.message_id else Json("null")
         except (ClientError, Rejected) as error:
-            if is_query:
-                raise OperatorError(
-                    f"The answer cannot be shown: {error}. Read it with a client or over HTTP."
-                ) from None
             print(
                 f"The call has succeeded, but its reply cannot be shown: {error}", file=sys.stderr
             )
             return
-        text = text if is_compact else msgspec.json.format(text, indent=2)
-        print(json_for_terminals(text).decode())
+        print_json(shown, is_compact=is_compact)
+
+
+def print_json(shown: Json, *, is_compact: bool) -> None:
+    """Print a reply or an answer."""
+    text = zlib.decompress(shown.compressed) if shown.compressed else shown.text.encode()
+    text = text if is_compact else msgspec.json.format(text, indent=2)
+    print(json_for_terminals(text).decode())
+
+
+def _sentence(text: str) -> str:
+    return text if text.endswith((".", "?", "]")) else f"{text}."
 
 
 @contextmanager
@@ -107,8 +129,7 @@ def operator_client(addresses: str) -> Generator[OperatorClient]:
                 "This needs cluster version 8: restart all replicas with this release first."
             ) from None
         except Rejected as rejected:
-            ending = "" if rejected.reason.endswith((".", "?", "]")) else "."
-            raise OperatorError(f"Rejected: {rejected.reason}{ending}") from None
+            raise OperatorError(f"Rejected: {_sentence(rejected.reason)}") from None
 
 
 def attribution(action: str, reason: str) -> Attribution:

@@ -252,6 +252,8 @@ QUERIES: Methods = {
     operator_requests.QueryAs: (OperatorCommands, OperatorCommands.query_as),
     operator_requests.PrepareCall: (TerminalQueries, TerminalQueries.prepare_call),
     operator_requests.ShowReply: (TerminalQueries, TerminalQueries.show_reply),
+    operator_requests.ShowAnswer: (TerminalQueries, TerminalQueries.show_answer),
+    operator_requests.ShowAnswerAs: (TerminalQueries, TerminalQueries.show_answer),
     operator_requests.ListMethods: (TerminalQueries, TerminalQueries.methods),
     operator_requests.PrepareCorrection: (TerminalQueries, TerminalQueries.prepare_correction),
     requests.ReadyEffects: (Effects, Effects.ready),

@@ -7,6 +7,7 @@ Values are JSON as `leftfold state` prints it, and a string needs no quotes.
 import difflib
 import json
 import re
+import zlib
 from collections.abc import Collection, Iterator, Sized
 from contextlib import suppress
 from functools import partial
@@ -23,6 +24,7 @@ from ...codec.json_input import alternatives, decode_exactly, from_plain, unknow
 from ...codec.json_values import STATE, to_plain
 from ...codec.records import is_record
 from ...errors import Rejected
+from ...limits import ANSWER_BYTES_MAX
 from ...machine_state.state import State
 from ...message import is_boxed
 from ...post import EncodedCommand
@@ -31,9 +33,9 @@ from ...schema.routes import NO_KEY, ActorType, Route, encode_key
 from ...schema.schema import Description, text_of
 from ...system_messages import operator_requests as requests
 from ...system_messages.operator_requests import Step
-from ..execution import Executor
+from ..execution import Answer, Executor
 from . import places
-from .operator_commands import FORBIDDEN_BY_THE_APP
+from .operator_commands import FORBIDDEN_BY_THE_APP, OperatorCommands
 from .places import MISSING, NoSuchPlace, Place
 
 ROWS_MAX, TEXT_MAX = 32, 400
@@ -83,7 +85,23 @@ class TerminalQueries:
             reply = self.app.decode(request.message_id, request.body, request.version)
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected(describe_error(error)) from None
-        return requests.Json(_json(reply))
+        text = _json(reply)
+        if len(encoded := text.encode()) > ANSWER_BYTES_MAX // 2:
+            return requests.Json("", zlib.compress(encoded, 1))
+        return requests.Json(text)
+
+    def show_answer(
+        self, request: requests.ShowAnswer | requests.ShowAnswerAs
+    ) -> requests.Json | Answer:
+        """The answer to a query as JSON, or its refusal."""
+        caller = request.caller if isinstance(request, requests.ShowAnswerAs) else ""
+        queries = OperatorCommands(self.app, self.state, self.executor)
+        status, id, body = answer = queries.query_as(requests.QueryAs(caller, request.command))
+        if status:
+            return answer
+        if not id:
+            return requests.Json("null")
+        return self.show_reply(requests.ShowReply(id, self.app.versions.get(id, 0), body))
 
     def methods(self, request: requests.ListMethods) -> requests.MethodRows:
         """A page of them."""

@@ -97,6 +97,10 @@ class Patient(Actor[str]):
         return f"{self.context.caller}: {self.cents}"
 
     @query
+    def lines(self, length: int) -> str:
+        return "a\n" * (length // 2)
+
+    @query
     def balance(self) -> int:
         return self.cents
 

@@ -41,8 +41,8 @@ def test_call_needs_no_copy_of_the_app_and_no_more_than_a_clients_token(clinic):
         'leftfold: Rejected: not enough [Overdrawn {"missing":1}]',
     )
     for words in (["deposit"], ["deposit", "cents=1"]):
-        code, output = call("Patient", *words)
-        assert code == 1 and "the key is missing: write Patient KEY deposit" in output
+        missing = "leftfold: the key is missing: write Patient KEY deposit."
+        assert call("Patient", *words) == (1, missing)
     assert "NAME=VALUE, without dashes" in call("Patient", "bo", "deposit", "--cents", "1")[1]
     assert "internal  waive() -> None | str" in call("Patient")[1]
     assert json.loads(call("--json")[1])[-1]["name"] == "owner_of"
@@ -50,6 +50,13 @@ def test_call_needs_no_copy_of_the_app_and_no_more_than_a_clients_token(clinic):
     assert "has the role client" in call("Patient", "bo", "waive", "--reason", "why")[1]
     assert "has the role client" in call("Patient", "bo", "secret", "--caller", "bo")[1]
     assert call("Patient", "bo", "secret", "--caller", "bo", role="gateway") == (0, '"bo: 100"')
+
+
+@pytest.mark.parametrize("length", [100_000, 8_000_000])
+def test_call_shows_an_answer_of_any_size_that_a_query_may_have(clinic, length):
+    run(clinic, "call", "Patient", "wordy", "deposit", "1")
+    done = run(clinic, "call", "Patient", "wordy", "lines", length, role="read")
+    assert json.loads(done.stdout) == "a\n" * (length // 2)  # Its JSON is half as long again.
 
 
 def test_set_asks_first_and_every_record_shows_who_and_why(clinic):
