@@ -2,6 +2,7 @@
 skip."""
 
 import gc
+import inspect
 import os
 import signal
 import sys
@@ -11,7 +12,7 @@ from importlib.util import find_spec
 
 import pytest
 from hypothesis import HealthCheck, settings
-from processes.turns import CLUSTER_TURNS
+from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, may_take_a_turn
 
 from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec import set_order
@@ -92,6 +93,18 @@ def missing_modules(item: pytest.Item) -> list[str]:
     return [mark.args[0] for mark in item.iter_markers("needs") if not find_spec(mark.args[0])]
 
 
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """Real clusters run one at a time, so they come first: see processes/turns.py."""
+
+    def starts_a_cluster(item: pytest.Function) -> bool:
+        fixtures = (getattr(item.module, name, None) for name in item.fixturenames)
+        return may_take_a_turn(item.function, *map(inspect.unwrap, fixtures))
+
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        items.sort(key=starts_a_cluster, reverse=True)
+
+
 def pytest_collection_finish() -> None:
     """Tests and their modules live until exit, so the garbage collector need not visit them."""
     gc.freeze()
@@ -123,7 +136,7 @@ def collected_garbage() -> Generator[None]:
 @pytest.fixture(autouse=True, scope="session")
 def shared_turns(tmp_path_factory: pytest.TempPathFactory) -> None:
     if "PYTEST_XDIST_WORKER" in os.environ:
-        CLUSTER_TURNS.folder = tmp_path_factory.getbasetemp().parent
+        os.environ[LOCK_VARIABLE] = str(tmp_path_factory.getbasetemp().parent / "cluster.lock")
 
 
 @pytest.fixture(autouse=True)

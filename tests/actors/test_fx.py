@@ -187,7 +187,7 @@ def cross(buyer_is_a: bool, is_large: bool) -> None:
         member.order(order(f"x{member.reports}", side, 30 if is_large else 10, "1.085"))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:simulate has not tested")
 def test_the_invariants_hold_in_histories_that_trade():
     one_of, ids = st.sampled_from, st.sampled_from("12")

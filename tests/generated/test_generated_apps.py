@@ -26,14 +26,14 @@ def test_a_few_apps_in_process():
 
 @pytest.mark.campaign
 def test_histories_of_releases():
-    check("0-19" if SHORT else "0-299", "releases")
+    check("0-9" if SHORT else "0-299", "releases")
 
 
 @needs_programs
 @pytest.mark.campaign
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize(
-    ("mode", "short", "whole"), [("in-process", "0-49", "0-999"), ("replicas", "0-2", "0-49")]
+    ("mode", "short", "whole"), [("in-process", "6-20", "0-999"), ("replicas", "0", "0-49")]
 )
 def test_many_apps(mode, short, whole):
     check(short if SHORT else whole, mode)

@@ -60,7 +60,7 @@ def test_entries_that_leave_memory_during_a_bulk_transfer_are_read_from_the_jour
         assert not failures, failures[0]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_thousands_of_random_histories_are_safe() -> None:
     counts, failures = campaign(100_000, rounds(5_000), STEPS)

@@ -30,7 +30,7 @@ def test_a_package_that_fails_to_import_counts_as_caught(tmp_path: Path) -> None
     assert quick_tests(tmp_path)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_each_part_of_the_rule_for_emptied_disks_is_needed(tmp_path: Path) -> None:
     """Without any one part, one of the first random episodes loses an acknowledged entry."""

@@ -70,8 +70,7 @@ with BlockingClient.connect(sys.argv[1], connect_s=30, deadline_s=60) as client:
 
 def environment(release: Path | None) -> dict[str, str]:
     """The environment for a process that runs an unpacked release, or the current code if None."""
-    own = {"PYTHONPATH": str(release)} if release else {}
-    return os.environ | {"PYTHONDONTWRITEBYTECODE": "1"} | own
+    return os.environ | ({"PYTHONPATH": str(release)} if release else {})
 
 
 class Work:
@@ -159,9 +158,10 @@ class Mixed(Cluster):
 
 
 @pytest.fixture(params=RELEASES)
-def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """An unpacked release."""
-    return unpack_code(request.param, tmp_path / "release")
+def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An unpacked release. Tests share it, so that its modules are compiled only once."""
+    directory = tmp_path_factory.getbasetemp() / f"release-{request.param}"
+    return directory if directory.exists() else unpack_code(request.param, directory)
 
 
 @pytest.fixture
@@ -190,6 +190,14 @@ def test_a_client_and_a_replica_of_two_releases_work_together(
 
 
 @pytest.mark.campaign
+@pytest.mark.parametrize(
+    "release",  # One without a release number, and one with.
+    [
+        pytest.param(r, marks=[] if r in ("c87f290", "2b45309") else pytest.mark.long)
+        for r in RELEASES
+    ],
+    indirect=True,
+)
 def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
     release: Path, tmp_path: Path, cleanup: list[Any], capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -320,7 +320,7 @@ def test_a_thousand_producers_and_consumers_killed_at_random(harness: Path) -> N
             shared.end()
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("capacity", [256, 4096, 2**20])
 def test_a_long_soak_loses_duplicates_and_reorders_nothing(harness: Path, capacity: int) -> None:

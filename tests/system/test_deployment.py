@@ -249,6 +249,7 @@ def test_a_web_server_a_replacement_and_quorum_loss(
     assert voters() == ["1"]
 
 
+@pytest.mark.long
 def test_all_machines_get_new_addresses(world: Machines, cluster: list[Machine]) -> None:
     for machine in cluster:
         machine.end()

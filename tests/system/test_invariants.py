@@ -34,7 +34,7 @@ def test_a_broken_invariant_is_reported_and_the_replica_keeps_serving(tmp_path: 
         client.ask("alice", rounding.Deposit(1))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_long_log_is_checked_at_intervals_and_narrowed_down(tmp_path: Path):
     fold, positions = Folded(rounding.app, strict=False), {}
     commands = {

@@ -216,7 +216,7 @@ def test_too_many_possible_orders_raise_an_error() -> None:
         check(history, Counter(), configurations_max=1000)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_ten_thousand_operations_of_ten_processes_take_seconds() -> None:
     """The times are printed. The test asserts the number of steps, which does not depend on the
     machine."""

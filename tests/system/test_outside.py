@@ -229,7 +229,13 @@ def test_each_effect_has_one_key_and_one_result_while_worker_and_leader_are_kill
 
 @pytest.mark.campaign
 @pytest.mark.timeout(1_200)
-@pytest.mark.parametrize("kind", SERVERS)
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param(kind, marks=[] if kind in ("postgresql", "file") else pytest.mark.long)
+        for kind in SERVERS
+    ],
+)
 def test_a_sink_gets_each_event_once_while_exporter_sink_and_leader_are_killed(kind, tmp_path, cli):
     with (
         SERVERS[kind](tmp_path) as server,

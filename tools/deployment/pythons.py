@@ -3,6 +3,8 @@
     python3 -m tools.deployment.pythons                            `make pythons`
     python3 -m tools.deployment.pythons --newest FOLDER TEST...    for .ci/run
 
+With `--build`, the second only builds, and a later run in the same folder continues from there.
+
 Each Python runs `make test` in its own copy of the working tree, because the C modules are built in
 place, and those that a newer Python has built do not work on an older one. This program uses only
 the standard library, since it runs before leftfold is installed.
@@ -57,9 +59,8 @@ def create_environment(folder: Path, *arguments: str, **variables: str) -> bool:
 
 def install_python(version: str, folder: Path) -> Path | None:
     """Install an interpreter from conda-forge; None if that is impossible."""
-    if not create_environment(folder, f"python={version}"):
-        return None
-    return folder / f"bin/python{version}"
+    python = folder / f"bin/python{version}"
+    return python if python.exists() or create_environment(folder, f"python={version}") else None
 
 
 def copy_tree(copy: Path) -> None:
@@ -73,12 +74,13 @@ def copy_tree(copy: Path) -> None:
         subprocess.run(["git", *arguments], cwd=copy, check=True)
 
 
-def passes(python: Path, folder: Path, tests: Sequence[str] = ()) -> bool:
+def passes(python: Path, folder: Path, tests: Sequence[str] = (), target: str = "test") -> bool:
     """Run these tests, or the whole suite. The virtual environment is left in `folder`/venv."""
-    print(f"Testing with {python}.", flush=True)
-    copy_tree(folder / "leftfold")
+    print(f"Running `make {target}` with {python}.", flush=True)
+    if not (folder / "leftfold").exists():
+        copy_tree(folder / "leftfold")
     settings = [f"PYTHON={python}", f"VENV={folder / 'venv'}", f"TESTS={' '.join(tests)}"]
-    command = ["make", "--no-print-directory", "test", *settings]
+    command = ["make", "--no-print-directory", target, *settings]
     # The tests' data is outside the tree, so the copy would not find it.
     data = runpy.run_path(str(ROOT / "tests/support/paths.py"))["DATA"]
     environment = os.environ | {"LEFTFOLD_DATA": str(data.resolve())}
@@ -99,7 +101,7 @@ def run_on_each() -> bool:
     return set(results.values()) - {None} == {True}
 
 
-def run_on_newest(folder: Path, tests: Sequence[str]) -> bool:
+def run_on_newest(folder: Path, tests: Sequence[str], target: str = "test") -> bool:
     """Run tests on the newest supported version. If there is none, say so without failing."""
     version = supported_versions()[-1]
     python = find_python(version) or install_python(version, folder / "python")
@@ -110,15 +112,19 @@ def run_on_newest(folder: Path, tests: Sequence[str]) -> bool:
             file=sys.stderr,
         )
         return True
-    return passes(python, folder, tests)
+    return passes(python, folder, tests, target)
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Run tests on other versions of Python.")
     parser.add_argument("--newest", type=Path, metavar="FOLDER", help="test only the newest, there")
     parser.add_argument("tests", nargs="*", help="with --newest: what to run, if not the suite")
+    parser.add_argument("--build", action="store_true", help="with --newest: only build")
     options = parser.parse_args()
+    target = "build" if options.build else "test"
     passed = (
-        run_on_newest(options.newest.resolve(), options.tests) if options.newest else run_on_each()
+        run_on_newest(options.newest.resolve(), options.tests, target)
+        if options.newest
+        else run_on_each()
     )
     sys.exit(0 if passed else 1)

@@ -120,7 +120,7 @@ def check_lookup(rng):
     assert Bet.count(**conditions) == len(expected), conditions
 
 
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.filterwarnings("ignore:W204")
 def test_lookups_agree_with_sqlite(seed, monkeypatch):
     monkeypatch.setattr(lookups, "FEW", 5)

@@ -116,7 +116,7 @@ class Item(Actor[int]):
 app = App(actors=[Item])
 
 
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.filterwarnings("ignore:W204")
 def test_every_index_equals_a_scan(seed, monkeypatch):
     monkeypatch.setattr(lookups, "FEW", 20)

@@ -215,7 +215,7 @@ def test_c_and_python_output_the_same_bytes(_: int) -> None:
     c_and_python_agree(random.randrange(1 << 32))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_c_and_python_output_the_same_bytes_for_many_seeds() -> None:
     first = random.randrange(1 << 32)
     for seed in range(first, first + rounds(300)):

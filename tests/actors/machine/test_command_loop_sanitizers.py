@@ -21,7 +21,8 @@ pytestmark = pytest.mark.campaign
 ACTORS_TESTS = TESTS / "actors"
 FAST_ENOUGH = "not rollbacks_hold and not for_many_seeds"
 
-FLAGS = ["-std=gnu11", "-O1", "-g", "-fno-omit-frame-pointer", "-Wall", "-Wextra", "-Werror"]
+LEVEL = "-O0" if SHORT else "-O1"  # Optimizing takes longer than a short run gains from it.
+FLAGS = ["-std=gnu11", LEVEL, "-g", "-fno-omit-frame-pointer", "-Wall", "-Wextra", "-Werror"]
 SANITIZE = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
 
 # Load the module before anything imports the package, so that every importer gets this build.
@@ -84,7 +85,7 @@ def run_tests(module: Path, *arguments: str) -> subprocess.CompletedProcess[str]
     environment = {
         **os.environ,
         "LD_PRELOAD": preload,
-        "LEFTFOLD_COMMANDS": "300" if SHORT else "5000",
+        "LEFTFOLD_COMMANDS": "200" if SHORT else "5000",
         "PYTHONMALLOC": "malloc",
         # The interpreter itself does not free everything at exit. Recording a stack trace for each
         # Python allocation would take much of the run time.
@@ -104,33 +105,41 @@ def run_tests(module: Path, *arguments: str) -> subprocess.CompletedProcess[str]
     )
 
 
-@pytest.mark.timeout(1200)  # A minute of CPU time, while other tests keep all cores busy.
-def test_the_sanitizers_report_nothing(objects: list[Path], tmp_path: Path) -> None:
+EVERY_COMMAND = (
+    "machine/test_command_loop.py",
+    "machine_state/test_timers.py",
+    "test_message.py",
+    "transaction/test_random_rollbacks.py",
+)
+THE_REST = (
+    "machine_state/test_sessions.py",
+    "machine/upgrade/test_preparation.py",
+    "codec/test_message_codec.py",
+    "test_table.py",
+    "test_table_rows.py",
+    "machine/requests/test_imports.py",
+    "machine/legacy/test_nested_values.py",
+    "test_cache_plain_sets.py",
+    "machine/test_message_reuse.py",
+    "indexes/test_indexes.py::test_an_index_that_is_rarely_read_stays_exact_while_it_grows_and_shrinks",
+    "test_shipped_tables.py",
+    "../runtime/client/test_fast_path.py",
+    "transaction",
+)
+
+
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize(
+    "tests",
+    [EVERY_COMMAND, pytest.param(THE_REST, marks=pytest.mark.long)],
+    ids=["in what every command runs", "in the rest"],
+)
+def test_the_sanitizers_report_nothing(
+    tests: tuple[str, ...], objects: list[Path], tmp_path: Path
+) -> None:
     module = link_extension(tmp_path, objects)
-    tests = (
-        "machine/test_command_loop.py",
-        "machine_state/test_sessions.py",
-        "machine_state/test_timers.py",
-        "machine/upgrade/test_preparation.py",
-        "test_message.py",
-        "codec/test_message_codec.py",
-        "test_table.py",
-        "test_table_rows.py",
-        "machine/requests/test_imports.py",
-        "machine/legacy/test_nested_values.py",
-        "test_cache_plain_sets.py",
-        "machine/test_message_reuse.py",
-        "indexes/test_indexes.py::test_an_index_that_is_rarely_read_stays_exact_while_it_grows_and_shrinks",
-        "test_shipped_tables.py",
-        "../runtime/client/test_fast_path.py",
-        "transaction",
-    )
-    wanted = FAST_ENOUGH
-    if SHORT:  # These cases still run without the sanitizers.
-        wanted += " and not 20000-1000000000 and not wrong_row and not two_rows"
-        wanted += " and not (damaged_bodies and not Rows)"
     paths = (str(ACTORS_TESTS / name) for name in tests)
-    result = run_tests(module, "-m", "not long", "-k", wanted, *paths)
+    result = run_tests(module, "-m", "not long", "-k", FAST_ENOUGH, *paths)
 
     assert result.returncode == 0, result.stdout[-3_000:] + result.stderr[-6_000:]
     assert " passed" in result.stdout

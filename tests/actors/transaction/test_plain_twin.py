@@ -92,7 +92,7 @@ def test_every_difference_is_one_that_the_author_was_told_about():
     assert totals["same"] > 50 and all(totals[kind] for kind in (Rejected, "A111", "W101"))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.parametrize("first", range(rounds(6)))
 def test_the_same_for_many_seeds(first):
     for seed in range(100 * first + 100, 100 * first + 120):

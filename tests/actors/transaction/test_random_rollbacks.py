@@ -6,7 +6,7 @@ from collections import Counter
 from random import Random
 
 import pytest
-from campaign_length import SHORT, rounds, seeds
+from campaign_length import seeds
 from random_writes import KEYS, Peek, Scribble, app
 from tiles import DIFFERENCES, TILES, Tile, survey
 
@@ -74,14 +74,14 @@ def test_a_failed_command_or_call_leaves_nothing_behind(seed):
     run_commands(seed, int(os.environ.get("LEFTFOLD_COMMANDS", "500")))
 
 
-@pytest.mark.campaign
-@pytest.mark.parametrize("seed", range(rounds(2)))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(2))
 def test_rollbacks_hold_as_the_state_grows(seed):
     run_commands(seed, 1500)
 
 
-@pytest.mark.campaign
-@pytest.mark.parametrize("first_seed", range(100, 100 + (5 if SHORT else 200), 5))
+@pytest.mark.long
+@pytest.mark.parametrize("first_seed", range(100, 300, 5))
 def test_rollbacks_hold_for_a_hundred_thousand_commands(first_seed):
     """Uses many short histories, because the state keeps growing and is encoded several times per
     command."""

@@ -70,7 +70,7 @@ def test_sanitizers_find_nothing_in_the_fast_paths_of_journal_links_and_logic(
     assert min(totals.values()) > 0, f"the harness missed some cases: {totals}"
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_sanitizers_find_nothing_with_many_seeds(tmp_path: Path) -> None:
     program = compile_harness(tmp_path, "connections_harness", SOURCES)
     first = random.randrange(2**32)

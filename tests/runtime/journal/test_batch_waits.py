@@ -282,7 +282,7 @@ def test_c_and_python_produce_the_same_files_and_answers(steps, monkeypatch, num
     compare(steps, monkeypatch, f"some {number}", random.randrange(1 << 32), 250)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_c_and_python_agree_on_many_random_scripts(steps, monkeypatch):
     for number in range(rounds(40)):
         compare(steps, monkeypatch, f"many {number}", random.randrange(1 << 32), 300)

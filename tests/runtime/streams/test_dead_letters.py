@@ -167,7 +167,7 @@ def test_an_older_cluster_version_keeps_its_snapshot_format_and_reports_each_dea
     assert b"tracking" not in b"".join(job.cluster.fold.machine.snapshot())
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_memory_does_not_grow_with_the_number_of_dead_letters(tmp_path):
     def peak_bytes(count):
         (tmp_path / str(count)).mkdir()

@@ -614,7 +614,7 @@ def test_logrotate_neither_repeats_nor_loses_an_event(link, directives, tmp_path
     assert [json.loads(line)["fields"]["cents"] for line in lines] == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_export_and_import_survive_losing_the_nats_stream_leader(tmp_path):
     def parse(data):
         return "bob", ledger.PayIn(1)

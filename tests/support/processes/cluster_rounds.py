@@ -180,7 +180,7 @@ class Rounds:
 
 
 def history(directory: Path, seed: int, seconds: float) -> Counter[str]:
-    """Run one cluster for `seconds`; returns its event counts."""
+    """Run one cluster for `seconds`, and for at least one round; returns its event counts."""
     running = Cluster(directory, "cells:app", election_ms=ELECTION_MS, heartbeat_ms=100)
     for id in range(len(running.initial_members) + 1, MEMBERS_MAX + 1):
         running.assign_ports(id)
@@ -191,8 +191,10 @@ def history(directory: Path, seed: int, seconds: float) -> Counter[str]:
             progress(workload)
             rounds = Rounds(running, workload, random.Random(seed))
             until_s = time.monotonic() + seconds
-            while time.monotonic() < until_s and rounds.initial_members:
+            while rounds.initial_members:
                 rounds.round()
+                if time.monotonic() >= until_s:
+                    break
                 if rounds.random.random() < 0.4 and max(running.replicas) < MEMBERS_MAX:
                     rounds.replace()
             rounds.forget_removed()

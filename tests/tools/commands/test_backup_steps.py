@@ -111,7 +111,7 @@ def at_each_step(
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("ending", ["", ".tar"])
+@pytest.mark.parametrize("ending", ["", pytest.param(".tar", marks=pytest.mark.long)])
 def test_kill_9_at_each_step_of_a_backup(log: WrittenLog, tmp_path: Path, ending: str) -> None:
     before = files(log.directory)
     parent = tmp_path / "backups"

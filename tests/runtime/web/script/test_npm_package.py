@@ -144,7 +144,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_react_app_is_checked_built_and_run(
     project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
