@@ -23,7 +23,7 @@ from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
 from leftfold.tools.cli import call
 
 CLIENT = """
-import signal, sys
+import signal, sys, time
 from app import Move, Where
 from clumsy import Stumble
 from leftfold.runtime.blocking_client import BlockingClient
@@ -37,6 +37,7 @@ signal.signal(signal.SIGTERM, stop)
 with BlockingClient.connect(sys.argv[1], connect_s=30, deadline_s=60) as client:
     while is_running:
         client.ask("k", Move(1, 0, None))
+        time.sleep(0.002)  # Leave the cores to the replicas that start.
         done += 1
         if done % 50:
             continue
@@ -164,6 +165,15 @@ def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     return directory if directory.exists() else unpack_code(request.param, directory)
 
 
+BETWEEN = ("1acb925", "e8d317a")
+first_and_last = pytest.mark.parametrize(
+    "release",
+    [pytest.param(name, marks=pytest.mark.long if name in BETWEEN else ()) for name in RELEASES],
+    indirect=True,
+)
+"""For whole clusters, which take long: the releases in between are left to `make long`."""
+
+
 @pytest.fixture
 def cleanup() -> Iterator[list[Any]]:
     """Processes in this list are stopped after the test."""
@@ -190,14 +200,7 @@ def test_a_client_and_a_replica_of_two_releases_work_together(
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize(
-    "release",  # One without a release number, and one with.
-    [
-        pytest.param(r, marks=[] if r in ("c87f290", "2b45309") else pytest.mark.long)
-        for r in RELEASES
-    ],
-    indirect=True,
-)
+@first_and_last
 def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
     release: Path, tmp_path: Path, cleanup: list[Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -257,6 +260,7 @@ def test_a_leader_whose_logic_is_frozen_hands_over_to_a_replica_of_a_release(
 
 
 @pytest.mark.campaign
+@first_and_last
 def test_a_rolling_restart_upgrades_three_replicas_of_a_release(
     release: Path, tmp_path: Path, cleanup: list[Any]
 ) -> None:

@@ -58,7 +58,7 @@ def test_no_interleaving_loses_a_wake_up(model: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("model", "mutant"), [(model, mutant) for model in MUTANTS for mutant in MUTANTS[model]]
 )
-@pytest.mark.campaign
+@pytest.mark.long
 def test_removing_any_step_loses_a_wake_up(model: str, mutant: str, tmp_path: Path) -> None:
     comment, _, steps = (MODELS / f"{model}.pml").read_text().partition("*/")
     assert mutant in comment

@@ -78,6 +78,7 @@ def test_an_isolated_leader_is_replaced_and_gives_no_stale_answers(tmp_path: Pat
         progress(working)
 
 
+@pytest.mark.long
 def test_a_leader_that_can_receive_but_not_send_is_replaced(tmp_path: Path) -> None:
     with network() as net, loaded(tmp_path) as (running, working):
         leader = running.leader()
@@ -101,6 +102,7 @@ def test_a_network_that_loses_one_packet_in_five(tmp_path: Path) -> None:
         progress(working)
 
 
+@pytest.mark.long
 def test_a_network_with_long_and_varying_delays(tmp_path: Path) -> None:
     """The first delay only makes the cluster slow. The second is longer than an election takes, and
     varies."""

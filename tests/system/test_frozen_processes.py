@@ -45,6 +45,7 @@ def make_leader(running, id):
     wait_until(has_led, f"replica {id} leads", running.output)
 
 
+@pytest.mark.long
 def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(tmp_path, capsys):
     with (
         cluster(tmp_path, "stalling:app", hung_ms=3_600_000) as running,

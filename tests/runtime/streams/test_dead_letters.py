@@ -168,6 +168,7 @@ def test_an_older_cluster_version_keeps_its_snapshot_format_and_reports_each_dea
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1_200)
 def test_memory_does_not_grow_with_the_number_of_dead_letters(tmp_path):
     def peak_bytes(count):
         (tmp_path / str(count)).mkdir()

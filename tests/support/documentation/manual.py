@@ -32,6 +32,7 @@ import pytest
 from attrs import define, field, frozen
 from paths import ROOT
 from processes.replica import DEADLINE_S, wait_until
+from processes.turns import CLUSTER_TURNS
 
 from leftfold.tools.cli import EXIT_INTERRUPTED, call
 
@@ -265,6 +266,8 @@ class Reader:
         for server in self.servers:
             if server.command == command:
                 return server.log.read_text()
+        if name == "up":
+            CLUSTER_TURNS.wait()
         if name in LISTENING and "--port" not in arguments:
             arguments += ["--port", LISTENING[name]]
         ports = {}

@@ -16,6 +16,7 @@ from typing import Any
 import counting
 import pytest
 from processes.replica import APPS, DEADLINE_S, shm_leftovers, wait_until
+from processes.turns import CLUSTER_TURNS
 from samples.written_log import WrittenLog
 
 from leftfold.tools.cli import call
@@ -291,6 +292,7 @@ def test_a_cluster_is_bootstrapped_with_one_command_per_machine(tmp_path: Path) 
     """Each command lists all members; loopback addresses stand in for machines. If a list omits a
     member, the cluster does not form until that is fixed. Later starts need only the directory.
     """
+    CLUSTER_TURNS.wait()
     hosts = {id: f"127.0.0.{1 + id}" for id in (1, 2, 3)}
     members = {id: f"{host}:{free_ports(host, 1)[0]}" for id, host in hosts.items()}
 

@@ -295,7 +295,7 @@ def test_the_live_view_has_a_line_for_each_replica_including_a_dead_one(
     assert lines[-1].endswith("end") and len(lines) < 24
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_that_lost_its_directory_is_not_recreated(tmp_path: Path) -> None:
     layout = Layout.bootstrap(tmp_path / "cluster", LEDGER, 3, 0)
     with up(layout.directory) as running:

@@ -126,6 +126,7 @@ def test_events_posts_effects_timers_and_deletions_are_asserted(tmp_path, monkey
     assert failure(private.replace('value=float("nan")', "value=1.0")) == "AssertionError"
 
 
+@pytest.mark.long
 def test_a_step_of_another_build_says_so_if_it_fails_on_the_current_code(tmp_path):
     first, second = write_sources(tmp_path / "1", FIRST), write_sources(tmp_path / "2", SECOND)
     with imports_undone():
