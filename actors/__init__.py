@@ -47,35 +47,44 @@ snapshot/       the state as bytes, and back
 Nothing here does I/O, reads a clock, or knows of Raft and shared memory.
 """
 
-from .access.private_events import audience
-from .access.web_options import Guest, Unbounded
-from .actor import actor, handler, on_result, on_returned, on_timer, returned, state
-from .app import App
-from .context import Context
-from .determinism.handler_code import unchecked
-from .effect import (
-    Cancelled,
-    Effect,
-    GaveUp,
-    PermanentError,
-    Retry,
-    RetryAfter,
-    effect,
-    effect_cancelled,
-    runs,
-)
-from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
-from .indexes.indexes import Index, index
-from .invariants import invariant
-from .machine_state.jobs import Job
-from .message import Command, event, message
-from .migration import FormerTimer, former, migration, take_timers
-from .plain.actor_class import Actor
-from .plain.methods import command, query, timer
-from .post import Returned
-from .settings import setting
-from .table import Table
-from .versions import Fields, upcast
+# ruff: noqa: TC004 - `_LazyPackage` imports the names at run time
+
+import sys
+from importlib import import_module
+from importlib.util import find_spec
+from types import ModuleType
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .access.private_events import audience
+    from .access.web_options import Guest, Unbounded
+    from .actor import actor, handler, on_result, on_returned, on_timer, returned, state
+    from .app import App
+    from .context import Context
+    from .determinism.handler_code import unchecked
+    from .effect import (
+        Cancelled,
+        Effect,
+        GaveUp,
+        PermanentError,
+        Retry,
+        RetryAfter,
+        effect,
+        effect_cancelled,
+        runs,
+    )
+    from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
+    from .indexes.indexes import Index, index
+    from .invariants import invariant
+    from .machine_state.jobs import Job
+    from .message import Command, event, message
+    from .migration import FormerTimer, former, migration, take_timers
+    from .plain.actor_class import Actor
+    from .plain.methods import command, query, timer
+    from .post import Returned
+    from .settings import setting
+    from .table import Table
+    from .versions import Fields, upcast
 
 __all__ = [
     "Actor",
@@ -125,3 +134,53 @@ __all__ = [
     "unchecked",
     "upcast",
 ]
+
+_NAMES = {
+    "access.private_events": "audience",
+    "access.web_options": "Guest Unbounded",
+    "actor": "actor handler on_result on_returned on_timer returned state",
+    "app": "App",
+    "context": "Context",
+    "determinism.handler_code": "unchecked",
+    "effect": "Cancelled Effect GaveUp PermanentError Retry RetryAfter effect effect_cancelled runs",
+    "errors": "ActorsError DefinitionError Rejected TargetQuarantined",
+    "indexes.indexes": "Index index",
+    "invariants": "invariant",
+    "machine_state.jobs": "Job",
+    "message": "Command event message",
+    "migration": "FormerTimer former migration take_timers",
+    "plain.actor_class": "Actor",
+    "plain.methods": "command query timer",
+    "post": "Returned",
+    "settings": "setting",
+    "table": "Table",
+    "versions": "Fields upcast",
+}
+"""By the module that defines them."""
+
+
+class _LazyPackage(ModuleType):
+    """This package, until the first use of a name above imports them all. A supervisor needs only a
+    few small modules of it, and the rest would double the time of its imports."""
+
+    def __getattr__(self, name: str) -> object:
+        if name not in __all__:
+            if name.isidentifier() and find_spec(f"{__name__}.{name}"):
+                return import_module(f"{__name__}.{name}")
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}", name=name)
+        for module, names in _NAMES.items():
+            defined = vars(import_module(f"{__name__}.{module}"))
+            vars(self).update((each, defined[each]) for each in names.split())
+        ModuleType.__setattr__(self, "__class__", ModuleType)
+        return vars(self)[name]
+
+    def __setattr__(self, name: str, value: object) -> None:
+        # An imported submodule such as `effect` must not hide the function of that name.
+        if name not in __all__ or not isinstance(value, ModuleType):
+            vars(self)[name] = value
+
+    def __dir__(self) -> list[str]:
+        return sorted({*vars(self), *__all__})
+
+
+sys.modules[__name__].__class__ = _LazyPackage

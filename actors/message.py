@@ -25,6 +25,7 @@ import attrs
 from . import _native
 from .codec.message_codec import FIELDS_MAX
 from .errors import DefinitionError
+from .fields.annotations import prepare_annotations
 from .fields.default_values import with_own_defaults
 from .fields.field_rules import check_body, check_fields, check_types
 from .fields.refusals import all_at_once
@@ -146,7 +147,13 @@ def former_names(was: str | Iterable[str]) -> tuple[str, ...]:
 
 @all_at_once()
 def make_message(
-    cls: C, id: int | None, names: tuple[str, ...], version: int = 0, oldest: int = 0
+    cls: C,
+    id: int | None,
+    names: tuple[str, ...],
+    version: int = 0,
+    oldest: int = 0,
+    *,
+    checks_types: bool = True,
 ) -> C:
     """A message class with an id, or with names, the current one first; or with both."""
     check_body(cls, "message")
@@ -170,7 +177,7 @@ def make_message(
         _set_by_position(defined)
     defined.__message_id__, defined.__message_names__ = id, names  # type: ignore[attr-defined]
     check_fields(defined, defined.__qualname__)
-    check_types(defined)
+    (check_types if checks_types else prepare_annotations)(defined)
     defined.__versions__ = versions_of(defined, version, oldest)  # type: ignore[attr-defined]
     return defined
 

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, may_take_a_turn
 
+from leftfold.actors import App  # noqa: F401 - or a test might be the first to import it, and unload it
 from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec import set_order
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY, EntryRules

@@ -17,7 +17,7 @@ from msgspec import Meta
 from ..limits import HOLD_BYTES_MAX
 from ..machine_state.pending_effects import NEVER_NS, Outcome, PendingEffect
 from ..machine_state.streams import Hold, SinkEnd, Source, Tracking
-from ..message import Command, message
+from ..message import Command, make_message
 from ..post import EncodedCommand, Post
 
 C = TypeVar("C", bound=type)
@@ -52,8 +52,8 @@ def system_message(
     """Make the class a request with this number, or a reply. Logs keep a number forever."""
 
     def decorate(cls: C) -> C:
-        defined: Any = message(id=1, version=number, oldest=number)(cls)
-        defined.__message_id__ = SYSTEM
+        # A test checks the types of their fields, which would slow every start.
+        defined: Any = make_message(cls, SYSTEM, (), number, number, checks_types=False)
         if number:
             assert REQUESTS.setdefault(number, defined) is defined
         if since:

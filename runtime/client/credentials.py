@@ -12,9 +12,7 @@ from pathlib import Path
 from attrs import field, frozen
 
 from ..errors import OperatorError
-from ..protocol.client_frames import TOKEN_BYTES_MAX, TOKEN_VARIABLE
-
-AUTHORITY_VARIABLE = "LEFTFOLD_TLS_AUTHORITY"
+from ..protocol.client_frames import AUTHORITY_VARIABLE, TOKEN_BYTES_MAX, TOKEN_VARIABLE
 
 
 def _path(path: "Path | str | None") -> Path | None:

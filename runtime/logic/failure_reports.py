@@ -9,7 +9,6 @@ logic process, and exclude replayed entries. `replica.json` holds the last repor
 from collections import Counter
 from collections.abc import Callable, Iterator
 from time import monotonic_ns
-from traceback import format_list
 from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
@@ -29,7 +28,6 @@ TRACEBACK_NS = 60 * REPORT_NS
 WARNINGS_NS = REPORT_NS // 10
 NAMED_MAX = 5
 """The most handlers shown with their last failure, and the most tracebacks sent at once."""
-FRAMES_HEADER = "The handler's stack (most recent call last):\n"
 """Not Python's usual header, so that a search of the output for that finds only real crashes."""
 
 Fields = dict[str, Any]
@@ -240,22 +238,3 @@ def _tally_lines(summary: Fields, singular: str, plural: str) -> Iterator[str]:
         yield f"{failure['handler']} {singular} {times} {where}: {one_line(failure['error'])} ({failure['code']})"
     if len(counts) > len(summary["newest"]):
         yield f"{len(counts) - len(summary['newest'])} more handlers {plural}: see --json"
-
-
-def traceback_text(failure: Fields, directory: object) -> str:
-    """What the replica prints for a `handler_failed` event."""
-    where = f"{failure['index']}.{failure['ordinal']}"
-    outcome = (
-        "rolled back and parked (`leftfold parked`)" if failure["is_parked"] else "rolled back"
-    )
-    count = f"; it has failed {failure['count']:,} times" if failure["count"] > 1 else ""
-    # A function without a key has no actor to name.
-    actor = f", for {failure['actor']} {failure['key']!r}," if "." in failure["handler"] else ""
-    frames = format_list([(file, line, name, None) for file, line, name in failure["stack"]])
-    return (
-        f"{failure['handler']} failed at {where}{actor} and was "
-        f"{outcome}{count}.\n"
-        + "".join([FRAMES_HEADER, *frames] if frames else [])
-        + f"{one_line(failure['error'])} ({failure['code']})\n"
-        f"To debug it: leftfold replay {directory} --to {where} --pdb"
-    )

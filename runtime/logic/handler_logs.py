@@ -16,9 +16,10 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.codec.json_values import STATE, to_plain
+from ...actors.codec.json_values import STATE, encode_json, to_plain
 from ...actors.machine.machine import Machine
-from ..protocol import log_line
+from ...actors.protocol.plain_text import shown
+from ..protocol.log_line import FIELDS_BYTES_MAX, MARK, TEXT_MAX
 from ..replica.running_command import APPLYING, IDLE, MESSAGE, RUNNING
 from .replay_output import ReplayOutput
 
@@ -107,7 +108,16 @@ def _send(handler: logging.Handler, record: logging.LogRecord) -> bool:
         }
         details = {"level": record.levelname, "logger": record.name, "fields": extra}
         origin = {name: values[PREFIX + name] for name in NAMES}
-        sys.stderr.write(log_line.pack(handler.format(record), details | origin))
+        sys.stderr.write(_packed(handler.format(record), details | origin))
     except Exception:  # noqa: BLE001 (the application's formatter or values)
         return True
     return False
+
+
+def _packed(text: str, details: dict[str, Any]) -> str:
+    """The line to print. Extra fields that are too large together are shortened."""
+    fields = details["fields"]
+    if len(encode_json(fields)) > FIELDS_BYTES_MAX:
+        fields = {name: shown(value) for name, value in fields.items()}
+    record = details | {"line": text[:TEXT_MAX], "fields": fields}
+    return f"{MARK}{encode_json(record).decode()}\n"

@@ -6,15 +6,13 @@ metrics. While logic replays the log it reports nothing; afterwards it reports t
 start repeats the report. `replica.json` holds the last report.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
 from ...actors.codec.json_values import STATE, to_plain
-from ...actors.protocol.failure import Code
-from ...actors.protocol.plain_text import one_line
 from ...shm import Counter, monotonic_ns
 from ..replica.reporting import reporting
 
@@ -64,21 +62,3 @@ def _newest(machine: "Machine") -> list[dict[str, Any]]:
         }
         for (actor, key), quarantine in islice(reversed(quarantined.items()), NAMED_MAX)
     ]
-
-
-def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Iterator[str]:
-    """A report as lines, newest first. With `new`, only the new ones."""
-    if report is None:
-        return
-    count = report["new"] if new else report["count"]
-    records = report["newest"][:count]
-    for record in records:
-        where = f"{record['index']}.{record['ordinal']}"
-        differs = record["code"] in (Code.DIFFERENT, Code.DIFFERENT_STATES)
-        what = f"at {where}" if differs else f"{record['handler']} failed at {where}"
-        yield (
-            f"{record['actor']} {record['key']!r} is quarantined: {what}: {one_line(record['error'])} "
-            f"({record['code']})"
-        )
-    if count > len(records):
-        yield f"{count - len(records)} more actors are quarantined."

@@ -45,6 +45,7 @@ FRAME_BYTES_MAX = 16 * 1024 * 1024
 TOKEN_BYTES_MAX = 64
 TOKEN_VARIABLE = "LEFTFOLD_TOKEN"
 """The environment variable with the token, for clients and replicas."""
+AUTHORITY_VARIABLE = "LEFTFOLD_TLS_AUTHORITY"
 CALLER_BYTES_MAX = 256
 KEY_BYTES_MAX = 1024
 """The longest key that a gateway takes; no more than a quarter of its longest frame."""

@@ -8,9 +8,6 @@ from typing import Any
 
 import msgspec
 
-from ...actors.codec.json_values import encode_json
-from ...actors.protocol.plain_text import shown
-
 MARK = "\x1eleftfold record "
 LINE_BYTES_MAX = 256 * 1024
 """The supervisor waits for the end of a line up to this length."""
@@ -30,14 +27,6 @@ class Record(msgspec.Struct):
     handler: str | None
     caller: str | None
     fields: dict[str, Any]
-
-
-def pack(text: str, details: dict[str, Any]) -> str:
-    """The line to print. Extra fields that are too large together are shortened."""
-    fields = details["fields"]
-    if len(encode_json(fields)) > FIELDS_BYTES_MAX:
-        fields = {name: shown(value) for name, value in fields.items()}
-    return f"{MARK}{encode_json(details | {'line': text[:TEXT_MAX], 'fields': fields}).decode()}\n"
 
 
 def unpack(printed: str) -> list[dict[str, Any]]:

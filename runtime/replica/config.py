@@ -176,6 +176,8 @@ class ReplicaConfig:
     app_directory: str = "."
     app_settings: Mapping[str, str] = field(factory=dict[str, str])
     """The values of [app] as JSON, as they were at the start (actors/settings.py)."""
+    requires_settings: bool = False
+    """Whether logic refuses an app that does not ask for all of them."""
     host: str = "127.0.0.1"
     port: int = 7700
     resp_host: str = "127.0.0.1"

@@ -25,9 +25,12 @@ from typing import TYPE_CHECKING, Any
 from attrs import define
 from setproctitle import setproctitle
 
+from ...actors import App
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.limits import Limits
 from ...shm import Counters, ShmError
+from ..builds.environment_reads import variables_read
+from ..builds.load_app import load_app, settings_of
 from ..errors import EXIT_JOURNAL_FAILED, EXIT_OUT_OF_MEMORY, JournalFailed, OperatorError
 from ..metrics import recording
 from ..protocol.release import Release
@@ -234,7 +237,6 @@ def _resp(context: ProcessContext) -> "tuple[socket.socket, CommandTable] | None
     may send, or None if there is no port for them."""
     if context.resp_port is None:
         return None
-    from ..builds.load_app import load_app
     from ..gateway.listeners import listen
     from ..gateway.resp.command_table import CommandTable
     from ..gateway.tls import require_security
@@ -336,13 +338,30 @@ def _run_journal(context: ProcessContext) -> int:
     return 0
 
 
+def _offered_app(context: ProcessContext) -> App:
+    """Import the app, and make the checks that `leftfold run` leaves to logic at a restart."""
+    config = context.config
+    with variables_read(config.app) as variables:
+        try:
+            app = load_app(
+                config.app, Path(config.app_directory), config.app_settings, NO_ENVIRONMENT
+            )
+        finally:
+            context.report({"variables": variables})
+    unused = config.app_settings.keys() - settings_of(app).defaults.keys()
+    if unused and config.requires_settings:
+        raise OperatorError(
+            f'{config.app} does not ask for setting("{min(unused)}", ...) while it is imported.'
+        )
+    return app
+
+
 def _run_logic(context: ProcessContext) -> int:
     from ...actors.app_warnings import Listener
     from ...actors.determinism.python_versions import untested
     from ...actors.machine.self_test import check_interpreter
     from ...raft import Role
     from ..builds.build_loader import BuildLoader
-    from ..builds.load_app import load_app
     from ..logic.forked_child import ForkedChild
     from ..logic.handler_logs import HandlerLogs
     from ..logic.muting import muted
@@ -353,7 +372,7 @@ def _run_logic(context: ProcessContext) -> int:
     config, sources = context.config, Path(context.config.app_directory)
     entry_bytes_max = config.limits.entry_bytes_max
     Listener().start()
-    offered = load_app(config.app, sources, config.app_settings, NO_ENVIRONMENT)
+    offered = _offered_app(context)
     scratch = directory / "builds"
     shutil.rmtree(scratch, ignore_errors=True)
     loader = BuildLoader.of(offered, config.app, sources, entry_bytes_max, scratch=scratch)

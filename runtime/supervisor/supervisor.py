@@ -253,6 +253,8 @@ class Supervisor:
             finally:
                 self.placement.end()
                 self._end_all()
+            if self.served:  # From now on, it keeps running whichever settings its code asks for.
+                self.config = attrs.evolve(self.config, requires_settings=False)
             # Checked first, since the disk may fail while the journal closes after a drain.
             if self.failure is not None:
                 self._publish("failed", error=self.failure)
@@ -517,6 +519,9 @@ class Supervisor:
             case {"ids": ids}:
                 self.ids = ids
                 self._write_record()
+            case {"variables": reads}:
+                for message in environment_warnings(reads):
+                    self._warn(message)
             case {"restart": message}:
                 self._restart(message, report.get("unless_repeated"))
             case {"warning": message}:
@@ -678,6 +683,17 @@ def _leave_closed_terminal() -> None:
                 devnull = os.open(os.devnull, os.O_RDWR)
                 os.dup2(devnull, descriptor)
                 os.close(devnull)
+
+
+def environment_warnings(reads: dict[str, str]) -> list[str]:
+    """Warn about the variables that an app reads, if they are set here but not in logic."""
+    return [
+        f"{location} reads {variable} from the environment, which handlers do not have: replicas "
+        "and replays would differ. Put the value under [app] in leftfold.toml, and read it with "
+        "leftfold.setting()."
+        for variable, location in reads.items()
+        if variable in os.environ and variable not in INHERITED
+    ]
 
 
 def _clean_environment(hash_seed: int) -> dict[str, str]:

@@ -20,7 +20,7 @@ MODULES = (
     "supervisor.child_main",
     *("gateway.process", "gateway.listeners", "gateway.peers.links"),
     *("consensus.startup", "consensus.fast_path.switch"),
-    *("journal.startup", "logic.startup", "builds.load_app"),
+    *("journal.startup", "logic.startup"),
 )
 """What the four processes import, below `runtime`."""
 

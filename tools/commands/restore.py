@@ -59,7 +59,8 @@ from ..history.builds import recorded_builds
 from ..history.digest_worker import digest_log
 from ..history.log_reader import History, open_history, open_segments, read_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
-from ..history.start_point import DIRECTORY, snapshot_content
+from ..history.open_files import DIRECTORY
+from ..history.start_point import snapshot_content
 from ..replicas.temporary_directory import sibling_directory
 from ..terminal.progress_bar import progress
 

@@ -14,13 +14,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 from attrs import evolve
 from cyclopts import Group, Parameter
 
-from ...runtime.builds.load_app import settings_of
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import ELECTION_MS, MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
 from ...runtime.replica.host_address import address_text
-from ...runtime.replica.identity import (
-    IDENTITY_NAME,
-)
+from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.sd_notify import Notifier
@@ -29,7 +26,6 @@ from ...shm import die_with_parent
 from ..backups.remembered_keys import KEYS_NAME, remember_keys, remembered_keys
 from ..history.log_position import parse_command
 from ..replicas.backup_record import RECORD_NAME
-from ..replicas.configured_app import configured_app
 from ..replicas.fix_record import FIX_RECORD_NAME
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import misspelled_variables
@@ -42,6 +38,7 @@ from .run_display import Display
 from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
 if TYPE_CHECKING:
+    from ...actors import App
     from ..replicas.sidecar import Sidecar
 
 EXIT_OPERATOR = 1
@@ -267,8 +264,15 @@ def run(
     if end_with is not None:
         die_with_parent(end_with)
     config_file = SettingsFile.find(config)
-    loaded, warnings = configured_app(app, config_file, strict=end_with is None)
-    warnings += misspelled_variables(["dir", *inspect.signature(run).parameters])
+    settings, strict = config_file.app_values(), end_with is None
+    joins = bool(join) and not is_member(directory)
+    # A wrong app must not create a replica, or change a cluster. A plain restart does neither, so it
+    # leaves the check to logic, and saves importing the app and `actors` twice.
+    is_plain = (directory / BEGUN_NAME).exists() and not (joins or skip or retry or accept_build)
+    is_checked = not is_plain or (bool(settings) and not strict)
+    if is_checked:
+        _checked_app(app, config_file, strict)
+    warnings = list(misspelled_variables(["dir", *inspect.signature(run).parameters]))
     if replace is not None and not join:
         raise OperatorError("--replace only applies to --join: pass that too.")
     if old_sources is not None and not accept_build:
@@ -276,6 +280,7 @@ def run(
     if accept_build and listed:
         from ..history.build_difference import report_differences
 
+        loaded = _checked_app(app, config_file, strict)
         report_differences(directory, app, loaded, old_sources, json=json)
     last_start = StartOptions.load(directory)
     tokens, file_tokens, from_file = find_tokens(token, token_file, last_start)
@@ -300,7 +305,8 @@ def run(
         directory=directory,
         app=app,
         app_directory=str(Path.cwd()),
-        app_settings=settings_of(loaded).values,
+        app_settings=settings,
+        requires_settings=not is_checked,
         host="127.0.0.1" if options.host is None else options.host,
         port=7700 if options.port is None else options.port,
         resp_port=options.resp_port,
@@ -352,7 +358,7 @@ def run(
     if not has_fix:
         with contextlib.suppress(OSError):  # Otherwise an earlier acceptor would count as down.
             (directory / FIX_RECORD_NAME).unlink()
-    if join and not is_member(directory):
+    if joins:
         clusters_ms = join_cluster(start, join, replace)
         start = evolve(start, election_ms=options.election_ms or clusters_ms)
     if caller and web is None and "web" not in config_file.tables:
@@ -385,6 +391,7 @@ def run(
 
             yield backup_sidecar(backups, output.put)
 
+    started = False
     try:
         with contextlib.ExitStack() as stack:
             if health is not None:
@@ -394,7 +401,6 @@ def run(
                 url = f"http://{address_text((start.host, health_port))}"
                 message = f"Health at {url}/livez, /readyz and /leader."
                 output.put("notice", {"sentence": message, "health": url})
-            started = False
 
             def observer(event: str, fields: dict[str, Any]) -> None:
                 nonlocal started
@@ -412,10 +418,19 @@ def run(
             notifier = Notifier.from_environment() if end_with is None else Notifier()
             return Supervisor(start, observer, notifier).run()
     except OperatorError as error:
+        if not is_checked and not started:  # If the app is at fault, this says it better.
+            _checked_app(app, config_file, strict)
         output.put("failed", {"error": str(error)})
         return EXIT_OPERATOR
     finally:
         output.close()
+
+
+def _checked_app(name: str, file: SettingsFile, strict: bool) -> "App":
+    """Import the app. Raises OperatorError; its warnings are left to logic."""
+    from ..replicas.configured_app import configured_app
+
+    return configured_app(name, file, strict=strict)[0]
 
 
 def _without_backups(directory: Path, max_age: str | None, keys: tuple[str, ...]) -> Iterator[str]:

@@ -23,7 +23,6 @@ from ...runtime.errors import OperatorError
 from ...runtime.gateway.tls_renewal import expiry_warning
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.jobs import job_lines
-from ...runtime.logic.quarantine_reports import quarantine_lines
 from ...runtime.protocol.release import UNNUMBERED, Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.config import KIB, MIB, TransportLimits
@@ -33,6 +32,7 @@ from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
+from ..replicas.event_text import quarantine_lines
 from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import health_of, lag_line, memory_line
 from ..replicas.member_releases import add_releases, release_lines

@@ -29,8 +29,7 @@ from ...runtime.protocol import slots
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.identity import Identity, load_identity
-from .open_files import LISTINGS_MAX, OpenFile
-from .start_point import open_snapshots
+from .open_files import LISTINGS_MAX, OpenFile, open_snapshots
 
 READ_BYTES = 1024 * 1024
 BUILD_KINDS = (EntryKind.TERM_START, EntryKind.UPGRADE)

@@ -8,7 +8,9 @@ from pathlib import Path
 from attrs import define
 
 from ...runtime.errors import OperatorError
+from ...runtime.journal.snapshot_store import list_snapshots
 
+DIRECTORY = "snapshots"
 LISTINGS_MAX = 5
 """How often to list the files again: a running replica may remove one before it is
 opened.
@@ -54,3 +56,20 @@ class OpenFile:
 
     def __del__(self) -> None:
         os.close(self.descriptor)
+
+
+def open_snapshots(directory: Path) -> dict[int, OpenFile]:
+    """Open every snapshot of a replica's directory, by index, oldest first."""
+    for _ in range(LISTINGS_MAX):
+        try:
+            listed = list_snapshots(directory / DIRECTORY)
+            return {index: OpenFile.open(path) for index, path in listed}
+        except FileNotFoundError:
+            if not (directory / DIRECTORY).exists():
+                return {}
+        except OSError as error:
+            raise OperatorError(f"Cannot read {error.filename}: {error.strerror}.") from None
+    raise OperatorError(
+        f"The running replica replaced the snapshots in {directory} while they were being opened: "
+        "try again."
+    )

@@ -7,37 +7,16 @@ and the one before it is used.
 
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 from ...actors import ActorsError, App
 from ...actors.limits import Limits
 from ...actors.machine.execution import Watch
 from ...actors.snapshot.reader import LoadBuild
 from ...runtime.errors import CorruptSnapshot, OperatorError
-from ...runtime.journal.snapshot_store import list_snapshots
 from ...runtime.protocol.snapshot_file import contents, read_header
 from ...runtime.replica.identity import Identity
 from .checked_replay import Replay
-from .open_files import LISTINGS_MAX, OpenFile
-
-DIRECTORY = "snapshots"
-
-
-def open_snapshots(directory: Path) -> dict[int, OpenFile]:
-    """Open every snapshot of a replica's directory, by index, oldest first."""
-    for _ in range(LISTINGS_MAX):
-        try:
-            listed = list_snapshots(directory / DIRECTORY)
-            return {index: OpenFile.open(path) for index, path in listed}
-        except FileNotFoundError:
-            if not (directory / DIRECTORY).exists():
-                return {}
-        except OSError as error:
-            raise OperatorError(f"Cannot read {error.filename}: {error.strerror}.") from None
-    raise OperatorError(
-        f"The running replica replaced the snapshots in {directory} while they were being opened: "
-        "try again."
-    )
+from .open_files import OpenFile
 
 
 def snapshot_content(file: OpenFile, identity: Identity, index: int) -> Iterator[bytes]:

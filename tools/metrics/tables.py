@@ -11,10 +11,10 @@ from rich.text import Text
 from ...actors.protocol.plain_text import one_line
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.jobs import job_lines
-from ...runtime.logic.quarantine_reports import quarantine_lines
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
+from ..replicas.event_text import quarantine_lines
 from ..replicas.health import lag_line, memory_line
 from .handler_times import HandlerNames, HandlerTime, measure_handlers
 from .sample import END_TO_END, HOPS, Window

@@ -6,12 +6,16 @@ An event that has no wording here is shown as JSON, so none is lost.
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from traceback import format_list
 from typing import Any
 
+from ...actors.protocol.failure import Code
+from ...actors.protocol.plain_text import one_line
 from ...runtime.replica.config import MIB
 from ...runtime.supervisor.stalls import message_name
 from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING
 
+FRAMES_HEADER = "The handler's stack (most recent call last):\n"
 LOGGING_LEVELS = {"WARNING": WARNING, "ERROR": ERROR, "CRITICAL": ERROR}
 
 
@@ -52,8 +56,6 @@ def messages_of(event: str, fields: dict[str, Any], directory: Path) -> Iterator
             leader = f"replica {fields['leader']} leads" if fields["leader"] else "no leader"
             yield f"{fields['role'].capitalize()} in term {fields['term']}; {leader}.", INFO
         case "handler_failed":
-            from ...runtime.logic.failure_reports import traceback_text
-
             yield traceback_text(fields, directory), WARNING
         case "quarantined":
             yield from _quarantined(fields, directory)
@@ -88,8 +90,6 @@ def _overrun(fields: dict[str, Any]) -> Iterator[tuple[str, int]]:
 
 
 def _quarantined(fields: dict[str, Any], directory: Path) -> Iterator[tuple[str, int]]:
-    from ...runtime.logic.quarantine_reports import quarantine_lines
-
     for message in quarantine_lines(fields, new=True):
         yield message, WARNING
     if not fields["new"]:
@@ -99,3 +99,40 @@ def _quarantined(fields: dict[str, Any], directory: Path) -> Iterator[tuple[str,
     command = f"leftfold replay {directory} --to {newest['index']}.{newest['ordinal']} --pdb"
     effect = "They refuse commands and keep their state; all other actors continue."
     yield f"{effect} To investigate: {command}", INFO
+
+
+def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Iterator[str]:
+    """A report as lines, newest first. With `new`, only the new ones."""
+    if report is None:
+        return
+    count = report["new"] if new else report["count"]
+    records = report["newest"][:count]
+    for record in records:
+        where = f"{record['index']}.{record['ordinal']}"
+        differs = record["code"] in (Code.DIFFERENT, Code.DIFFERENT_STATES)
+        what = f"at {where}" if differs else f"{record['handler']} failed at {where}"
+        yield (
+            f"{record['actor']} {record['key']!r} is quarantined: {what}: {one_line(record['error'])} "
+            f"({record['code']})"
+        )
+    if count > len(records):
+        yield f"{count - len(records)} more actors are quarantined."
+
+
+def traceback_text(failure: dict[str, Any], directory: object) -> str:
+    """What the replica prints for a `handler_failed` event."""
+    where = f"{failure['index']}.{failure['ordinal']}"
+    outcome = (
+        "rolled back and parked (`leftfold parked`)" if failure["is_parked"] else "rolled back"
+    )
+    count = f"; it has failed {failure['count']:,} times" if failure["count"] > 1 else ""
+    # A function without a key has no actor to name.
+    actor = f", for {failure['actor']} {failure['key']!r}," if "." in failure["handler"] else ""
+    frames = format_list([(file, line, name, None) for file, line, name in failure["stack"]])
+    return (
+        f"{failure['handler']} failed at {where}{actor} and was "
+        f"{outcome}{count}.\n"
+        + "".join([FRAMES_HEADER, *frames] if frames else [])
+        + f"{one_line(failure['error'])} ({failure['code']})\n"
+        f"To debug it: leftfold replay {directory} --to {where} --pdb"
+    )

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from ...runtime.client.credentials import AUTHORITY_VARIABLE, TOKEN_VARIABLE
+from ...runtime.protocol.client_frames import AUTHORITY_VARIABLE, TOKEN_VARIABLE
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import address_text, host_of, is_unspecified
 from ...runtime.replica.settings_file import SettingsFile

@@ -10,8 +10,8 @@ from paths import ROOT
 from rich.table import Table
 
 from leftfold.actors.protocol.plain_text import json_for_terminals, one_line, several_lines
-from leftfold.runtime.logic.quarantine_reports import quarantine_lines
 from leftfold.tools.history.outputs import command_text, output_text
+from leftfold.tools.replicas.event_text import quarantine_lines
 from leftfold.tools.terminal.console import PlainConsole
 from leftfold.tools.terminal.log_lines import INFO, LogLines
 

@@ -9,8 +9,8 @@ from leftfold.runtime.logic.failure_reports import (
     TRACEBACK_NS,
     FailureReports,
     failure_lines,
-    traceback_text,
 )
+from leftfold.tools.replicas.event_text import traceback_text
 
 
 class Bank:

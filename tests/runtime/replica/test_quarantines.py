@@ -11,10 +11,10 @@ from leftfold.runtime.logic.quarantine_reports import (
     NAMED_MAX,
     REPORT_NS,
     QuarantineReports,
-    quarantine_lines,
 )
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.shm import Counters
+from leftfold.tools.replicas.event_text import quarantine_lines
 
 
 class Bank:

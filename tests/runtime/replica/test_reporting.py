@@ -21,6 +21,7 @@ from leftfold.runtime.replica.reporting import reporting
 from leftfold.runtime.supervisor.child_main import ProcessContext
 from leftfold.runtime.supervisor.supervisor import Child, Supervisor
 from leftfold.shm import Counters, Schema
+from leftfold.tools.replicas.event_text import traceback_text
 from leftfold.tools.terminal.background_output import BackgroundOutput
 
 KEY = UUID(int=7)
@@ -101,7 +102,7 @@ def test_any_exception_of_a_handler_is_reported_with_the_actors_key(name):
         with pytest.raises(ActorFailed, match=type(error_named(name)).__name__):
             call(name)
 
-    text = failure_reports.traceback_text(reports_of(fold)[-1]["handler_failed"], "data")
+    text = traceback_text(reports_of(fold)[-1]["handler_failed"], "data")
     assert f"for Order '{KEY}'" in text and text.encode()
 
 
