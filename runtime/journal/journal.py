@@ -231,7 +231,8 @@ class Journal:
             self._unsynced = False
 
     @property
-    def _is_marked(self) -> bool:
+    def is_marked(self) -> bool:
+        """Whether `mark` has nothing to do."""
         return self._marked or self.current.free_bytes < RECORD_HEADER_BYTES
 
     def mark(self) -> bool:
@@ -240,7 +241,7 @@ class Journal:
         The mark itself is not synced, and the next batch overwrites it. Return whether one was
         written.
         """
-        if self._is_marked or self._unsynced:
+        if self.is_marked or self._unsynced:
             return False
         current, log_index = self.current, self.log_index
         offset = current.offset
@@ -270,7 +271,7 @@ class Journal:
         current, spare = self.current, self.spare
         filled = current.filled >= current.size and (spare.refused or spare.filled >= spare.size)
         is_enough = self._is_nearly_empty and (spare.refused or spare.file >= 0)
-        return (filled or is_enough) and self._is_marked
+        return (filled or is_enough) and self.is_marked
 
     @property
     def ahead_at(self) -> int:

@@ -13,8 +13,8 @@ The main loop never waits for space in a ring. If a reply does not fit, the loop
 next iteration, and writes batches in the meantime. Pending requests and replies are bounded. A
 thread does the slow work of writing snapshots and removing segments (snapshot_writer.py).
 
-The journal writes marks and prepares the next segment only after 5 ms without a batch (QUIET_NS),
-so that this work does not delay a closed-loop client's next command.
+The journal writes a mark only after 5 ms without a batch (QUIET_NS), and prepares its files only
+after 100 ms (IDLE_NS) or when it must, so that this work rarely delays a client's next command.
 """
 
 import contextlib
@@ -54,6 +54,8 @@ READS_WAITING_MAX = 256
 REPORTS_MAX = 64
 READ_PIECE_BYTES = 256 * 1024
 SLEEP_NS = 100_000_000
+IDLE_NS = SLEEP_NS
+"""Filling a piece of a file takes as long as many syncs, so a short pause is not enough for it."""
 WRITING_SLEEP_NS = 5_000_000
 """The sleep while the snapshot writer works, since it does not wake the loop when it is done."""
 SPACE_CHECK_NS = 1_000_000_000
@@ -224,8 +226,9 @@ class JournalProcess:
             self.more = True
             now_ns = self.clock.monotonic_ns()
             self._check_space(now_ns)
-            quiet = now_ns - self._wrote_ns >= QUIET_NS
-            done = int(quiet and self.journal.prepare()) or self._settle_snapshot()
+            quiet_ns = now_ns - self._wrote_ns
+            chore = self.journal.prepare if quiet_ns >= IDLE_NS else self.journal.mark
+            done = int(quiet_ns >= QUIET_NS and chore()) or self._settle_snapshot()
             return done or self._send_reports()
         except JournalFailed as failure:
             self._fail(failure.tag, failure.sentence)
@@ -263,11 +266,10 @@ class JournalProcess:
         return self._ends
 
     def sleep_ns(self) -> int:
-        """The longest sleep. It is short while the snapshot writer works, or files must be
-        prepared."""
+        """The longest sleep. It is short while the snapshot writer works, or a mark is due."""
         if self._undecided:
             return WRITING_SLEEP_NS
-        return SLEEP_NS if self.journal.is_prepared else QUIET_NS
+        return SLEEP_NS if self.journal.is_marked else QUIET_NS
 
     def close(self) -> None:
         """Mark the end of the log and close it, so that the next start need not write it again."""

@@ -4,6 +4,7 @@ reported only once it is durable."""
 import os
 import random
 import zlib
+from types import SimpleNamespace
 
 import pytest
 from harnesses.journal_rings import JournalRings
@@ -94,6 +95,24 @@ def test_the_process_sleeps_after_a_batch_but_not_while_files_are_prepared(rings
     assert not rings.process.more
     wait_until(rings.process.work, "the idle process preallocates a file")
     assert rings.process.more
+
+
+def test_a_short_pause_gets_a_mark_and_only_a_long_one_gets_files_prepared(
+    rings, journal, monkeypatch
+):
+    """A client that pauses for a few milliseconds would find the disk busy each time."""
+    process, calls = rings.process, []
+    monkeypatch.setattr(Journal, "prepare", lambda _: calls.append("prepare") or False)
+    for pause_ns, is_marked, is_prepared in (
+        (1_000_000, False, False),
+        (50_000_000, True, False),
+        (100_000_000, True, True),
+    ):
+        now_ns = process._wrote_ns + pause_ns
+        process.clock = SimpleNamespace(monotonic_ns=lambda now_ns=now_ns: now_ns)
+        while process.work():
+            rings.take(rings.persisted)
+        assert (journal.is_marked, bool(calls)) == (is_marked, is_prepared)
 
 
 @pytest.mark.parametrize(
