@@ -47,6 +47,8 @@ class EventStream:
     live: bool = False
     wake: dict[Topic, dict[Any, Callable[[], Any]]] = field(factory=dict[Topic, dict[Any, Any]])
     """By topic, the readers and the functions that wake them."""
+    announced: int = field(default=0, init=False)
+    """The readers have been woken for all events before this serial number."""
     _events: list[tuple[Position, int, bytes, bytes, bytes]] = field(
         factory=list[tuple[Position, int, bytes, bytes, bytes]], init=False
     )
@@ -115,10 +117,11 @@ class EventStream:
 
     def wake_readers(self) -> None:
         """Wake the readers of the events that have arrived since the last call."""
-        touched, self._touched = self._touched, set[Topic]()
+        touched, self._touched, end = self._touched, set[Topic](), self.end
         for topic in touched:
             for wake in [*self.wake.get(topic, {}).values()]:
                 wake()
+        self.announced = end
 
     def _trim(self) -> None:
         removed = max(0, len(self._events) - self.kept_max)
@@ -197,6 +200,10 @@ class Cursor:
     """The position that the reader asked for, until the stream has reached it: another web server,
     or the answer to a query, may have been ahead of this stream."""
     caller: bytes = b""
+    _wake: Callable[[], Any] | None = field(default=None, init=False)
+    _is_idle: bool = field(default=False, init=False)
+    """Whether it has read to the end, and has not been woken since. Then the events that were
+    announced meanwhile belong to other topics, and need no scan."""
 
     @classmethod
     def after(
@@ -224,17 +231,35 @@ class Cursor:
 
     def read(self, bytes_max: int) -> tuple[bytes, int]:
         """The next frames, and their count."""
+        self._skip_other_topics()
         events, count, self.serial = self.stream.read(
             self.topic, self.serial, bytes_max, self.caller
         )
+        self._note_if_idle()
         return events, count
 
     def watch(self, wake: Callable[[], Any]) -> None:
         """Call `wake` whenever there may be more to read, until `close`."""
-        self.stream.wake.setdefault(self.topic, {})[self] = wake
+        self.stream.wake.setdefault(self.topic, {})[self] = self._woken
+        self._wake = wake
+        self._note_if_idle()
+
+    def _woken(self) -> None:
+        assert self._wake is not None
+        self._skip_other_topics()
+        self._is_idle = False
+        self._wake()
+
+    def _note_if_idle(self) -> None:
+        self._is_idle = self._wake is not None and self._after is None and not self.has_more
+
+    def _skip_other_topics(self) -> None:
+        if self._is_idle:
+            self.serial = max(self.serial, self.stream.announced)
 
     def close(self) -> None:
         """Stop watching."""
+        self._wake, self._is_idle = None, False
         waiting = self.stream.wake[self.topic]
         del waiting[self]
         if not waiting:

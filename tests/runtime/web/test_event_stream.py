@@ -1,5 +1,7 @@
 """The web server retains events, and each reader gets those of its topic once, or sees a gap."""
 
+import random
+
 from leftfold.actors.protocol.slot_layout import EVENT, SlotType
 from leftfold.runtime.protocol.client_frames import Decoder
 from leftfold.runtime.web.event_stream import Cursor, EventStream
@@ -95,3 +97,46 @@ def test_an_up_to_date_reader_sees_a_gap_exactly_once() -> None:
 
     assert woken == [False, True]
     assert [cursor.skip_gap(), cursor.skip_gap()] == [True, False]
+
+
+def test_the_reader_of_a_quiet_topic_does_not_scan_the_events_of_others(monkeypatch):
+    """A page is flushed for each of its pings, and a scan would delay every other page."""
+    events, scanned, matches = stream(), [], EventStream._matches
+    monkeypatch.setattr(
+        EventStream, "_matches", lambda *call: scanned.append(call[1]) or matches(*call)
+    )
+    cursor = Cursor(events, (TRADED, b"quiet"), 0)
+    cursor.watch(lambda: None)
+
+    def announce(*frames):
+        take(events, *frames)
+        events.wake_readers()
+
+    announce(*map(event, range(1, 31)))
+    assert cursor.read(1000) == (b"", 0) and not cursor.has_more
+    announce(*map(event, range(31, 61)))
+    announce(event(61, key=b"quiet"))
+    assert cursor.read(1000) == (event(61, key=b"quiet"), 1)
+    assert scanned == [60]
+
+
+def test_watching_readers_miss_nothing_whenever_they_read():
+    rng, keys = random.Random(1), (b"a", b"b", b"c")
+    events, sent = stream(kept_max=10_000), []
+    cursors = {Cursor(events, (TRADED, key), 0): [] for key in (*keys, None)}
+    for cursor in cursors:
+        cursor.watch(lambda: None)
+    for index in range(1, 5000):
+        cursor = rng.choice([*cursors])
+        match rng.randrange(3):
+            case 0:
+                key = rng.choices(keys, (20, 5, 1))[0]
+                sent.append((key, event(index, key=key)))
+                take(events, sent[-1][1])
+            case 1:
+                events.wake_readers()
+            case 2:
+                cursors[cursor].append(cursor.read(rng.choice((1, 1000)))[0])
+    for cursor, received in cursors.items():
+        expected = (frame for key, frame in sent if cursor.topic[1] in (key, None))
+        assert b"".join(received) + cursor.read(1 << 20)[0] == b"".join(expected)
