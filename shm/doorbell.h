@@ -102,6 +102,7 @@ struct waiting {
     uint64_t *words, *parked_ns, *awake_ns; /* counts and histograms to fill, or NULL */
     int64_t asleep_since_ns, awake_since_ns;
     int64_t crowded_until_ns;
+    int is_idle; /* whether the last wait timed out */
 };
 
 struct doorbell {

@@ -222,10 +222,11 @@ int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns) {
         int64_t now_ns = monotonic_ns();
         int64_t deadline_ns = timeout_ns < 0 ? -1 : now_ns + timeout_ns;
         if (deadline_ns >= 0 && timeout_ns < spin_ns) spin_ns = timeout_ns;
-        int seen = spin_ns > 0 && spin(bell, now_ns + spin_ns);
+        int seen = spin_ns > 0 && !bell->waiting.is_idle && spin(bell, now_ns + spin_ns);
         bell->waiting.counts.spun += seen;
         answer = seen ? serve(bell) : sleep_until(bell, deadline_ns);
     }
+    bell->waiting.is_idle = answer == DOORBELL_TIMED_OUT;
     publish(bell);
     leave(bell);
     return answer;

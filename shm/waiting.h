@@ -37,7 +37,8 @@ struct ring_end;
 int doorbell_watch(struct doorbell *bell, struct ring_end **ends, uint32_t count);
 
 /* Wait until a ring end is ready: check, then spin for spin_ns, then block. A signal or timeout_ns
- * ends the wait as well; timeout_ns < 0 means no timeout. */
+ * ends the wait as well; timeout_ns < 0 means no timeout. After a wait that timed out, the next one does not
+ * spin, so an idle process uses no CPU time for that. */
 int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns);
 
 /* Yield the core, as doorbell_wait does between checks. Returns 1, or 0 if the caller should block rather than spin,

@@ -6,7 +6,8 @@ There are three profiles:
                 journal and logic share one core, and the gateway has the others. Under load, each
                 may run on any core. Gateway and consensus spin while they process commands, and
                 yield the core between two checks.
-    spread      The kernel chooses the cores. Each process spins briefly before it sleeps.
+    spread      The kernel chooses the cores. After traffic, each process spins for about two
+                syncs before it sleeps, so that no hop of the next command has to wake a core.
     dedicated   Each process has its own core and spins for a long time. This gives the lowest latency, on
                 machines with many cores.
 
@@ -25,11 +26,13 @@ of its time.
 
 Logic gets that core much earlier if everything else, clients included, fits on the others. Clients
 that send at their own pace keep batches small until a backlog has formed, so by batch size alone the
-four would crowd one core, fall behind, spread out, catch up and crowd it again.
+four would crowd one core, fall behind, spread out, catch up and crowd it again. A steady load can
+also be close to one of the thresholds, so each return that does not last delays the next (`Backoff`).
 
 With `shared`, no process spins if the other replicas run on the same machine: there twelve
 processes keep two cores awake, and spinning would take time from the others. Without it a single
-command takes 0.84 times as long, and its p99 is half.
+command takes 0.84 times as long, and its p99 is half. With `spread` they spin only briefly then. The
+same holds for both profiles under a CPU quota, which spinning would use up.
 
 All four processes get the shortest time slices. With the default ones, another CPU-bound program
 keeps its core until the scheduler's next tick, and each process that a command passes has to wait
@@ -56,8 +59,10 @@ from .host_address import is_loopback
 from .topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 
 SHARED, SPREAD, DEDICATED = PROFILES = ("shared", "spread", "dedicated")
-SPIN_NS = {SHARED: 500_000, SPREAD: 20_000, DEDICATED: 1_000_000}
-"""The longest time to spin. The value for `shared` is longer than most disks need for a sync."""
+SPIN_NS = {SHARED: 500_000, SPREAD: 500_000, DEDICATED: 1_000_000}
+"""The longest time to spin. Most disks need less than this for a sync."""
+BRIEF_SPIN_NS = 20_000
+"""The limit where spinning takes CPU time that is needed for work."""
 LOCAL_SPIN_NS = 50_000
 """A client on the same machine sends its next command within this time."""
 SPIN_BATCH_BYTES_MAX = 16 * 1024
@@ -87,6 +92,13 @@ CGROUPS = Path("/sys/fs/cgroup")
 CORE_TIMES = Path("/proc/stat")
 QUIET_POLLS = 2
 """The three processes share a core after batches were small for this many polls in a row."""
+HOLD_POLLS = (16, 600)
+"""Processes that leave their shared core again soon after they returned stay away for this many polls:
+the first time, and at most. Each time lasts four times as long as the one before."""
+SETTLED_POLLS = 100
+"""A stay on the shared core that lasts this long was no mistake."""
+LIGHTER_SHARE = 2 / 3
+"""They may return at once if the load falls to this share of what made them leave."""
 
 
 def profile_for(name: str, cores: int) -> str:
@@ -127,13 +139,16 @@ def is_local(config: ReplicaConfig) -> bool:
 
 def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool = False) -> int:
     """Return how long a process spins before it sleeps, by the rules in the module docstring."""
-    if profile == SHARED:
-        if peer_address and is_loopback(peer_address):
-            return 0
-        if local:
-            return LOCAL_SPIN_NS if process == GATEWAY else 0
-        return SPIN_NS[SHARED] if process in (GATEWAY, CONSENSUS) else 0
-    return 0 if process == GATEWAY and profile != DEDICATED else SPIN_NS[profile]
+    has_local_peers = bool(peer_address) and is_loopback(peer_address)
+    has_quota = quota_cores(CGROUPS) < len(os.sched_getaffinity(0))
+    if profile == DEDICATED:
+        return SPIN_NS[DEDICATED]
+    if profile == SPREAD:
+        brief_ns = 0 if process == GATEWAY else BRIEF_SPIN_NS
+        return brief_ns if has_local_peers or has_quota else SPIN_NS[SPREAD]
+    if has_local_peers or process not in ((GATEWAY,) if local else (GATEWAY, CONSENSUS)):
+        return 0
+    return BRIEF_SPIN_NS if has_quota else LOCAL_SPIN_NS if local else SPIN_NS[SHARED]
 
 
 def cpu_time_ns(pid: int) -> int:
@@ -175,8 +190,41 @@ class Traffic:
     def is_concurrent(self) -> bool:
         return self.bytes > LONE_BATCH_BYTES_MAX * self.batches
 
+    @property
+    def load_bytes(self) -> int:
+        return max(self.bytes_in, self.bytes)
+
     def is_burst_after(self, before: "Traffic") -> bool:
         return self.is_concurrent and self.bytes >= max(BURST_BYTES, 2 * before.bytes)
+
+
+@define
+class Backoff:
+    """Keeps the processes from moving back and forth under a load that is close to a threshold."""
+
+    _hold_polls: int = 0
+    _polls_left: int = 0
+    _polls_together: int = 0
+    _load_bytes: int = 0
+
+    def allows_sharing(self, traffic: Traffic, *, together: bool) -> bool:
+        """Call this once for each poll with traffic."""
+        self._polls_together += together
+        self._polls_left = max(0, self._polls_left - 1)
+        is_lighter = traffic.load_bytes < LIGHTER_SHARE * self._load_bytes
+        return not self._polls_left or is_lighter or not traffic.is_concurrent
+
+    def shared(self) -> None:
+        """The processes have moved onto one core."""
+        self._polls_left = self._polls_together = 0
+
+    def left(self, traffic: Traffic, before: Traffic) -> None:
+        """They have left it because of this traffic."""
+        if self._polls_together >= SETTLED_POLLS or traffic.is_burst_after(before):
+            self._hold_polls = 0
+        self._load_bytes = traffic.load_bytes
+        self._polls_left = self._hold_polls
+        self._hold_polls = min(max(4 * self._hold_polls, HOLD_POLLS[0]), HOLD_POLLS[1])
 
 
 @define
@@ -199,6 +247,7 @@ class Placement:
     _last: Traffic = field(factory=Traffic, init=False)
     _quiet: int = field(default=0, init=False)
     _loaded: int = field(default=0, init=False)
+    _backoff: Backoff = field(factory=Backoff, init=False)
 
     @classmethod
     def of(cls, name: str, replica_id: int, *, local: bool = False) -> "Placement":
@@ -213,6 +262,7 @@ class Placement:
         self.together = self.logic_alone = False
         self._times_ns = ()
         self._quiet = self._loaded = 0
+        self._backoff = Backoff()
         self._seen = (0, 0, 0, 0)
         for pid in pids.values():
             request_slice(pid, SLICE_NS)
@@ -252,6 +302,10 @@ class Placement:
         self._quiet = self._quiet + 1 if small else 0
         together = not self._loaded and (self._quiet >= QUIET_POLLS or (small and self.together))
         alone = not together and (self._loaded > 0 or logic_share >= BUSY_SHARE)
+        if not self._backoff.allows_sharing(traffic, together=self.together) and together:
+            return
+        if together != self.together:
+            self._backoff.shared() if together else self._backoff.left(traffic, before)
         if (together, alone) != (self.together, self.logic_alone):
             self.together, self.logic_alone = together, alone
             self._bring_together() if together else self._spread_out()

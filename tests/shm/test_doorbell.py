@@ -191,6 +191,18 @@ def test_a_spinning_sleeper_need_not_be_rung(pair: Pair) -> None:
     assert pair.bell.counts().parks == 0
 
 
+def test_an_idle_sleeper_does_not_spin(pair: Pair) -> None:
+    def write() -> None:
+        wait_until_armed(pair.bell)
+        pair.producer.write(slot(1))
+
+    assert pair.bell.wait(pair.ends, 0, 1) is Reason.TIMED_OUT
+    thread = in_thread(write)
+    assert pair.bell.wait(pair.ends, 1 << 50, FOREVER_NS) is Reason.READY
+    thread.join()
+    assert pair.bell.counts().spun == 0
+
+
 def test_a_consumer_is_not_woken_for_fewer_bytes_than_it_wants(pair: Pair) -> None:
     pair.consumer.want(48)
 

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -45,6 +46,27 @@ def test_the_core_count_selects_the_profile_unless_one_is_named() -> None:
 def test_an_unknown_or_impossible_profile_is_an_operator_error(name: str, expected: str) -> None:
     with pytest.raises(OperatorError, match=expected):
         profile_for(name, 2)
+
+
+@pytest.fixture(autouse=True)
+def cgroups(tmp_path, monkeypatch):
+    """Hides this machine's CPU quota, if it has one."""
+    monkeypatch.setattr("leftfold.runtime.replica.placement.CGROUPS", tmp_path)
+    return tmp_path
+
+
+@several_cores
+def test_processes_spin_through_a_sync_only_with_cpu_time_to_spare(cgroups):
+    def spins_ns(profile, peer_address="10.0.0.1:7001"):
+        return [spin_ns(profile, process, peer_address) for process in PROCESSES]
+
+    assert min(spins_ns(SPREAD)) >= 500_000
+    assert max(spins_ns(SPREAD, "127.0.0.1:7001")) <= 20_000
+    (cgroups / "cpu.max").write_text(f"{len(CORES)}00000 100000")
+    assert min(spins_ns(SPREAD)) >= 500_000, "this quota cannot be reached"
+    (cgroups / "cpu.max").write_text("100000 100000")
+    assert max(spins_ns(SPREAD) + spins_ns(SHARED)) <= 20_000
+    assert min(spins_ns(DEDICATED)) >= 500_000, "the operator has asked for it"
 
 
 def test_on_shared_cores_only_gateway_and_consensus_spin() -> None:
@@ -249,3 +271,24 @@ def test_with_local_clients_cpu_time_also_affects_placement(cores_after):
     assert others == [set(CORES) - logic] * 3
     assert cores_after(15, 50) == [set(CORES)] * 4, "another program takes half of that core"
     assert cores_after(60, 20) == [{CORES[1]}] * 4
+
+
+@several_cores
+@pytest.mark.parametrize(
+    ("above", "below"),
+    [
+        pytest.param((32, 5_000), (28, 5_000), id="logic's share"),
+        pytest.param((20, 8_400), (20, 8_000), id="the size of batches"),
+    ],
+)
+def test_a_steady_load_near_a_threshold_rarely_moves_the_processes(
+    cores_after, placed, above, below
+):
+    def poll(logic, batch_bytes):
+        cores_after(15, logic, spare=110, batch_bytes=batch_bytes, polls=1)
+        return placed.together
+
+    ten_minutes = [poll(*load) for _ in range(1000) for load in (above, *[below] * 5)]
+    assert 2 < sum(a != b for a, b in pairwise(ten_minutes)) < 30
+    assert not poll(*above)
+    assert [poll(5, 2_000) for _ in range(5)][-1], "a lighter load need not wait"
