@@ -2,15 +2,15 @@
 clients notice when the leader is killed.
 
     python -m leftfold.tools.benchmarks.cluster [--part PART]... [--runs N] [--kills N] [--calm
-    SECONDS] [--json]
+    SECONDS] [--busy N] [--json]
 
 latency      one client with one command in flight, at the leader; compared with etcd's puts and
-             PySyncObj's transfers without batching
+             PySyncObj's transfers without batching; and the blocking client's commands and queries
 throughput   pipelined transfers; etcd with as many clients and with many more, PySyncObj batched
              and with its journal
 kills        kill -9 of the leader's processes under load: the longest time without an answer
 restart      kill -9 of all three: the time from their restart to the first reply
-calm         full load without failures: the terms before and after
+calm         full load without failures, next to --busy loops: the number of elections
 away         a follower that missed commands rejoins while clients send half of the highest
              load: the rate that they sustain
 
@@ -28,7 +28,8 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Generator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -58,6 +59,8 @@ SYNCOBJ_WINDOW = SESSIONS * load.WINDOW
 TASKS = 128
 """Commands in flight while leaders are killed."""
 WARM_UP = 200
+TURN = 100
+"""Commands and queries alternate after this many."""
 LEADER_S = 60.0
 CAUGHT_UP_S = 600.0
 POLL_S = 0.02
@@ -79,6 +82,7 @@ class Sizes:
     singles: Annotated[int, Flag("one at a time, in each run")] = 5_000
     kills: int = 30
     calm_s: Annotated[float, Flag("seconds", "--calm")] = 600.0
+    busy: Annotated[int, Flag("processes that loop beside the calm part")] = 0
     away: Annotated[int, Flag("commands that a replica misses")] = 1_000_000
 
 
@@ -170,7 +174,8 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
     with running(directory) as cluster:
         alone = load.latency(*cluster.address(), commands=sizes.singles, warm_up=WARM_UP)
         trails = read_trails(replica.directory for replica in cluster.layout.replicas.values())
-    results["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]}
+        in_turns = _commands_and_queries(cluster, sizes.singles)
+    results["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]} | in_turns
     if syncs := [
         row.released_ns - row.taken_ns for trail in trails for row in trail.rows["persist"]
     ]:
@@ -189,6 +194,27 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
         )
         results["pysyncobj"] = _percentiles(took_ns[WARM_UP:])
     return results
+
+
+def _commands_and_queries(cluster: Cluster, count: int) -> dict[str, float]:
+    """The blocking client's medians. The two kinds take turns, so that drift affects both."""
+    commands_ns, queries_ns, account = list[int](), list[int](), load.account(0)
+    with BlockingClient.connect(cluster.layout.addresses) as client:
+        kinds = (
+            (commands_ns, partial(client.ask, load.LEDGER, Ledger.deposit(account, 1))),
+            (queries_ns, partial(client.query, load.LEDGER, Ledger.balance(account))),
+        )
+        for number in range(2 * (count + TURN)):
+            took_ns, call = kinds[number // TURN % 2]
+            began_ns = time.perf_counter_ns()
+            call()
+            took_ns.append(time.perf_counter_ns() - began_ns)
+    command_us, query_us = statistics.median(commands_ns) / 1e3, statistics.median(queries_ns) / 1e3
+    return {
+        "client_command_p50_us": command_us,
+        "client_query_p50_us": query_us,
+        "query_percent_of_command": 100 * query_us / command_us,
+    }
 
 
 def restart(directory: Path, sizes: Sizes) -> dict[str, Any]:
@@ -331,38 +357,47 @@ def kills(directory: Path, sizes: Sizes) -> dict[str, Any]:
     }
 
 
-def keep_loading(host: str, port: int, first: bool, until_s: float, counted: Any) -> None:
-    """Send transfers at full rate until `until_s`. Two processes alternate: one encodes its next
-    commands while the other sends.
+def keep_loading(layout: Layout, first: bool, until_s: float, counted: Any) -> None:
+    """Send transfers at full rate until `until_s`, to whichever replica leads. Two processes
+    alternate: one encodes its next commands while the other sends.
     """
     if not first:
         time.sleep(SETTLE_S)
     while time.monotonic() < until_s:
-        rate = load.throughput(
-            host, port, commands=CALM_COMMANDS, sessions=SESSIONS // 2, prepared=True
-        )
-        if rate["failures"] or rate["refused"]:
+        leader, rate = layout.replicas.get(leader_of(layout)), None
+        if leader is not None:
+            with suppress(OperatorError, OSError):  # It has just stepped down.
+                send = partial(load.throughput, leader.host, leader.port, prepared=True)
+                rate = send(commands=CALM_COMMANDS, sessions=SESSIONS // 2)
+        if rate is None or rate["refused"]:
+            time.sleep(POLL_S)
+        elif rate["failures"]:
             raise OperatorError(f"Not every transfer was applied: {rate}.")
-        with counted.get_lock():
-            counted.value += CALM_COMMANDS
+        else:
+            with counted.get_lock():
+                counted.value += CALM_COMMANDS
+
+
+def keep_busy(until_s: float) -> None:
+    """Compete for a core until `until_s`."""
+    while time.monotonic() < until_s:
+        pass
 
 
 def calm(directory: Path, sizes: Sizes) -> dict[str, Any]:
     """Full load without a failure: there should be no election."""
     with running(directory) as cluster:
-        host, port = cluster.address()
-        load.prepare(host, port)
+        load.prepare(*cluster.address())
         before, leader = cluster.term(), cluster.leader()
         counted = SPAWN.Value("q", 0)
         began_s = time.monotonic()
+        until_s = began_s + sizes.calm_s
+        start = partial(SPAWN.Process, daemon=True)
         loads = [
-            SPAWN.Process(
-                target=keep_loading,
-                args=(host, port, first, began_s + sizes.calm_s, counted),
-                daemon=True,
-            )
+            start(target=keep_loading, args=(cluster.layout, first, until_s, counted))
             for first in (True, False)
         ]
+        loads += [start(target=keep_busy, args=(until_s,)) for _ in range(sizes.busy)]
         for process in loads:
             process.start()
         with progress("full load", round(sizes.calm_s), "seconds") as done:
@@ -374,6 +409,7 @@ def calm(directory: Path, sizes: Sizes) -> dict[str, Any]:
         after, successor = cluster.term(), leader_of(cluster.layout)
     return {
         "seconds": took_s,
+        "busy_loops": sizes.busy,
         "transfers_per_s": counted.value / took_s,
         "loads_failed": sum(process.exitcode != 0 for process in loads),
         "term_before": before,

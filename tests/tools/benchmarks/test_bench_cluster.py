@@ -1,6 +1,7 @@
 """Smoke test for the three-replica benchmark."""
 
 import tempfile
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -61,6 +62,7 @@ def test_installed_systems_are_measured_and_missing_ones_are_named(
     assert all(
         0 < latency["p50_us"] <= latency["p99_us"] for latency in results["latency"][0].values()
     )
+    assert results["latency"][0]["leftfold"]["query_percent_of_command"] > 0
     bench_cluster.show(results)
     printed = capsys.readouterr().out
     assert all(f"not measured: {name}" in printed for name in results["absent"])
@@ -94,6 +96,27 @@ def test_the_gap_is_the_longest_pause_between_replies_that_ends_after_the_kill()
     clients.answers_ns += [0, 9_000_000, 10_000_000, 13_000_000, 13_500_000]
     assert clients.gap_ms(10_500_000) == 3.0
     assert clients.gap_ms(1) == 9.0
+
+
+def test_the_calm_load_follows_a_new_leader_and_counts_the_election(tmp_path, monkeypatch):
+    running, clusters = bench_cluster.running, []
+
+    @contextmanager
+    def noted(directory):
+        with running(directory) as cluster:
+            clusters.append(cluster)
+            yield cluster
+
+    @contextmanager
+    def killing_the_leader(*_):
+        clusters[0].kill(clusters[0].leader())
+        yield lambda done: None
+
+    monkeypatch.setattr(bench_cluster, "running", noted)
+    monkeypatch.setattr(bench_cluster, "progress", killing_the_leader)
+    results = bench_cluster.calm(tmp_path, Sizes(calm_s=15, busy=1))
+    assert results["elections"] >= 1 and not results["same_leader"]
+    assert results["transfers_per_s"] > 0 and results["loads_failed"] == 0
 
 
 def test_a_restart_of_all_three_is_timed(tmp_path: Path) -> None:

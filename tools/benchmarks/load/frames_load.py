@@ -300,7 +300,7 @@ class FramesConnection(LoadConnection):
 
 
 def _drive(connections: list[FramesConnection], replies: Replies) -> None:
-    """Keep every connection's window full until the last reply."""
+    """Keep every connection's window full until the last reply, or the first refusal."""
     poller = select.epoll()
     by_fd = {connection.link.fileno(): connection for connection in connections}
     both = select.EPOLLIN | select.EPOLLOUT
@@ -310,7 +310,7 @@ def _drive(connections: list[FramesConnection], replies: Replies) -> None:
             full = not connection.send(0)
             poller.register(connection.link, both if full else select.EPOLLIN)
         unfinished = len(connections)
-        while unfinished:
+        while unfinished and not replies.tally.refused:
             ready = poller.poll(STALLED_S)
             if not ready:
                 raise OperatorError(

@@ -3,7 +3,7 @@
 The commands have the same ids and fields as there, so the frames of frames_load.py fit both apps.
 """
 
-from leftfold import Actor, App, Rejected, Table, command, event
+from leftfold import Actor, App, Rejected, Table, command, event, query
 
 CENTS_MAX = 10**12
 
@@ -29,6 +29,10 @@ class Ledger(Actor[str]):
             raise Rejected("insufficient funds")
         self.accounts[target] = self.accounts.get(target, 0) + cents
         return balance
+
+    @query(id=203)
+    def balance(self, account: str) -> int:
+        return self.accounts.get(account, 0)
 
 
 @event
