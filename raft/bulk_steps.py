@@ -20,7 +20,7 @@ the calls are:
     step(AppendEntries)              from its leader in this term, starting where the log ends,
                                      with entries of this term and of kinds that are opaque to
                                      Raft
-    step(Heartbeat)                  from its leader in this term
+    step(Heartbeat)                  from its leader in this term, committing no more than the log
     tick()                           without reaching the election timeout
     persisted(sequence), applied(index), ready() until NOTHING
 

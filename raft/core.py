@@ -1286,13 +1286,18 @@ class Raft:
 
     def _on_heartbeat(self, message: Heartbeat) -> None:
         self._follow(message)
+        last = self.log.last
+        if self._repair is None and message.commit > last:
+            # A heartbeat commits only what this replica has acknowledged, so it has lost entries.
+            self._repair = Repair(Damage(last + 1, message.commit, self.term))
+            self._adopt_membership()
         if self._repair is None:
-            self._commit_to(min(message.commit, self.log.last))
+            self._commit_to(message.commit)
         elif not self._repair.compared:
             # The leader still relies on entries that this replica acknowledged and then lost. The
             # surviving log may end in entries that the lost ones had overwritten, and only an
             # AppendEntries can show which of them match the leader's.
-            last, last_term = self.log.last, self.log.last_term
+            last_term = self.log.last_term
             self._send(
                 AppendEntriesReply(
                     self.id, message.source, self.term, False, last + 1, last, last_term, True

@@ -9,6 +9,10 @@ replica rejoins once it has an entry from its leader's term and has recovered an
 acknowledged in that term. What it acknowledged in earlier terms is in that leader's log (leader
 completeness, §5.4.3).
 
+**An unnoticed loss.** A journal cannot tell a damaged last batch from a torn one, and drops it. If it
+was acknowledged, the leader's next heartbeat commits entries that the replica lacks, and the same rule
+applies from then on. Until then the replica may vote, as if it had never had them.
+
 **A wiped disk.** Nothing is known, so the replica starts like an initial member of a new cluster.
 The rule is:
 

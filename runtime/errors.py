@@ -58,7 +58,8 @@ class CorruptJournal(OperatorError):
     def __init__(self, file: Path, offset: int, why: str) -> None:
         super().__init__(
             f"The journal is damaged: {file} at offset {offset}: {why}. "
-            "Nothing was changed; restore the replica from a copy or from its peers."
+            "Nothing was changed. In a cluster, replace this member with `leftfold join --replace`; "
+            "otherwise use `leftfold restore` on a backup."
         )
         self.file = file
         self.offset = offset

@@ -196,6 +196,18 @@ def test_leadership_is_transferred_to_a_connected_voter_rather_than_one_with_mor
     assert raft.best_transfer_target() == 3
 
 
+def test_a_heartbeat_reveals_that_acknowledged_entries_were_lost() -> None:
+    raft = raft_with([1, 1], term=1)
+    raft.step(Heartbeat(2, 1, 1, 3))
+
+    assert take(raft)[0] == AppendEntriesReply(1, 2, 1, False, 3, 2, 1, repairing=True)
+    assert raft.is_damaged and raft.commit == 0
+
+    raft.step(append(1, 2, 1, entry(3, 1), commit=3))
+    assert take(raft)[-1] == AppendEntriesReply(1, 2, 1, True, 3)
+    assert not raft.is_damaged and raft.commit == 3
+
+
 def test_a_heartbeat_does_not_commit_the_rest_of_a_damaged_log() -> None:
     """The leader still counts entries that were acknowledged before the damage; the remaining ones
     may have been replaced since."""

@@ -168,6 +168,8 @@ static int take_append(struct iteration *it, const uint8_t *slot, uint64_t lengt
 
 static int take_heartbeat(struct iteration *it, const uint8_t *slot)
 {
+    if (wire_u64(slot + HEARTBEAT_COMMIT) > it->n.last)
+        return FOLLOWER_OTHER; /* acknowledged entries were lost (raft/repair.py) */
     uint8_t *reply = add_message(it, RAFT_HEARTBEAT_REPLY, RAFT_HEARTBEAT_REPLY_BYTES);
     if (!reply)
         return FOLLOWER_FULL;
