@@ -14,7 +14,15 @@ from harnesses.consensus_rings import full_state
 from harnesses.follower_equivalence import MS, Environment, Follower, follower_pair, run, start
 from simulated_raft.samples import state_of
 
-from leftfold.raft import CONFIGURATION, TERM_START, AppendEntries, AppendEntriesReply, Entry
+from leftfold.raft import (
+    CONFIGURATION,
+    TERM_START,
+    AppendEntries,
+    AppendEntriesReply,
+    Entry,
+    Heartbeat,
+    Raft,
+)
 from leftfold.runtime._native import lib
 from leftfold.runtime.consensus.fast_path.follower import FollowerLoop
 from leftfold.runtime.consensus.fast_path.handover import writes_in
@@ -92,6 +100,10 @@ def next_entry(side: Follower, **changed: Any) -> Entry:
     return attrs.evolve(Entry(log.last + 1, log.last_term, log.last_time_ns, 0, b"body"), **changed)
 
 
+def heartbeat_past_the_log(raft: Raft) -> bytes:
+    return raft_messages.encode(Heartbeat(raft.leader_id, raft.id, raft.term, raft.log.last + 1))
+
+
 UNUSUAL_SLOTS: dict[str, Callable[[Follower], tuple[str, bytes]]] = {
     "gap": lambda side: ("receive", appended(side, prev_index=side.shell.raft.log.last + 1)),
     "overlap": lambda side: ("receive", appended(side, prev_index=side.shell.raft.log.last - 1)),
@@ -111,6 +123,7 @@ UNUSUAL_SLOTS: dict[str, Callable[[Follower], tuple[str, bytes]]] = {
     "skip": lambda side: ("receive", appended(side, next_entry(side, kind=3))),
     "upgrade": lambda side: ("receive", appended(side, next_entry(side, kind=6))),
     "long": lambda side: ("receive", appended(side, next_entry(side, body=bytes(40_000)))),
+    "lost entries": lambda side: ("receive", heartbeat_past_the_log(side.shell.raft)),
     "link": lambda side: ("receive", slots.pack_link(2, "", up=False)),
     "disk space": lambda side: ("persisted", slots.pack_disk_space(slots.DISK_LOW, "low")),
     "applied what it was not given": lambda side: ("applied", slots.pack_applied(99, 1, None)),
