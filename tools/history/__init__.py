@@ -20,7 +20,7 @@ search.py            the first command after which it holds
 narrowing.py         checks a costly condition at intervals, and narrows down where it became true
 comparison.py        two replays side by side, each in a worker process
 worker.py            starts a worker process with the replica's hash seed and the given sources
-fold_worker.py  digest_worker.py      the programs that such processes run
+fold_worker.py  check_worker.py  digest_worker.py      the programs that such processes run
 state_difference.py  how two states of an actor differ
 actor_digests.py      which actors two states may differ in
 answer_difference.py  which commands two builds answer differently

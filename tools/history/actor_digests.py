@@ -11,6 +11,8 @@ from typing import NamedTuple
 from ...actors.codec.integers import encode
 from ...actors.machine.machine import Machine
 
+Actor = tuple[int, bytes]
+"""The id of its type, and its key."""
 DIGEST_BYTES = 12
 UNKNOWN = bytes(DIGEST_BYTES)
 """In place of the digest of an actor that must always be described."""
@@ -35,8 +37,11 @@ def type_name(machine: Machine, id: int, by_id: bool) -> str:
     return f"{id:05}" if by_id else machine.app.actor_types[id].name
 
 
-def digests_of(machine: Machine, *, by_id: bool = False) -> dict[str, Digests]:
-    """By `type_name`. They cover the app's schema, which gives the encodings their meaning."""
+def digests_of(
+    machine: Machine, *, by_id: bool = False, only: Collection[Actor] | None = None
+) -> dict[str, Digests]:
+    """By `type_name`, of all actors or `only` of some. They cover the app's schema, which gives the
+    encodings their meaning."""
     salt = blake2b(machine.app.schema_json(), digest_size=16).digest()
     quarantined, result = machine.state.quarantined, dict[str, Digests]()
 
@@ -48,7 +53,16 @@ def digests_of(machine: Machine, *, by_id: bool = False) -> dict[str, Digests]:
 
     for id, instances in machine.state.actors.items():
         if not machine.app.actor_types[id].is_keyless:
-            keys, digests = [*instances], [*map(digest, instances.values())]
+            chosen = (
+                instances
+                if only is None
+                else {
+                    key: instances[key]
+                    for type_id, key in only
+                    if type_id == id and key in instances
+                }
+            )
+            keys, digests = [*chosen], [*map(digest, chosen.values())]
             for at, key in enumerate(keys if quarantined else ()):
                 if (id, key) in quarantined:
                     digests[at] = UNKNOWN

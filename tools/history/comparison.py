@@ -6,9 +6,9 @@ import json
 import os
 import subprocess
 import tempfile
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -16,7 +16,7 @@ import msgspec
 from attrs import define, field, frozen
 
 from ...runtime.errors import OperatorError
-from . import worker
+from . import actor_digests, worker
 from .actor_digests import Digests, differing
 from .decoding import Line
 from .fold_worker import FROM_LOG, MARK
@@ -57,6 +57,21 @@ class Side:
             finally:
                 trace.close()
 
+    @contextmanager
+    def trace_forks(
+        self, module: str, count: int, *numbers: int
+    ) -> Generator[list["WorkerOutput"]]:
+        """The same for a worker that has several forks."""
+        directory, identity = str(self.history.directory.resolve()), self.history.identity
+        arguments = directory, self.app, str(self.sources), *map(str, numbers)
+        with ExitStack() as stack:
+            files = [stack.enter_context(tempfile.TemporaryFile()) for _ in range(count)]
+            errors = [file.fileno() for file in files]
+            forks = worker.start_forks(module, identity, self.sources, errors, *arguments)
+            stack.enter_context(forks[0].worker)
+            pairs = zip(forks, files, strict=True)
+            yield [stack.enter_context(closing(WorkerOutput(self, *pair))) for pair in pairs]
+
     def commands(self, index: int) -> dict[int, Line]:
         """The commands of one entry by ordinal, with their outputs and their later work."""
         return self.checked_commands(index, with_later=True)[0]
@@ -75,7 +90,7 @@ class WorkerOutput:
     """What a side's worker writes. Raises OperatorError when the worker fails."""
 
     side: Side
-    process: "subprocess.Popen[bytes]"
+    process: "subprocess.Popen[bytes] | worker.Fork"
     errors: BinaryIO
     _finished: bool = field(default=False, init=False)
 
@@ -95,6 +110,18 @@ class WorkerOutput:
         assert self.process.stdout is not None
         yield from iter(self.process.stdout.readline, b"")  # Dropping this leaves the pipe open.
         self._finish()
+
+    def changed(self) -> set[actor_digests.Actor] | None:
+        """The actors that an upgrade check's side has changed; None if any may differ."""
+        line = b64decode(next(self.lines()))
+        return msgspec.msgpack.decode(line, type=set[actor_digests.Actor] | None)
+
+    def narrow_to(self, actors: set[actor_digests.Actor] | None) -> None:
+        """Answer `changed`: these are the actors to digest."""
+        assert self.process.stdin is not None
+        with suppress(BrokenPipeError):  # `lines` says why it ended.
+            self.process.stdin.write(b64encode(msgspec.msgpack.encode(actors)) + b"\n")
+            self.process.stdin.flush()
 
     def digests(self) -> dict[str, Digests]:
         """The digests that a worker writes before it describes any actor."""
@@ -117,7 +144,8 @@ class WorkerOutput:
     def close(self) -> None:
         """Stop the worker, whatever it is doing."""
         for pipe in filter(None, (self.process.stdout, self.process.stdin)):
-            pipe.close()
+            with suppress(BrokenPipeError):
+                pipe.close()
         if not self._finished:
             self.process.kill()
         self.process.wait()

@@ -17,10 +17,6 @@ python -P -m leftfold.tools.history.fold_worker state_by_id DIRECTORY APP SOURCE
     the same, sorted by type id, which a rename does not change
 python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
     a line for each entry that could have changed the build, but did not (refused_builds.py)
-python -P -m leftfold.tools.history.fold_worker baseline DIRECTORY APP SOURCES FIRST LAST
-python -P -m leftfold.tools.history.fold_worker upgraded DIRECTORY APP SOURCES FIRST LAST
-    a JSON line about the build that runs: the one active at LAST, or APP; its answers from the
-    state before FIRST on; an empty line, and each actor as APP reads it (upgrade_check.py)
 python -P -m leftfold.tools.history.fold_worker upcast DIRECTORY APP SOURCES INDEX
     two JSON lines for each actor that APP upcasts: as it is at INDEX, and as APP reads it
 python -P -m leftfold.tools.history.fold_worker migrated DIRECTORY APP SOURCES INDEX
@@ -32,17 +28,18 @@ python -P -m leftfold.tools.history.fold_worker unmigrated DIRECTORY APP SOURCES
 Only the actors that differ between two sides are wanted. So wherever a side's actors are sorted, it
 first writes a line with their digests (actor_digests.py), and reads from stdin which ones to write.
 
+`baseline` and `upgraded` run in forks of check_worker.py.
+
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
 
 import gc
 import json
-import os
 import struct
 import sys
 import time
 import zlib
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
@@ -55,6 +52,7 @@ import msgspec
 from ...actors import ActorsError, App
 from ...actors.machine.adoption import adopt_all
 from ...actors.machine.machine import Machine, Outputs
+from ...actors.machine.recording.change_log import OBSERVED_MAX
 from ...actors.machine.upgrade.build_change import convert, ids_with
 from ...actors.machine.upgrade.handover import Handover
 from ...actors.machine.upgrade.upgrade_checks import check_upcasters
@@ -64,7 +62,7 @@ from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.builds.app_build import build_of
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
-from .actor_digests import digests_of, type_name
+from .actor_digests import Actor, digests_of, type_name
 from .builds import Builds, builds_of
 from .checked_replay import Replay
 from .decoding import Line, lines_of
@@ -72,7 +70,7 @@ from .fold import advance_to, apply, begin, check_index, entries_between, fold
 from .later_work import LaterWork
 from .log_reader import BUILD_KINDS, History, open_history
 from .outputs import by_ordinal, describe
-from .worker import take_stdin, take_stdout
+from .worker import serve, take_stdin
 
 MARK = struct.Struct("<QII")
 """The index, a crc of the entry (kind, log time and body), and a digest of outputs and later work."""
@@ -83,46 +81,30 @@ FROM_LOG = "-"
 
 def main() -> int:
     """Write the result of one operation. On failure, print the error and return 1."""
-    operation, directory, name, sources, *rest = sys.argv[1:]
-    result = take_stdout()
-    take_stdin()
-    try:
-        history = open_history(Path(directory))
-        if operation in ("baseline", "upgraded", "upcast", "migrated", "unmigrated"):
-            builds = builds_of(history, None, Path(sources), local_name=name)
-        else:
-            builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
-        numbers = [int(number) for number in rest]
-        if operation == "build":
-            result.write(build_of(builds.app, name.partition(":")[0]).text.encode())
-            result.flush()
-            return 0
-        operations: dict[str, Any] = {
-            "outputs": marks,
-            "entry": commands,
-            "answers": answers,
-            "state": actors,
-            "state_by_id": partial(actors, by_id=True),
-            "unchanged": unchanged,
-            "baseline": baseline,
-            "upgraded": upgraded,
-            "upcast": upcast,
-            "migrated": migrated,
-            "unmigrated": unmigrated,
-        }
-        for chunk in operations[operation](history, builds, *numbers):
-            result.write(chunk)
-            if not chunk:  # The worker is about to wait for the reader.
-                result.flush()
-        result.flush()
-    except OperatorError as error:
-        print(error, file=sys.stderr)
-        with suppress(BrokenPipeError):
-            result.flush()  # What came before the error counts, and Python may drop it at exit.
-        return 1
-    except BrokenPipeError:
-        os._exit(0)  # The reader has seen enough, and nothing can be flushed.
-    return 0
+    return serve(_result(*sys.argv[1:]))
+
+
+def _result(operation: str, directory: str, name: str, sources: str, *rest: str) -> Iterator[bytes]:
+    history = open_history(Path(directory))
+    if operation in ("upcast", "migrated", "unmigrated"):
+        builds = builds_of(history, None, Path(sources), local_name=name)
+    else:
+        builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
+    if operation == "build":
+        yield build_of(builds.app, name.partition(":")[0]).text.encode()
+        return
+    operations: dict[str, Any] = {
+        "outputs": marks,
+        "entry": commands,
+        "answers": answers,
+        "state": actors,
+        "state_by_id": partial(actors, by_id=True),
+        "unchanged": unchanged,
+        "upcast": upcast,
+        "migrated": migrated,
+        "unmigrated": unmigrated,
+    }
+    yield from operations[operation](history, builds, *map(int, rest))
 
 
 def marks(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
@@ -246,11 +228,26 @@ def actors(
     yield from _wanted_actors(machine, by_id)
 
 
-def _wanted_actors(machine: Machine, by_id: bool = False) -> Iterator[bytes]:
-    yield b64encode(msgspec.msgpack.encode(digests_of(machine, by_id=by_id))) + b"\n"
+def _wanted_actors(
+    machine: Machine, by_id: bool = False, only: Collection[Actor] | None = None
+) -> Iterator[bytes]:
+    yield _packed(digests_of(machine, by_id=by_id, only=only))
     yield b""
     if wanted := take_stdin().read():
         yield from actors_of(machine, msgspec.msgpack.decode(wanted), by_id)
+
+
+def _changed_actors(machine: Machine, changed: set[Actor] | None) -> Iterator[bytes]:
+    """The same, after both sides have named the only actors that can differ, if they know them."""
+    yield _packed(None if changed is None or len(changed) >= OBSERVED_MAX else [*changed])
+    yield b""
+    if line := take_stdin().readline():
+        only = msgspec.msgpack.decode(b64decode(line), type=set[Actor] | None)
+        yield from _wanted_actors(machine, only=only)
+
+
+def _packed(value: object) -> bytes:
+    return b64encode(msgspec.msgpack.encode(value)) + b"\n"
 
 
 def actors_of(
@@ -265,13 +262,19 @@ def actors_of(
             yield f"{name}\t{encoded.hex()}\t".encode() + _line(described)
 
 
-def baseline(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
-    """The answers from `first` on, and the final state, of the build that is active at `last`."""
-    before = _with_all_ids(history, builds, first)
+def baseline(
+    history: History,
+    builds: Builds,
+    before: Machine,
+    first: int,
+    last: int,
+    active: BuildRecord | None,
+) -> Iterator[bytes]:
+    """The answers from `first` on, and the final state, of the build that is `active` at `last`."""
     local = None
     with suppress(ActorsError):  # The other side reports it.
         local = builds.local_app.numbered(before.state.ids)
-    for record in _active_first(before, history, builds, first, last):
+    for record in filter(None, (active, *builds.newest_first())):
         try:  # The active build may be unable to read an older one's state.
             machine = _take_over(before, history, builds.app_of(record))
             break
@@ -279,57 +282,23 @@ def baseline(history: History, builds: Builds, first: int, last: int) -> Iterato
             continue
     else:
         raise OperatorError("no build that the log names can load its state.")
+    # An actor that no command reaches is equal on both sides, if both convert it in the same way.
+    is_converted_twice = machine.app.schema()["actors"] != before.app.schema()["actors"]
+    changed = None if is_converted_twice or record.rules < NEWEST else _observed(machine)
     yield from _continue(machine, record, history, first, last, local)
     try:
         check_upcasters(machine.app, local or machine.app, may_refuse=True)
     except ActorsError as refused:
         raise OperatorError(f"{refused}.") from None
     machine, handover = _hand_over(machine, history, builds.local_app)
-    _check_activation(history, builds, last)
-    yield from _wanted_actors(_migrate(machine, history, handover)[0])
+    yield from _changed_actors(_migrate(machine, history, handover)[0], changed)
 
 
-def _check_activation(history: History, builds: Builds, index: int) -> None:
-    """Activate the app in `sources` after this entry, exactly as a replica would. Raises
-    OperatorError if it is refused."""
-    if builds.load is None:
-        return
-    machine = _before(history, builds, index + 1)
-    machine.refused_build, body = "", builds.local_record.encode()
-    machine.apply_entry(index + 1, machine.state.time_ns, EntryKind.UPGRADE, body)
-    if machine.refused_build:
-        raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
-
-
-def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
-    """The machine before `first`, for a build that takes over there: it has to know the ids that
-    later entries use."""
-    table: dict[str, int] = {}
-    named = builds.activations[-1][0] if builds.activations else 0
-    if named >= first and builds.local_app.ids:  # Only a replay shows which builds were refused.
-        table = _before(history, builds, named + 1).state.ids
-    machine = _before(history, builds, first)
-    machine.state.ids = table | machine.state.ids
-    return machine
-
-
-def _active_first(
-    before: Machine, history: History, builds: Builds, first: int, last: int
-) -> Iterator[BuildRecord]:
-    """The build that is active at `last`, then all builds that the log names. Only a replay can
-    identify the former, since the log also names builds that could not read the state."""
-    machine = before
-    if builds.load is not None and any(index >= first for index, _ in builds.activations):
-        machine = _before(history, builds, last + 1)
-    if machine.build is not None:
-        yield machine.build
-    yield from builds.newest_first()
-
-
-def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
+def upgraded(
+    history: History, builds: Builds, before: Machine, first: int, last: int
+) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`."""
-    before = _with_all_ids(history, builds, first)
     machine, handover = _hand_over(before, history, builds.local_app)
     active = builds.record_at(history.last)
     if active.sources and active.rules < NEWEST:
@@ -337,8 +306,17 @@ def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterato
     if not builds.local_record.is_called(active.name):
         machine.check_calls(True)  # As they will be for a new build.
     machine, _ = _migrate(machine, history, handover)  # Only the current state has to suit them.
+    changed = None if handover.pending else _observed(machine)
     yield from _continue(machine, builds.local_record, history, first, last)
-    yield from _wanted_actors(machine)
+    yield from _changed_actors(machine, changed)
+
+
+def _observed(machine: Machine) -> set[Actor] | None:
+    """The set to which the machine adds the actors that it changes; None under older rules."""
+    if machine.rules < NEWEST:
+        return None
+    machine.observe(changed=(changed := set[Actor]()))
+    return changed
 
 
 def upcast(history: History, builds: Builds, index: int) -> Iterator[bytes]:

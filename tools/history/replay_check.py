@@ -5,21 +5,15 @@ is compared with what the replicas recorded: the digests of their outputs (see
 runtime/logic/replay_digests.py), and the actors in the newest snapshot. A starting replica stops at
 the first digest that differs. This check continues from the recorded digest, to find the others.
 
-The replay needs the replica's hash seed, so it runs in its own process:
-
-    python -P -m leftfold.tools.history.replay_check DIRECTORY APP FIRST LAST
+The replay needs the replica's hash seed, so it runs in check_worker.py.
 """
 
-import subprocess
-import sys
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import nsmallest
 from itertools import pairwise
-from pathlib import Path
 from zlib import crc32
 
-import msgspec
 from attrs import define, field, frozen
 
 from ...actors import App
@@ -27,16 +21,13 @@ from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
 from ...runtime.builds.build_loader import BuildLoader
-from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, read_outputs_note
-from . import worker
 from .actor_digests import differing, digests_of
 from .answer_difference import Difference
-from .builds import Builds, builds_of
+from .builds import Builds
 from .comparison import pairs
-from .fold import begin
 from .fold_worker import actors_of, outputs_by_command
-from .log_reader import History, open_history
+from .log_reader import History
 from .outputs import describe
 from .state_difference import StateDifferences
 
@@ -86,37 +77,12 @@ class ReplayCheck:
             self.different = len(self.spans)
 
 
-def check_replay(history: History, name: str, sources: Path, first: int) -> ReplayCheck:
-    """Replay the entries from about `first` on with the builds that ran them. `name` is the app in
-    `sources`. Raises OperatorError if they cannot be replayed."""
-    arguments = str(history.directory.resolve()), name, str(first), str(history.last)
-    with worker.start(
-        "replay_check", history.identity, sources, subprocess.PIPE, *arguments
-    ) as process:
-        output, errors = process.communicate()
-    if process.returncode:
-        raise OperatorError(f"The log cannot be replayed: {worker.error_text(process, errors)}")
-    return msgspec.json.decode(output, type=ReplayCheck)
-
-
-def main() -> int:
-    """Replay in this process, and print the result."""
-    directory, name, first, last = sys.argv[1:]
-    output = worker.take_stdout()
-    try:
-        history = open_history(Path(directory))
-        builds = builds_of(history, local_name=name)
-        result = _compare(history, builds, int(first), int(last))
-    except OperatorError as error:
-        print(error, file=sys.stderr)
-        return 1
-    with output:
-        output.write(msgspec.json.encode(result))
-    return 0
-
-
-def _compare(history: History, builds: Builds, first: int, last: int) -> ReplayCheck:
-    machine = begin(history, builds.app, _start(history, builds, first, last), load=builds.load)
+def compare(
+    history: History, builds: Builds, first: int, last: int, begin: Callable[[int], Machine]
+) -> ReplayCheck:
+    """Replay the entries from about `first` on with the builds that ran them. `begin` gives a machine
+    at an index, or as close before it as possible."""
+    machine = begin(_start(history, builds, first, last))
     start = machine.state.index
     recorded = _recorded_digests(history, start, last)
     newest = max((index for index in history.snapshots if index <= last), default=0)
@@ -137,7 +103,7 @@ def _compare(history: History, builds: Builds, first: int, last: int) -> ReplayC
                 start, uncorrected = index, machine.digest
                 applied.clear()
         if index == newest and is_comparable:
-            stored = begin(history, builds.app, index, load=builds.load)
+            stored = begin(index)
             if stored.state.index == index:  # Otherwise that snapshot is damaged.
                 result.snapshot, recorded[index] = index, stored.digest
                 keys = differing(digests_of(stored), digests_of(machine))
@@ -211,7 +177,3 @@ def _answers(applied: Iterable[Applied]) -> Iterator[Difference]:
             if slots and line["kind"] not in ("open", "close"):
                 outputs = [describe(slot, app) for slot in slots]
                 yield Difference(line["index"], line["ordinal"], line, None, outputs)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -16,6 +16,7 @@ from itertools import takewhile
 from pathlib import Path
 
 import attrs
+import msgspec
 from attrs import define, field
 
 from ...actors.message import message_version
@@ -31,10 +32,11 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from ..terminal.progress_bar import Advance, progress
 from .answer_difference import Answer, Difference, differences, read_answers
-from .comparison import Side, decode, differing_actors
+from .check_worker import CHANNELS
+from .comparison import Side, WorkerOutput, decode, differing_actors
 from .decoding import Line
 from .log_reader import History
-from .replay_check import ReplayCheck, check_replay
+from .replay_check import ReplayCheck
 from .state_difference import StateDifferences, actor_differences
 
 SHOWN_MAX = 1_000
@@ -133,7 +135,6 @@ def check_upgrade(history: History, name: str, sources: Path, last: int) -> Upgr
     result = UpgradeCheck(str(new), first, history.last, commands)
     try:
         _compare(Side("The new code", history, name, sources), result)
-        result.replay = check_replay(history, name, sources, first)
     except OperatorError as error:
         result.refused = str(error)
     return result
@@ -166,10 +167,10 @@ def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
 def _compare(side: Side, result: UpgradeCheck) -> None:
     first, last = result.first, result.last
     with (
-        side.trace("baseline", first, last) as old,
-        side.trace("upgraded", first, last) as new,
+        side.trace_forks("check_worker", len(CHANNELS), first, last) as outputs,
         progress("comparing", last - first + 1, "entries") as advance,
     ):
+        old, new, activation, replay = outputs
         lines = new.lines(), old.lines()
         active = decode(next(lines[1], b"{}"))  # First, since the new code may refuse the state.
         result.active, result.is_known = active["build"], active["has_sources"]
@@ -181,13 +182,19 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             result.answers += 1
             if result.answers <= SHOWN_MAX:
                 result.shown.append(difference)
+        by_old = old.changed()
+        has_migrations = bool(msgspec.json.decode(b"".join(activation.lines())))
+        by_new = new.changed()
+        for output in old, new:
+            output.narrow_to(None if by_old is None or by_new is None else by_old | by_new)
         for old_line, new_line in differing_actors(old, new):
             result.state.add(old_line, new_line)
+        result.replay = _checked_replay(replay)
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
     result.added_classes = _added_classes(active["schema"], schema["schema"])
     if result.raises_a_version:
         _compare_upcast(side, result)
-    if any("migration" in message for message in schema["schema"]["messages"].values()):
+    if has_migrations:
         _try_migrations(side, result)
     if result.migrations:  # The build was not refused, so they have seen to all timers and values.
         messages = active["schema"]["messages"].items()
@@ -198,6 +205,12 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             if not (each.kind == "message" and each.id in timers)
             if not (each.kind == "actor" and DROPPED in each.sentence and not each.breaks)
         ]
+
+
+def _checked_replay(output: WorkerOutput) -> ReplayCheck:
+    output.side = attrs.evolve(output.side, label="The log")
+    output.ask_for({})  # It has waited for its turn.
+    return msgspec.json.decode(b"".join(output.lines()), type=ReplayCheck)
 
 
 def _raises_a_version(old: Line, new: Line) -> bool:

@@ -30,6 +30,19 @@ UPCASTER = """\
         return fields
 
 """
+COUNTS_LOADS = """
+import sys
+
+if "check_worker" in " ".join(sys.orig_argv):
+    from leftfold.tools.history import fold
+
+    def counted(*arguments, restore=fold.restore_nearest):
+        with open({file!r}, "a") as file:
+            file.write(".")
+        return restore(*arguments)
+
+    fold.restore_nearest = counted
+"""
 
 
 def upgrade(cwd: Path, *arguments: object, code: int = 0) -> "subprocess.CompletedProcess[str]":
@@ -422,3 +435,40 @@ def test_the_check_shows_what_an_upcaster_does(
     differs = r"after the upgrade +had the new code run *\nTill +a +cents +200 +100"
     assert bool(re.search(differs, output)) == (factor == 1)
     assert check(log, new, code=2 - factor)["upcast"]["different_actors"] == 1
+
+
+def _log_of_three_tills(tmp_path: Path) -> Path:
+    """Its last command goes to the till `c`, and follows a snapshot."""
+    old = write_sources(tmp_path / "old", FIRST)
+    sys.modules.pop("upgraded_shop_app", None)
+    app = load_app(NAME, old)
+    written = WrittenLog(tmp_path / "data", app, NAME)
+    written.append(EntryKind.TERM_START, [record_of(old)])
+    written.commands(written.open_session())
+    written.snapshot(written.commands(*(written.command(key, app.messages[2](1)) for key in "abc")))
+    written.commands(written.command("c", app.messages[2](1)))
+    written.close()
+    return tmp_path / "data"
+
+
+@pytest.mark.campaign
+def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
+    tmp_path: Path,
+) -> None:
+    directory, loads = _log_of_three_tills(tmp_path), tmp_path / "loads"
+    sell = "        self.cents += command.cents\n"
+    source = FIRST.replace(
+        sell,
+        "        if not command.cents:\n            context.delete()\n            return Total(0)\n"
+        f"        context.send('a', Sell(0))\n{sell}",
+    )
+    new = write_sources(tmp_path / "new", source)
+    (tmp_path / "sitecustomize.py").write_text(COUNTS_LOADS.format(file=str(loads)))
+    variables = NO_BYTECODE | {"PYTHONPATH": str(tmp_path)}
+    arguments = "--check", NAME, "--dir", directory, "--last", 1, "--json"
+
+    report = json.loads(leftfold("upgrade", *arguments, cwd=new, variables=variables).stdout)
+
+    assert report["different_answers"] == 0
+    assert [row["key"] for row in report["state"]["differences"]] == ["a"]
+    assert loads.read_text() == "."

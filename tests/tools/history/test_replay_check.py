@@ -5,6 +5,7 @@ The logs are written as if by Python 3.10, which worded an error differently."""
 import json
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -21,9 +22,9 @@ from leftfold.runtime.builds.source_archive import SourceArchive
 from leftfold.runtime.protocol.slots import outputs_note
 from leftfold.tools.commands.upgrade import upgrade
 from leftfold.tools.history.builds import builds_of
-from leftfold.tools.history.fold import fold
+from leftfold.tools.history.fold import begin, fold
 from leftfold.tools.history.log_reader import open_history
-from leftfold.tools.history.replay_check import ReplayCheck, _compare
+from leftfold.tools.history.replay_check import ReplayCheck, compare
 
 NAME = "worded:app"
 SOURCE = """
@@ -78,7 +79,8 @@ class OldLog:
         self.module.WORDING = "not a number"
         history = open_history(self.log.directory)
         builds = builds_of(history, None, self.sources, local_name=NAME)
-        return _compare(history, builds, 1, history.last)
+        start = partial(begin, history, builds.app, load=builds.load)
+        return compare(history, builds, 1, history.last, start)
 
 
 @pytest.fixture

@@ -1,0 +1,128 @@
+"""The four replays of an upgrade check (upgrade_check.py). Loading a state is most of their work, so
+this process loads each one once, and forks for every replay:
+
+    python -P -m leftfold.tools.history.check_worker DIRECTORY APP SOURCES FIRST LAST CHANNEL...
+
+baseline    a JSON line about the build that is active at LAST; its answers from the state before
+            FIRST on; an empty line, and each actor as APP reads it
+upgraded    the same for APP
+activation  a JSON line with the migrations that APP would run at LAST; fails if it would be refused
+replay      once its stdin is closed, the result of replay_check.py
+
+There is one channel for each, in this order (worker.py).
+"""
+
+import gc
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+from attrs import define, field
+
+from ...actors.machine.machine import Machine
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.slot_layout import EntryKind
+from ...runtime.errors import OperatorError
+from . import fold_worker, replay_check
+from .builds import Builds, builds_of
+from .checked_replay import Replay
+from .fold import advance_to, begin
+from .log_reader import History, open_history
+from .worker import Forker, take_stdin, take_stdout
+
+BASELINE, UPGRADED, ACTIVATION, REPLAY = CHANNELS = range(4)
+
+
+@define
+class _Starts:
+    """Machines that were loaded ahead. Each process can take each of them once."""
+
+    history: History
+    builds: Builds
+    _loaded: dict[int, Replay] = field(factory=dict[int, Replay], init=False)
+
+    def load(self, index: int) -> None:
+        """Keep what `take` returns."""
+        self._loaded[self.snapshot_for(index)] = self.take(index)
+        gc.freeze()  # A collection in a fork would copy all of its pages.
+
+    def take(self, index: int) -> Replay:
+        """As `begin`."""
+        machine, load = self._loaded.pop(self.snapshot_for(index), None), self.builds.load
+        if machine is None:
+            return begin(self.history, self.builds.app, index, load=load)
+        if load is not None:  # Handlers import from the modules of the build that was loaded last.
+            load(machine.build or self.builds.start)
+        return machine
+
+    def snapshot_for(self, index: int) -> int:
+        """The index of the newest snapshot up to this one; 0 if there is none."""
+        return max((at for at in self.history.snapshots if at <= index), default=0)
+
+
+def main() -> int:
+    """Fork the replays, and wait for them. On failure, print the error and return 1."""
+    directory, name, sources, first, last, *channels = sys.argv[1:]
+    take_stdout()
+    forker = Forker.of(channels)
+    try:
+        history = open_history(Path(directory))
+        builds = builds_of(history, None, Path(sources), local_name=name)
+        _fork_all(forker, _Starts(history, builds), int(first), int(last))
+    except OperatorError as error:
+        print(error, file=sys.stderr)
+        return 1
+    forker.wait()
+    os._exit(0)  # Freeing each actor would take as long as a replay.
+
+
+def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
+    history, builds = starts.history, starts.builds
+    starts.load(last)
+    starts.load(first - 1)
+    forker.fork(REPLAY, _replay(starts, first, last))
+    before = starts.take(first - 1)
+    advance_to(before, history, first - 1)
+    has_later_snapshot = starts.snapshot_for(last) >= first
+    has_later_build = any(index >= first for index, _ in builds.activations)
+    reading, writing = os.pipe()
+    start, pipe = None if has_later_snapshot else before, writing if has_later_build else None
+    forker.fork(ACTIVATION, _activation(starts, start, last, pipe))
+    os.close(writing)
+    active = before.build
+    with open(reading, "rb") as file:
+        # Only a replay shows which of the builds that the log names were refused.
+        if has_later_build and (ending := file.read()):
+            build, ids = msgspec.msgpack.decode(ending)
+            active = BuildRecord.read(build) if builds.load else active
+            before.state.ids = ids | before.state.ids  # Later entries use them.
+    arguments = history, builds, before, first, last
+    forker.fork(UPGRADED, fold_worker.upgraded(*arguments))
+    forker.fork(BASELINE, fold_worker.baseline(*arguments, active))
+
+
+def _activation(
+    starts: _Starts, machine: Machine | None, last: int, pipe: int | None
+) -> Iterator[bytes]:
+    """Activate the local app after this entry, exactly as a replica would. Before that, write the
+    active build and its ids to the pipe."""
+    machine, builds = machine or starts.take(last), starts.builds
+    advance_to(machine, starts.history, last)
+    if pipe is not None:
+        with open(pipe, "wb") as file:
+            file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
+    pending = builds.local_app.migrations_after(machine.state.ids)
+    if builds.load is not None:
+        machine.refused_build, body = "", builds.local_record.encode()
+        machine.apply_entry(last + 1, machine.state.time_ns, EntryKind.UPGRADE, body)
+        if machine.refused_build:
+            raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
+    yield msgspec.json.encode(pending)
+
+
+def _replay(starts: _Starts, first: int, last: int) -> Iterator[bytes]:
+    take_stdin().read()  # Running after the others saves memory.
+    result = replay_check.compare(starts.history, starts.builds, first, last, starts.take)
+    yield msgspec.json.encode(result)
