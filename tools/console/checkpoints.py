@@ -5,6 +5,7 @@ on a socket in the private directory and forks again for each request, so answer
 it. All of them die with the indexer.
 """
 
+import gc
 import os
 import signal
 import socket
@@ -96,6 +97,7 @@ def _serve(listener: socket.socket, answer: RequestHandler, parent: int) -> NoRe
         with suppress(OSError):  # If memory runs out, this is killed before any replica.
             Path("/proc/self/oom_score_adj").write_text("1000")
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel reaps the children.
+        gc.freeze()  # A collection in a fork would copy all of its pages.
         checkpoint = os.getpid()
         while True:
             connection, _ = listener.accept()

@@ -4,29 +4,56 @@ The index holds no types, and keys and Decimals are text there. So text that is 
 one: 9 comes before 10. Missing values come first, and containers sort by their size.
 """
 
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
 from decimal import Decimal, InvalidOperation
+from heapq import nlargest, nsmallest
+from itertools import islice
 
 from ...actors.indexes.keys import rank_of_parts
-from .values import ABSENT, is_container, size_of, text_of
+from .values import ABSENT, decoded, is_container, size_of, text_of
 
 SortKey = tuple[int, Decimal | int | float | str]
 MISSING, NUMBER, TEXT, CONTAINER, LARGE = range(5)
 TOO_LARGE: SortKey = LARGE, 0
 """Of a field that is too large for the index."""
+KNOWN_MAX = FIRST_SORTED = 1_024
 
 
 def sort_key(value: object) -> SortKey:
     """A key that can be compared with that of any other value."""
     if value is None or value is ABSENT:
         return MISSING, 0
-    if is_container(value):
-        return CONTAINER, size_of(value)
-    if isinstance(value, int | float | str):
-        with suppress(InvalidOperation):
+    if isinstance(value, int):
+        return NUMBER, value
+    if isinstance(value, (str, float)):
+        try:
             if not (number := Decimal(value)).is_nan():
                 return NUMBER, number
+        except InvalidOperation:
+            pass
+    elif is_container(value):
+        return CONTAINER, size_of(value)
     return TEXT, (value if isinstance(value, str) else str(text_of(value))).casefold()
+
+
+def by_value(column: Iterable[tuple[int, bytes | int]], *, descending: bool) -> Iterator[int]:
+    """The ids in the order of their encoded values; ties keep their order. An integer stands for a
+    value that is too large. Only as much is sorted as the caller takes."""
+    ids: list[int] = []
+    keys: list[SortKey] = []
+    known: dict[bytes | int, SortKey] = {}
+    for id, body in column:
+        if (key := known.get(body)) is None:
+            key = sort_key(decoded(body)) if isinstance(body, bytes) else TOO_LARGE
+            if len(known) < KNOWN_MAX:
+                known[body] = key
+        ids.append(id)
+        keys.append(key)
+    choose, taken = nlargest if descending else nsmallest, 0
+    while taken < len(ids):
+        places = choose(max(FIRST_SORTED, 64 * taken), range(len(ids)), keys.__getitem__)
+        yield from map(ids.__getitem__, islice(places, taken, None))
+        taken = len(places)
 
 
 def rank_of_key(key: object, label: str, may_be_tuple: bool) -> int | float | str | bytearray:

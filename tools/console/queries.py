@@ -6,8 +6,6 @@ import sqlite3
 import time
 from bisect import bisect_right
 from collections.abc import Callable
-from functools import lru_cache
-from heapq import nlargest, nsmallest
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -18,7 +16,7 @@ from ...runtime.errors import OperatorError
 from ..history.log_position import parse_position
 from . import checkpoints, values
 from .index_files import EXISTS, TOUCHED
-from .ordering import TOO_LARGE, SortKey, sort_key
+from .ordering import by_value
 from .values import ABSENT, Row
 
 PAGE_ROWS = 100
@@ -32,6 +30,8 @@ STEP_COLUMNS = """
 OF_THE_APP = "kind != 'internal'"
 IS_ALIVE = """length((select value from changes where actor = listed.id and field = :exists
     and step <= :at order by step desc limit 1))"""
+VALUE = """coalesce((select coalesce(value, 0) from changes where actor = listed.id and field = :order
+    and step <= :at order by step desc limit 1), x'')"""
 
 
 @define
@@ -87,23 +87,22 @@ class Queries:
         """The actors that exist after a step, by key or by the field `order`, with a preview of
         their state. For one type, each row also has a cell for each of `fields`."""
         direction, wanted = "desc" if descending else "asc", skip + PAGE_ROWS + 1
-        matches = self.database.execute(
-            f"""select id, actor, key, iif(:order = '', x'', coalesce((
-                select coalesce(value, 0) from changes where actor = listed.id and field = :order
-                and step <= :at order by step desc limit 1), x''))
-            from actors as listed where {"actor = :actor" if actor else "true"}
-            and instr(lower(key), lower(:search)) and {IS_ALIVE}
-            order by actor {direction}, rank {direction}, key {direction}""",
-            {"actor": actor, "search": search, "at": at, "order": order, "exists": EXISTS},
-        )
+        named = {"actor": actor, "search": search, "at": at, "order": order, "exists": EXISTS}
+        source = f"""from actors as listed where {"actor = :actor" if actor else "true"}
+            and {"instr(lower(key), lower(:search))" if search else "true"}"""
+        by_key = f"order by actor {direction}, rank {direction}, key {direction}"
         if order:  # Only this reads them all. Ties stay in the order of their keys.
-            choose = nlargest if descending else nsmallest
-            first = choose(wanted, matches, lambda match: _rank_of_value(match[3]))[skip:]
+            column = self.database.execute(f"select id, {VALUE} {source} {by_key}", named)
+            one = f"select id, actor, key from actors as listed where id = :id and {IS_ALIVE}"
+            ids = by_value(column, descending=descending)
+            matches = (row for id in ids for row in self.database.execute(one, named | {"id": id}))
         else:
-            first = [*islice(matches, max(0, skip), max(0, wanted))]
+            statement = f"select id, actor, key {source} and {IS_ALIVE} {by_key}"
+            matches = self.database.execute(statement, named)
+        first = [*islice(matches, max(0, skip), max(0, wanted))]
         names = self._field_names(actor)
         rows: list[Row] = []
-        for id, name, key, _ in first[:PAGE_ROWS]:
+        for id, name, key in first[:PAGE_ROWS]:
             texts = self._texts(id, name, at)
             preview = ", ".join(f"{label}={text}" for label, text in texts.items())
             cells = {"cells": [*map(texts.get, names)]} if actor else {}
@@ -225,10 +224,10 @@ class Queries:
         large: list[list[str]] = []
         touched = self.database.execute(
             "select id, actors.actor, key from touches join actors on id = touches.actor "
-            "where step = ? order by actors.actor, key limit ?",
-            (step, PAGE_ROWS),
+            "where step = ? order by actors.actor, key",
+            (step,),
         ).fetchall()
-        for id, actor, key in touched:
+        for id, actor, key in touched[:PAGE_ROWS]:
             old, new = self._fields(id, actor, step - 1), self._fields(id, actor, step)
             for name in new | old:
                 was, now = old.get(name, b""), new.get(name, b"")
@@ -238,10 +237,12 @@ class Queries:
                     rows = values.differences(values.decoded(was), values.decoded(now), (name,))
                     shown = islice(rows, values.DIFFERENCES_MAX)
                     changes += [{"actor": actor, "key": key} | row for row in shown]
-        owners = None
-        if summary["kind"] in ("command", "timer", "effect") and 0 < len(touched) < PAGE_ROWS:
-            owners = [named for _, *named in touched]
-        replayed = self._ask(step, {"ask": "explain", "large": large, "owners": owners})
+        request: Row = {"ask": "explain", "large": large, "owners": None}
+        if summary["kind"] in ("command", "timer", "effect"):
+            request["owners"] = [named for _, *named in touched]
+            if not touched:  # It may still have cancelled a timer.
+                request |= self._ask(step, {"ask": "used_actors"})
+        replayed = self._ask(step, request)
         return summary | replayed | {"changes": changes + replayed["changes"]}
 
     def pytest(self, step: int) -> Row:
@@ -344,11 +345,6 @@ class Queries:
             name: LARGE if body is None else values.text_of(values.decoded(body), 1)
             for name, body in self._fields(id, actor, at).items()
         }
-
-
-@lru_cache(1_024)
-def _rank_of_value(body: bytes | int) -> SortKey:
-    return sort_key(values.decoded(body)) if isinstance(body, bytes) else TOO_LARGE
 
 
 def _step_row(row: tuple[Any, ...]) -> Row:

@@ -23,6 +23,7 @@ from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, Outcom
 from ...actors.machine_state.timers import Timer
 from ...actors.post import POST, decode_post
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, Status, parse_event
+from ...actors.schema.routes import NO_KEY
 from ...actors.simulation.scenario import pending_timers
 from ...actors.simulation.source import Source
 from ...actors.system_messages.system_requests import REQUESTS, SYSTEM, FinishEffect
@@ -39,6 +40,14 @@ STATE_BYTES_MAX = 256 << 10
 NOT_REPRODUCED = (
     "# This test does not reproduce the step yet: it depends on more than is set up here.\n"
 )
+
+
+def timers_of(machine: Machine, actors: Sequence[Actor]) -> list[Timer]:
+    """The timers and effects of these actors and of the app's functions, oldest first."""
+    hosts = [(id, NO_KEY) for id, actor in machine.app.actor_types.items() if actor.is_keyless]
+    table = machine.state.timers.by_id
+    timers = [timer for actor in {*actors, *hosts} for timer in table.of_actor(*actor)]
+    return sorted(timers, key=lambda timer: timer.id)
 
 
 @define
@@ -118,8 +127,8 @@ class Reproduction:
 
     def after(self) -> None:
         """Record the actors that changed, and the new timers and effects."""
-        source, timers = self._source, self.machine.state.timers.by_id
-        self._new_timers = [timers[id] for id in timers if id >= self._first_timer_id]
+        source, timers = self._source, timers_of(self.machine, self.actors)
+        self._new_timers = [timer for timer in timers if timer.id >= self._first_timer_id]
         for actor in () if self._refusal else self.actors:
             instance = self._instance(actor)
             if fingerprint(instance) == self._before[actor]:

@@ -2,7 +2,7 @@
 that it names, and exits; so nothing here has to leave the machine usable.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -22,7 +22,7 @@ from ..history.outputs import by_ordinal, describe, output_text
 from ..history.steps import Step, Steps
 from . import values
 from .index_files import Entry, entries_from
-from .reproduction import Reproduction
+from .reproduction import Reproduction, timers_of
 from .tracing import Tracer
 from .values import ABSENT, Row
 
@@ -109,22 +109,26 @@ class TimeTravel:
         return change
 
     def explain(
-        self, position: Position, large: list[list[str]], owners: list[list[str]] | None
+        self,
+        position: Position,
+        large: list[list[str]],
+        owners: list[list[str]] | None,
+        actors: Sequence[tuple[int, str]] = (),
     ) -> Row:
         """The trace and the outputs of a step, and how it changed these [actor, key, field]. `owners`
-        are the [actor, key] whose timers it may have changed; None stands for all."""
+        are the [actor, key] whose timers it may have changed, or None for all. `actors` are further
+        ones, from `used_actors`."""
         tracers: list[Tracer] = []
 
         def capture() -> tuple[dict[int, Timer], list[bytes]]:
             bodies = [
                 values.fingerprint(self._reader(location[:2], location[2:])()) for location in large
             ]
-            timers = self.machine.state.timers.by_id
             if owners is None:
-                return dict(timers), bodies
-            named = filter(None, map(self._stored_name, owners))
-            owned = [timer for name in named for timer in timers.of_actor(*name)]
-            return dict(sorted((timer.id, timer) for timer in owned)), bodies
+                return dict(self.machine.state.timers.by_id), bodies
+            named = [*filter(None, map(self._stored_name, owners))]
+            named += [(id, bytes.fromhex(key)) for id, key in actors]
+            return {timer.id: timer for timer in timers_of(self.machine, named)}, bodies
 
         def before() -> Any:
             captured = capture()

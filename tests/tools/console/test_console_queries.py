@@ -4,13 +4,16 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+import pytest
 from processes.console_server import console, save_log
 from shelves import Shelf, app
 
 from leftfold import Folded
 from leftfold.tools.console.index_files import DATABASE, EXISTS, create_index
 from leftfold.tools.console.index_writer import sort_changes
+from leftfold.tools.console.ordering import FIRST_SORTED, by_value
 from leftfold.tools.console.queries import Queries
+from leftfold.tools.console.values import fingerprint
 
 STEPS, ACTORS = 50_000, 1_000
 
@@ -58,6 +61,15 @@ def test_the_grid_and_its_counts_do_not_read_all_actors(tmp_path: Path):
         assert queries.actors(STEPS, skip=100)["rows"][0]["key"] == "101"
         assert queries.actors(STEPS, "Account", descending=True)["rows"][0]["key"] == str(STEPS)
         assert 1_000 * len(thousands) < STEPS
+
+
+@pytest.mark.parametrize("descending", [False, True])
+def test_a_column_is_sorted_whole_however_much_of_it_is_taken(descending):
+    numbers = [id * 7 % 1_000 for id in range(3 * FIRST_SORTED)]
+    column = [(id, fingerprint(str(n) if id % 2 else n)) for id, n in enumerate(numbers)]
+
+    expected = sorted(range(len(numbers)), key=numbers.__getitem__, reverse=descending)
+    assert [*by_value(column, descending=descending)] == expected
 
 
 def test_the_grid_orders_tuples_by_part_and_counts_follow_deletions(tmp_path: Path):
