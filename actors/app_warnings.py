@@ -66,7 +66,7 @@ class Listener:
     current: ClassVar["Listener | None"] = None
 
     def __init__(self) -> None:
-        self.known: set[object] = set()
+        self.known: set[tuple[str, object, object]] = set()
         self.notes: list[tuple[str, str, object]] = []
         """The code, the text and the place of those that `take` has not returned yet."""
         self._outer: Listener | None = None

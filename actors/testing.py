@@ -206,6 +206,8 @@ class Folded:
             self.machine = Machine(app, limits, seed, strict=strict)
             HiddenState.of(app).report_definitions()
         self._is_strict = strict
+        self._near_limits: set[tuple[str, object, object]] = set()
+        """Those that it has warned of. Each further command would do so with another count."""
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
         self.posts: list[Post] = []
@@ -473,6 +475,7 @@ class Folded:
         """Call what runs handlers, and then issue their warnings."""
         app = self.machine.app
         with Listener() as listener:
+            listener.known |= self._near_limits
             if self._is_strict:
                 HiddenState.of(app).forget_changes()
             outputs = run(*arguments)
@@ -483,6 +486,7 @@ class Folded:
             if self.machine.app.written is not app.written:
                 HiddenState.of(self.machine.app).report_definitions()
         if listener.notes:
+            self._near_limits |= {known for known in listener.known if known[0] == NEAR_LIMIT}
             _issue(listener)
         return outputs
 

@@ -104,9 +104,10 @@ class StoredCall:
 class Miss:
     """A visit that was rolled back."""
 
-    actor_type: int
     key: bytes
     reason: str
+    command: int = 0
+    """Its place in the job's `commands`."""
 
 
 @define

@@ -211,6 +211,8 @@ def test_the_warning_about_actors_names_the_largest_class(fold):
             fold.at(Customer, key).say(0)
     with pytest.warns(AppWarning, match="Customer has reached 11 actors"):
         fold.at(Customer, 10).say(0)
+    with without_warnings():
+        fold.at(Customer, 11).say(0)
 
 
 def test_where_warnings_are_errors_it_is_shown_once_and_fails_nothing(fold):

@@ -68,11 +68,11 @@ def _for_each_class(context: "TransactionContext", command: object) -> list[obje
 
 def _count_quarantined(job: StoredJob, state: State) -> None:
     """Replicas may disagree about whether they match, so each of them counts as failed."""
-    types = {call.actor_type for call in job.commands}
-    actors = sorted(actor for actor in state.quarantined if actor[0] in types)
+    numbers = {call.actor_type: number for number, call in enumerate(job.commands)}
+    actors = sorted(actor for actor in state.quarantined if actor[0] in numbers)
     job.failed = job.unexamined = len(actors)
     job.total += len(actors)
-    job.misses = [Miss(*actor, UNEXAMINED) for actor in actors[:MISSES_SHOWN]]
+    job.misses = [Miss(key, UNEXAMINED, numbers[id]) for id, key in actors[:MISSES_SHOWN]]
 
 
 def _route_of(context: "TransactionContext", message: object, role: str) -> Route:

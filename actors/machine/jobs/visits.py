@@ -109,7 +109,7 @@ class Visits:
                 job.deleted += 1
             else:
                 missed.append(key)
-                miss = Miss(call.actor_type, key, reason)
+                miss = Miss(key, reason, number)
                 _count_miss(job, miss, is_rejection=status is Status.REJECTED)
             self.ordinal, at = self.ordinal + 1, at + 1
         if missed:

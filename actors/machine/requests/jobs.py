@@ -111,7 +111,8 @@ class JobRequests:
         """A later build may have removed the classes of an ended job."""
 
         def miss_row(miss: Miss) -> requests.MissRow:
-            actor, name = self.app.actor_types.get(miss.actor_type), "a removed actor"
+            actor = self.app.actor_types.get(job.commands[miss.command].actor_type)
+            name = "a removed actor"
             if actor is not None:
                 with suppress(ValueError):  # Its class has another type of key by now.
                     name = shortened(named(actor, miss.key))

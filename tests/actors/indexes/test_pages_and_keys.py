@@ -17,7 +17,7 @@ from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST, Rules
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.testing import AppWarning
+from leftfold.testing import AppWarning, CommandFailed
 
 
 class Side(Enum):
@@ -317,3 +317,32 @@ def test_the_key_can_only_end_an_index():
     ):
         with pytest.raises(DefinitionError, match=cause):
             crowd([wrong])
+
+
+@pytest.mark.campaign
+def test_a_class_beyond_the_real_limit_is_paged_once_it_has_the_index_that_is_named():
+    def bank(indexes):
+        class Account(Actor[int], indexes=indexes):
+            @command
+            def open(self, first: int, end: int) -> None:
+                for key in range(first, end):
+                    Account.at(key)
+
+            @query
+            def page(self, after: int) -> list[int]:
+                return [each.key for each in Account.find(order_by="key", after=after, limit=100)]
+
+        return Account
+
+    without, indexed = bank([]), bank([Index("key")])
+    fold = Folded(App(actors=[without]), strict=False)
+    fold.at(without, 0).open(0, 60_000)
+    with pytest.warns(AppWarning, match=r'Account.page .* Declare Index\("key"\)'):
+        fold.at(without, 0).page(99)
+    fold.at(without, 0).open(60_000, 100_500)
+    with pytest.raises(CommandFailed, match=r'declare Index\("key"\)'):
+        fold.at(without, 0).page(99)
+
+    fold.upgrade(App(actors=[indexed]))
+
+    assert fold.at(indexed, 0).page(99) == [*range(100, 200)]
