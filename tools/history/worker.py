@@ -100,8 +100,8 @@ def start_forks(
     for descriptor in theirs:
         os.close(descriptor)
     return [
-        Fork(process, os.fdopen(stdin[1], "wb"), *(os.fdopen(each[0], "rb") for each in others))
-        for stdin, *others in pipes
+        Fork(process, os.fdopen(stdin, "wb"), os.fdopen(stdout, "rb"), os.fdopen(status, "rb"))
+        for (_, stdin), (stdout, _), (status, _) in pipes
     ]
 
 
