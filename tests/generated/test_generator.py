@@ -16,6 +16,7 @@ from generated_apps.formats import Format
 from generated_apps.interruptions import INTERRUPTIONS
 from generated_apps.names import Names
 from generated_apps.readers import READERS
+from generated_apps.readers.corrections import can_be_typed
 from generated_apps.routes import ROUTES
 from generated_apps.shrinking import as_test, shrink
 from generated_apps.sources import SOURCES
@@ -53,6 +54,20 @@ def test_every_supported_type_is_drawn():
     keys = {row.name for row in FIELD_TYPES if row.can_be_actor_key}
     assert {actor.key.kind for actor in actors} == keys == set(ACTOR_KEYS)
     assert {actor.declared_key.kind for actor in actors} - keys == {"tuple", "NamedTuple", "enum"}
+
+
+def test_call_and_set_get_every_supported_type():
+    def kinds(is_chosen):
+        fields = (
+            case.actors[call.actor].fields[call.field]
+            for case in cases()
+            for call in case.calls
+            if is_chosen(case, call)
+        )
+        return {t.kind for field in fields if can_be_typed(field.type) for t in field.type.walk()}
+
+    assert kinds(lambda _, call: call.source == "leftfold call") == KINDS.keys()
+    assert kinds(lambda case, _: "set" in case.readers) == KINDS.keys()
 
 
 def test_every_command_that_shows_values_has_a_reader():

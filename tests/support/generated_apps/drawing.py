@@ -175,7 +175,10 @@ def draw_case(seed, mode):
     steps = [_draw_call(rng, mode, actors, keys) for _ in range(count)]
     for name, interruption in INTERRUPTIONS.items():
         if rng.random() < interruption.shares.get(mode, 0):
-            steps.insert(rng.randint(1, len(steps)), name)
+            steps.insert(at := rng.randint(1, len(steps)), name)
+            if interruption.retries:
+                dropped = _draw_call(rng, mode, actors, keys, rejected_by=interruption.retries)
+                steps.insert(rng.randint(0, at), dropped)
     readers = [name for name, row in READERS.items() if rng.random() < row.shares.get(mode, 0)]
     return Case(mode, actors, tuple(steps), tuple(readers), seed)
 
@@ -225,7 +228,7 @@ def can_be_indexed(type_):
     return without_none(type_).kind in LEAVES.keys() - {"None"}
 
 
-def _draw_call(rng, mode, actors, keys):
+def _draw_call(rng, mode, actors, keys, rejected_by=""):
     number = rng.randrange(len(actors))
     field_number = rng.randrange(len(actors[number].fields))
     field = actors[number].fields[field_number]
@@ -236,6 +239,8 @@ def _draw_call(rng, mode, actors, keys):
         if rng.random() < 0.2 and fix_can_carry(Call(FIX, "put", 0, None, 0, value), field):
             source, route = FIX, "put"  # So few values fit that it would hardly ever be drawn.
         ending = "succeed" if rng.random() < 0.55 else rng.choice(ROUTES[route].endings)
+        if rejected_by:
+            route, ending = rejected_by, "reject"
         call = Call(source, route, number, rng.choice(keys[number]), field_number, value, ending)
         # The command that signals a user's leaving needs the actor.
         is_gone = actors[number].needs_creating and (source, route) == ("onLeave", "delete")

@@ -94,6 +94,11 @@ class InProcess(World):
         expect("retried", self.scenario.ask_system(requests.RetryDropped(id)).count, 1)
         self.advance()
 
+    def retry_dropped_timer(self, number):
+        id = [*self.scenario.machine.state.timers.dropped_timers][number]
+        expect("retried", self.scenario.ask_system(requests.RetryDroppedTimers(id)).count, 1)
+        self.advance()
+
     def index(self):
         return len(self.scenario.log)
 
@@ -107,6 +112,8 @@ class InProcess(World):
         counts = [(job.done, job.rejected, job.failed) for job in self.scenario.jobs]
         expect("counts of the jobs", counts, [job[1:] for job in model.jobs])
         expect("dropped results", len(self.scenario.dropped), len(model.dropped))
+        timers = self.scenario.machine.state.timers.dropped_timers
+        expect("dropped timers", len(timers), len(model.dropped_timers))
         expect("verdict of the invariant", self.scenario.is_sound, model.is_sound(model.state))
 
     def upgrade(self):

@@ -1,5 +1,5 @@
 """What happens between the commands of a history. None of it may change what the model knows,
-except that an upgrade converts the state, and a retry runs a result again."""
+except that an upgrade converts the state, and a retry runs a result or a timer again."""
 
 from collections.abc import Callable
 from importlib.util import find_spec
@@ -17,14 +17,17 @@ class Interruption:
     happen: Callable
     shares: dict
     """By mode: in what share of the histories it happens."""
+    retries: str = ""
+    """A route. A rejected call that takes it is drawn for an earlier step."""
 
 
 INTERRUPTIONS = {}
 
 
-def interruption(name, *, in_process=0.0, replicas=0.0):
+def interruption(name, *, in_process=0.0, replicas=0.0, retries=""):
     def register(happen):
-        INTERRUPTIONS[name] = Interruption(happen, {"in-process": in_process, "replicas": replicas})
+        shares = {"in-process": in_process, "replicas": replicas}
+        INTERRUPTIONS[name] = Interruption(happen, shares, retries)
         return happen
 
     return register
@@ -35,10 +38,16 @@ def _restart(world):
     world.scenario.restart()
 
 
-@interruption("retry a dropped result", in_process=0.4)
+@interruption("retry a dropped result", in_process=0.4, retries="effect")
 def _retry_dropped(world):
-    if (number := world.model.retry_dropped()) is not None:
+    if (number := world.model.retry_dropped(world.model.dropped)) is not None:
         world.retry_dropped(number)
+
+
+@interruption("retry a dropped timer", in_process=0.4, retries="timer")
+def _retry_dropped_timer(world):
+    if (number := world.model.retry_dropped(world.model.dropped_timers)) is not None:
+        world.retry_dropped_timer(number)
 
 
 @interruption("kill -9", replicas=0.4)

@@ -72,6 +72,10 @@ class Model:
     """Calls whose write has failed in a timer, a result or a returned post."""
     dropped: list = field(factory=list)
     """Calls whose write was rejected in a result or a returned post."""
+    dropped_timers: list = field(factory=list)
+    """Calls whose write was rejected in a timer."""
+    orphans: list = field(factory=list)
+    """Those of both lists whose actor was deleted since, even if it exists again."""
     pending: list = field(factory=list)
     """Calls whose effect no worker runs."""
     jobs: list = field(factory=list)
@@ -120,11 +124,11 @@ class Model:
         for call in parked:  # The new build tries them again, and they fail as before.
             self._run_later(call)
 
-    def retry_dropped(self):
-        """Retry the oldest dropped result whose actor exists. Return its number, if there is one."""
-        for number, call in enumerate(self.dropped):
-            if call.route != "returned" and (call.actor, call.key) in self.state:
-                self._run_later(self.dropped.pop(number))
+    def retry_dropped(self, dropped):
+        """Retry the oldest in that list that has its actor. Return its number, if there is one."""
+        for number, call in enumerate(dropped):
+            if call.route != "returned" and not any(call is orphan for orphan in self.orphans):
+                self._run_later(dropped.pop(number))
                 return number
         return None
 
@@ -196,6 +200,8 @@ class Model:
             self.parked.append(call)
         elif status == "REJECTED" and later in (*EFFECTS, "returned"):
             self.dropped.append(call)
+        elif status == "REJECTED" and later == "timer":
+            self.dropped_timers.append(call)
         type_ = later_type(actor, actor.fields[call.field], call.route)
         message = type_, type_.of(call.value, call.ending)
         outcome = status, reason, NONE, None, ROUTES[call.route].attempts is not None
@@ -251,6 +257,8 @@ class Model:
             value = self._values(call)[call.field] | value
         if call.route == "delete":
             self.state = {other: values for other, values in self.state.items() if other != name}
+            dropped = (*self.dropped, *self.dropped_timers)
+            self.orphans += [other for other in dropped if (other.actor, other.key) == name]
             # Its timers and effects go with it, but a post that has come back stays parked.
             stays = lambda other: (other.actor, other.key) != name or other.route == "returned"
             self.parked, self.pending = (

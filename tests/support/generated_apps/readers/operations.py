@@ -42,6 +42,7 @@ def _check_waiting(world, command, calls, column, member=None):
 def _parked(world):
     _check_waiting(world, "parked", world.model.parked, "message")
     _check_waiting(world, "parked", world.model.dropped, "message", "dropped")
+    _check_waiting(world, "parked", world.model.dropped_timers, "message", "dropped_timers")
 
 
 @reader("jobs", "jobs", replicas=1)
