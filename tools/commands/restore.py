@@ -114,8 +114,8 @@ def restore(
         return
     _require_empty(directory)
     with (
-        _fetch_backup(backup, cluster, moment, directory) as chosen,
-        unpacked(chosen, directory, identity) as (source, label),
+        _fetch_backup(backup, cluster, moment, directory) as (chosen, name),
+        unpacked(chosen, directory, identity, name) as (source, label),
     ):
         history = _open_backup(source, label)
         index = _restore_index(history, moment)
@@ -235,10 +235,11 @@ def _list(location: str, cluster: str, json: bool) -> None:
 @contextmanager
 def _fetch_backup(
     location: str, cluster: str, moment: int | datetime | None, directory: Path
-) -> Generator[str]:
-    """The backup at `location`; for a series, the one that covers `moment`, as a local file."""
+) -> Generator[tuple[str, str]]:
+    """The backup at `location`; for a series, the one that covers `moment`, as a local file, and
+    with the name that it has there."""
     if not _is_series(location):
-        yield location
+        yield location, ""
         return
     stored = choose(list(_list_series(location, cluster)), moment)
     if isinstance(moment, datetime) and moment > stored.taken:
@@ -250,7 +251,8 @@ def _fetch_backup(
     try:
         create_directory(directory.absolute().parent)
         with sibling_directory(directory, "fetched") as scratch:
-            yield str(open_store(location).get(stored.name, scratch))
+            file = open_store(location).get(stored.name, scratch)
+            yield str(file), f"{location.rstrip('/')}/{stored.name}"
     except OSError as error:
         raise OperatorError(_failure_message(directory, error.strerror or str(error))) from None
 
@@ -436,7 +438,7 @@ def _compare(history: History, index: int, directory: Path, identity: Identity) 
 
 @contextmanager
 def unpacked(
-    backup: str, directory: Path, key_files: Sequence[Path] = ()
+    backup: str, directory: Path, key_files: Sequence[Path] = (), name: str = ""
 ) -> Generator[tuple[Path, str]]:
     """Yield the backup as a directory, and its name for messages."""
     if backup != STDIN and os.path.isfile(encrypted := os.path.join(backup, ENCRYPTED_NAME)):
@@ -444,7 +446,7 @@ def unpacked(
     if backup != STDIN and Path(backup).is_dir():
         yield Path(backup), backup
         return
-    name = "stdin" if backup == STDIN else backup
+    name = name or ("stdin" if backup == STDIN else backup)
     try:
         create_directory(directory.absolute().parent)
         with sibling_directory(directory, "unpacked") as scratch:

@@ -82,12 +82,13 @@ def test_any_of_the_keys_restores_and_only_encrypted_bytes_are_stored(target: st
 
 @needs_pyrage
 @pytest.mark.campaign
-def test_s3_and_pipes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_s3_and_pipes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys):
     key = new_key(Path("key"))
     with mock_bucket(tmp_path, monkeypatch) as url:
         assert call(["backup", "data", url, "--encrypt-to", key]) == 0
         (name,) = stores.open_store(url).sizes()
         assert stores.open_store(url).get(name, tmp_path).read_bytes().startswith(b"age-")
+        assert not restores(url) and f"{url}/{name} is encrypted" in capsys.readouterr().err
         assert restores(url, "--identity", "key")
 
     with open(os.devnull, "r+b") as nothing, Path("piped").open("w+b") as piped:
