@@ -28,14 +28,9 @@ static PyObject *sessions_new(PyTypeObject *type, PyObject *arguments, PyObject 
     return (PyObject *)sessions;
 }
 
-static void expire(struct sessions_object *sessions, int64_t clock_ns)
-{
-    struct session *oldest;
-    while ((oldest = sessions_oldest(&sessions->table)) && session_expiry_ns(oldest, sessions->timeout_ns) <= clock_ns)
-        sessions_remove(&sessions->table, oldest);
-}
+static void expire(struct sessions_object *sessions, int64_t clock_ns) { sessions_expire(&sessions->table, sessions->timeout_ns, clock_ns); }
 
-static PyObject *sessions_expire(PyObject *self, PyObject *clock)
+static PyObject *sessions_expire_all(PyObject *self, PyObject *clock)
 {
     int64_t clock_ns = PyLong_AsLongLong(clock);
     if (clock_ns == -1 && PyErr_Occurred())
@@ -70,6 +65,22 @@ static int append_erased(struct fifo *replies, const uint8_t *slot, const char *
     return 1;
 }
 
+/* It leaves `erased` empty. Most sessions keep their buffer, which saves most of a sweep's time. */
+static void replace_replies(struct fifo *replies, struct fifo *erased)
+{
+    if (erased->end > replies->capacity || replies->capacity > FIFO_BYTES_MIN) {
+        fifo_free(replies);
+        *replies = *erased;
+        *erased = (struct fifo){0};
+        return;
+    }
+    memset(replies->bytes, 0, replies->capacity);
+    memcpy(replies->bytes, erased->bytes, erased->end);
+    replies->start = 0;
+    replies->end = erased->end;
+    fifo_truncate(erased, 0, 0);
+}
+
 static PyObject *sessions_erase_replies(PyObject *self, PyObject *arguments)
 {
     unsigned long long index;
@@ -77,22 +88,21 @@ static PyObject *sessions_erase_replies(PyObject *self, PyObject *arguments)
     Py_ssize_t text_bytes;
     if (!PyArg_ParseTuple(arguments, "Ky#", &index, &text, &text_bytes))
         return NULL;
-    for (struct session *each = as_sessions(self)->table.first; each; each = each->after) {
-        struct fifo erased = {0};
-        for (size_t at = each->replies.start; at < each->replies.end;) {
-            const uint8_t *slot = each->replies.bytes + at;
+    struct fifo erased = {0};
+    int done = 1;
+    for (struct session *each = as_sessions(self)->table.first; done && each; each = each->after) {
+        struct fifo *replies = &each->replies;
+        for (size_t at = replies->start; done && at < replies->end;) {
+            const uint8_t *slot = replies->bytes + at;
             size_t length = slot_padded(slot_length(slot));
-            if (!(is_erasable(slot, index) ? append_erased(&erased, slot, text, (size_t)text_bytes)
-                                           : fifo_append(&erased, slot, length))) {
-                fifo_free(&erased);
-                return PyErr_NoMemory();
-            }
+            done = is_erasable(slot, index) ? append_erased(&erased, slot, text, (size_t)text_bytes) : fifo_append(&erased, slot, length);
             at += length;
         }
-        fifo_free(&each->replies);
-        each->replies = erased;
+        if (done && erased.count)
+            replace_replies(replies, &erased);
     }
-    Py_RETURN_NONE;
+    fifo_free(&erased);
+    return done ? Py_NewRef(Py_None) : PyErr_NoMemory();
 }
 
 static PyObject *sessions_open(PyObject *self, PyObject *arguments)
@@ -156,6 +166,8 @@ static PyObject *sessions_ids(PyObject *self, PyObject *unused)
     (void)unused;
     PyObject *list = PyList_New(0);
     for (struct session *each = as_sessions(self)->table.first; list && each; each = each->after) {
+        if (has_expired(&as_sessions(self)->table, each))
+            continue;
         PyObject *new_id = bytes_from(each->id, SESSION_ID_BYTES);
         if (!new_id || PyList_Append(list, new_id) < 0)
             Py_CLEAR(list);
@@ -245,7 +257,7 @@ static void sessions_dealloc(PyObject *self)
 static PyMethodDef methods[] = {
     {"open", sessions_open, METH_VARARGS, "(id, clock_ns, caller): the last request applied; None if there are too many, -1 if it is another's."},
     {"close", sessions_close, METH_O, "Forget a session; closing twice is harmless."},
-    {"expire", sessions_expire, METH_O, "Forget every session that was silent for the timeout."},
+    {"expire", sessions_expire_all, METH_O, "Forget every session that was silent for the timeout."},
     {"erase_replies", sessions_erase_replies, METH_VARARGS, "(index, text): see sessions.py."},
     {"find", sessions_find_one, METH_O, "(id, last, floor, active_ns, replies, caller), or None."},
     {"ids", sessions_ids, METH_NOARGS, "The ids, in order of opening."},

@@ -1,6 +1,8 @@
 /* The session table, and which requests a session admits; see sessions.h. */
 #include "sessions.h"
 
+enum { REMOVED_AT_ONCE = 8192 }; /* a few milliseconds */
+
 static inline uint64_t rotate_left(uint64_t word, int bits) { return word << bits | word >> (64 - bits); }
 
 static inline void sip_round(uint64_t v[4])
@@ -39,46 +41,52 @@ static uint64_t hash_of(const uint64_t key[2], const uint8_t id[SESSION_ID_BYTES
     return v[0] ^ v[1] ^ v[2] ^ v[3];
 }
 
-static size_t bucket_of(const struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES])
-{
-    return (size_t)hash_of(sessions->key, id) & (sessions->capacity - 1);
-}
-
-struct session *sessions_find(const struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES])
+static inline struct session *look_up(const struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES])
 {
     if (!sessions->count)
         return NULL;
     /* Commands that a client sends together follow each other. */
     if (memcmp(sessions->youngest->id, id, SESSION_ID_BYTES) == 0)
         return sessions->youngest;
-    for (size_t at = bucket_of(sessions, id);; at = (at + 1) & (sessions->capacity - 1)) {
-        struct session *session = sessions->buckets[at];
-        if (!session || memcmp(session->id, id, SESSION_ID_BYTES) == 0)
-            return session;
+    size_t hash = (size_t)hash_of(sessions->key, id);
+    for (size_t at = hash;; at++) {
+        const struct bucket *bucket = &sessions->buckets[at & (sessions->capacity - 1)];
+        if (!bucket->session || (bucket->hash == hash && memcmp(bucket->session->id, id, SESSION_ID_BYTES) == 0))
+            return bucket->session;
     }
 }
 
-static void put(struct sessions *sessions, struct session *session)
+struct session *sessions_find(struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES])
 {
-    size_t at = bucket_of(sessions, session->id);
-    while (sessions->buckets[at])
-        at = (at + 1) & (sessions->capacity - 1);
-    sessions->buckets[at] = session;
+    struct session *session = look_up(sessions, id);
+    if (!session || !has_expired(sessions, session))
+        return session;
+    sessions_remove(sessions, session);
+    return NULL;
+}
+
+static void put(struct sessions *sessions, struct bucket bucket)
+{
+    size_t mask = sessions->capacity - 1, at = bucket.hash & mask;
+    while (sessions->buckets[at].session)
+        at = (at + 1) & mask;
+    sessions->buckets[at] = bucket;
 }
 
 static int make_room(struct sessions *sessions)
 {
     if (2 * (sessions->count + 1) <= sessions->capacity)
         return 1;
-    size_t capacity = sessions->capacity ? 2 * sessions->capacity : 16;
-    struct session **buckets = calloc(capacity, sizeof *buckets);
+    size_t old_capacity = sessions->capacity, capacity = old_capacity ? 2 * old_capacity : 16;
+    struct bucket *old = sessions->buckets, *buckets = calloc(capacity, sizeof *buckets);
     if (!buckets)
         return 0;
-    free(sessions->buckets);
     sessions->buckets = buckets;
     sessions->capacity = capacity;
-    for (struct session *each = sessions->first; each; each = each->after)
-        put(sessions, each);
+    for (size_t at = 0; at < old_capacity; at++)
+        if (old[at].session)
+            put(sessions, old[at]);
+    free(old);
     return 1;
 }
 
@@ -138,7 +146,8 @@ struct session *sessions_add(struct sessions *sessions, const uint8_t id[SESSION
         return NULL;
     memcpy(session->id, id, SESSION_ID_BYTES);
     session->active_ns = active_ns;
-    put(sessions, session);
+    session->hash = (size_t)hash_of(sessions->key, id);
+    put(sessions, (struct bucket){session, session->hash});
     session->before = sessions->newest;
     *(sessions->newest ? &sessions->newest->after : &sessions->first) = session;
     sessions->newest = session;
@@ -161,18 +170,18 @@ int session_set_caller(struct session *session, const char *caller, size_t bytes
 void sessions_remove(struct sessions *sessions, struct session *session)
 {
     size_t mask = sessions->capacity - 1;
-    size_t at = bucket_of(sessions, session->id);
-    while (sessions->buckets[at] != session)
+    size_t at = session->hash & mask;
+    while (sessions->buckets[at].session != session)
         at = (at + 1) & mask;
     /* Close the gap: move into it each later session that it would make unreachable. */
-    for (size_t next = (at + 1) & mask; sessions->buckets[next]; next = (next + 1) & mask) {
-        size_t home = bucket_of(sessions, sessions->buckets[next]->id);
+    for (size_t next = (at + 1) & mask; sessions->buckets[next].session; next = (next + 1) & mask) {
+        size_t home = sessions->buckets[next].hash & mask;
         if (((next - home) & mask) >= ((next - at) & mask)) {
             sessions->buckets[at] = sessions->buckets[next];
             at = next;
         }
     }
-    sessions->buckets[at] = NULL;
+    sessions->buckets[at].session = NULL;
     *(session->before ? &session->before->after : &sessions->first) = session->after;
     *(session->after ? &session->after->before : &sessions->newest) = session->before;
     unlink_activity(sessions, session);
@@ -180,6 +189,18 @@ void sessions_remove(struct sessions *sessions, struct session *session)
     fifo_free(&session->replies);
     free(session->caller);
     free(session);
+}
+
+void sessions_expire(struct sessions *sessions, int64_t timeout_ns, int64_t clock_ns)
+{
+    struct session *oldest;
+    for (int left = REMOVED_AT_ONCE; (oldest = sessions_oldest(sessions)) && session_expiry_ns(oldest, timeout_ns) <= clock_ns; left--) {
+        if (!left) {
+            sessions->expired_before_ns = clock_ns - timeout_ns + 1;
+            return;
+        }
+        sessions_remove(sessions, oldest);
+    }
 }
 
 void sessions_touch(struct sessions *sessions, struct session *session, int64_t clock_ns)

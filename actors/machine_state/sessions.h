@@ -14,6 +14,7 @@
 
 struct session {
     uint8_t id[SESSION_ID_BYTES];
+    size_t hash;         /* of the id */
     uint64_t last;       /* request: applied up to here */
     uint64_t floor;      /* request: the client has the answers up to here */
     int64_t active_ns;   /* session clock */
@@ -25,19 +26,28 @@ struct session {
 };
 
 struct sessions {
-    struct session **buckets; /* `capacity` buckets, a power of two; at most half are used */
+    struct bucket {
+        struct session *session;
+        size_t hash; /* so that moving a session does not have to fetch it */
+    } *buckets;      /* `capacity` buckets, a power of two; at most half are used */
     size_t capacity, count;
     uint64_t key[2];                   /* random; set once, before the first session is added */
     struct session *first, *newest;    /* by opening */
     struct session *oldest, *youngest; /* by activity, unless `unsorted` */
     int unsorted;
+    int64_t expired_before_ns;     /* sessions last active before this only wait to be removed; 0: none ever did */
     const struct session *current; /* the session of the command being applied, or NULL */
 };
 
 /* The outcome of admitting a request. */
 enum verdict { VERDICT_APPLY, VERDICT_AGAIN, VERDICT_GAP, VERDICT_BAD, VERDICT_FORGOTTEN, VERDICT_WINDOW };
 
-struct session *sessions_find(const struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES]);
+static inline int has_expired(const struct sessions *sessions, const struct session *session)
+{
+    return sessions->expired_before_ns && session->active_ns < sessions->expired_before_ns;
+}
+
+struct session *sessions_find(struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES]);
 /* Add a session, last in opening order; NULL: out of memory. The id must be new. */
 struct session *sessions_add(struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES], int64_t active_ns);
 /* Record the caller of a new session; 0: out of memory. */
@@ -45,6 +55,8 @@ int session_set_caller(struct session *session, const char *caller, size_t bytes
 /* The session that has been idle longest; NULL: there is none. */
 struct session *sessions_oldest(struct sessions *sessions);
 void sessions_remove(struct sessions *sessions, struct session *session);
+/* End those that have timed out. If they are many, later calls remove the rest, which nothing finds meanwhile. */
+void sessions_expire(struct sessions *sessions, int64_t timeout_ns, int64_t clock_ns);
 void sessions_touch(struct sessions *sessions, struct session *session, int64_t clock_ns);
 void sessions_free(struct sessions *sessions);
 

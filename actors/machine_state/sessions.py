@@ -52,6 +52,7 @@ class Sessions:
         return f"<leftfold.actors.sessions.Sessions object at {id(self):#x}>"
 
     def __len__(self) -> int:
+        """It includes those that `expire` has yet to remove."""
         return len(self.table)
 
     def __iter__(self) -> Iterator[Session]:
@@ -75,7 +76,8 @@ class Sessions:
         self.table.close(id)
 
     def expire(self, clock_ns: int) -> None:
-        """Remove every session that has timed out."""
+        """End every session that has timed out. So that this is no pause, it may leave some for the
+        next call to remove; `next_check_ns` is then in the past."""
         self.table.expire(clock_ns)
 
     def erase_replies(self, index: int, text: bytes) -> None:

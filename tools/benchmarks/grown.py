@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import warnings
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Any
@@ -76,18 +77,24 @@ def cluster_waits(
 
 
 def session_waits(count: int) -> dict[str, int]:
-    """The CPU milliseconds of the two entries that visit every session."""
+    """The CPU milliseconds of a sweep, and of the longest entry that removes expired sessions."""
     fold = Folded(ledger, strict=False)
-    for number in range(min(count, Limits().sessions_max - 1)):
-        fold.ask("a", Deposit("a", 1), caller=str(number))
-        fold.log.clear()
-    sweep, waits = Sweep(60 * SECOND_NS).encode(), dict[str, int]()
-    for name, seconds, body in (("", 0, sweep), ("sweep", 60, sweep), ("sessions", 7_200, b"")):
-        state, began_ns = fold.machine.state, time.thread_time_ns()
-        time_ns = state.time_ns + seconds * SECOND_NS
+    with warnings.catch_warnings(action="ignore"):  # That they approach their limit.
+        for number in range(min(count, Limits().sessions_max - 1)):
+            fold.ask("a", Deposit("a", 1), caller=str(number))
+            fold.log.clear()
+    sweep = Sweep(60 * SECOND_NS).encode()
+    state = fold.machine.state
+
+    def entry_ms(seconds: int, body: bytes = b"") -> int:
+        began_ns, time_ns = time.thread_time_ns(), state.time_ns + seconds * SECOND_NS
         fold.machine.apply_entry(state.index + 1, time_ns, EntryKind.TIME, body)
-        waits[name] = round((time.thread_time_ns() - began_ns) / 1e6)
-    del waits[""]
+        return round((time.thread_time_ns() - began_ns) / 1e6)
+
+    entry_ms(0, sweep)
+    waits = {"sweep": entry_ms(60, sweep), "sessions": entry_ms(7_200)}
+    while state.sessions:
+        waits["sessions"] = max(waits["sessions"], entry_ms(0))
     return waits
 
 

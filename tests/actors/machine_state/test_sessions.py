@@ -385,3 +385,21 @@ SessionsAgainstModel.TestCase.settings = settings(
     max_examples=80, stateful_step_count=40, deadline=None, print_blob=True
 )
 TestSessionsAgainstModel = SessionsAgainstModel.TestCase
+
+
+def test_many_sessions_end_at_once_although_they_are_removed_in_steps() -> None:
+    ids = [number.to_bytes(16) for number in range(30_000)]
+    sessions = Sessions(len(ids), timeout_ns=100)
+    for number, id in enumerate(ids):
+        sessions.open(id, clock_ns=number // 29_998)
+
+    sessions.expire(100)
+
+    assert 2 < len(sessions) < len(ids) and sessions.next_check_ns == 100
+    assert [session.id for session in sessions] == ids[-2:]
+    assert sessions.find(ids[-3]) is None
+    assert sessions.open(ids[-4], 100, b"another caller") == 0
+    sessions.expire(100)
+    sessions.expire(100)
+    assert [session.id for session in sessions] == [*ids[-2:], ids[-4]]
+    assert len(sessions) == 3 and sessions.next_check_ns == 101
