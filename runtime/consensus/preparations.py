@@ -30,6 +30,13 @@ MESSAGES = {
         "warning",
         "The new build of the app is not used: {}. It takes effect once it can read the state.",
     ),
+    Stage.STOPPED: (
+        "warning",
+        (
+            "This replica has stopped preparing for the new build, since one of its upcasters or hooks "
+            "hangs or crashes: restart the voters with other code."
+        ),
+    ),
     Stage.NO_MEMORY: (
         "warning",
         "This replica has no memory to prepare for the new build, so it will pause at the switch.",

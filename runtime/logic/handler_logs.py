@@ -20,7 +20,7 @@ from ...actors.codec.json_values import STATE, encode_json, to_plain
 from ...actors.machine.machine import Machine
 from ...actors.protocol.plain_text import shown
 from ..protocol.log_line import FIELDS_BYTES_MAX, MARK, TEXT_MAX
-from ..replica.running_command import APPLYING, IDLE, MESSAGE, RUNNING
+from ..replica.running_command import APPLYING, MESSAGE, QUERYING, RUNNING
 from .replay_output import ReplayOutput
 
 NAMES = ("position", "actor", "key", "handler", "caller")
@@ -51,7 +51,8 @@ class HandlerLogs:
 
     def _is_in_logic(self) -> bool:
         """A library's own threads log too."""
-        return self.words[RUNNING] != IDLE and threading.current_thread() is threading.main_thread()
+        is_running = self.words[RUNNING] in (APPLYING, QUERYING)
+        return is_running and threading.current_thread() is threading.main_thread()
 
     def _make(
         self, make: Callable[..., logging.LogRecord], *arguments: Any, **keywords: Any

@@ -4,6 +4,10 @@ what a switch leaves behind (actors/machine/upgrade/preparation.py).
 A slice takes a few milliseconds, and one runs after each run of entries. If commands change actors
 faster than that, the slices grow. If the backlog still does not end, the replica calls itself ready
 anyway, and does the rest at the switch.
+
+A slice runs the new build's upcasters, and has no entry that an operator could skip. So the supervisor
+interrupts one that is stuck (runtime/supervisor/stalls.py). None is then run until the
+replica is restarted, and the old build goes on serving.
 """
 
 from attrs import define, evolve, field
@@ -14,6 +18,8 @@ from ...actors.machine.upgrade.preparation import Leftovers, Preparation
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ..protocol.preparation import Progress, Stage
+from ..replica.running_command import IDLE, ORDINAL, PREPARING, RUNNING
+from .query_guard import QueryInterrupted
 
 SLICE_ACTORS, SLICE_ACTORS_MAX = 500, 8_000
 PASSES_MAX = 5
@@ -25,6 +31,11 @@ class Preparer:
     """See the module docstring."""
 
     offered: BuildRecord
+    words: memoryview
+    """Those of the running command."""
+    is_stopped: bool = False
+    """Whether a slice was interrupted, or has ended an earlier logic process."""
+    _slices: int = field(default=0, init=False)
     _preparation: Preparation | None = field(default=None, init=False)
     _leftovers: Leftovers = field(factory=Leftovers, init=False)
     _backlog: int = field(default=0, init=False)
@@ -39,6 +50,8 @@ class Preparer:
         if machine.preparation is not None and machine.preparation.build != build:
             machine.stop_preparing()
         self._drop_if_ended(machine)
+        if self.is_stopped:
+            return Progress(Stage.STOPPED)
         if rules and self._preparation is None and (begun := machine.begin_preparing(build)):
             self._preparation, self._backlog, self._is_ready = begun, begun.backlog, False
             self._allowance = PASSES_MAX * max(begun.backlog, SLICE_ACTORS_MAX)
@@ -80,7 +93,7 @@ class Preparer:
             return False
         growth = max(0, preparation.backlog - self._backlog)
         budget = min(SLICE_ACTORS + growth, SLICE_ACTORS_MAX)
-        machine.prepare_slice(budget)
+        self._run_slice(machine, budget)
         machine.collect_garbage(1)  # Otherwise one collection would meet all the new objects.
         self._backlog, self._may_retry = preparation.backlog, False
         if not preparation.failure:
@@ -88,6 +101,16 @@ class Preparer:
             self._allowance -= min(growth, budget)
             self._is_ready |= not self._backlog or self._allowance <= 0
         return True
+
+    def _run_slice(self, machine: Machine, budget: int) -> None:
+        self.words[ORDINAL] = self._slices = self._slices + 1
+        self.words[RUNNING] = PREPARING
+        try:
+            machine.prepare_slice(budget)
+        except QueryInterrupted:
+            self.is_stopped = True
+            machine.stop_preparing()
+        self.words[RUNNING] = IDLE  # Not after another exception: the supervisor must see it.
 
     def _drop_if_ended(self, machine: Machine) -> None:
         """A switch, a quarantine or a restored snapshot ends a preparation."""

@@ -66,6 +66,7 @@ from ..replica.running_command import (
     EVENT_BYTES,
     IDLE,
     MAY_ARCHIVE,
+    PREPARATION,
     RUNNING,
     RunningCommand,
 )
@@ -182,7 +183,8 @@ class Logic:
         )
         self.web_servers = WebServers(self.counters, self.clock_ns)
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
-        self._preparer = Preparer(self.offered)
+        is_stopped = PREPARATION in self.query_guard.crashed
+        self._preparer = Preparer(self.offered, self.running_command.words, is_stopped)
         self.watched = (self.apply,)
         self.watched_restoring = (self.restore,)
         for part in pack_offered_build(self.offered.encode(), self.applied.capacity // 8):

@@ -52,7 +52,7 @@ _SHIPPED = tuple(SHIPPED)
 
 
 class QueryInterrupted(KeyboardInterrupt):
-    """Raised inside a query that has exceeded its budget. `except Exception` does not catch it."""
+    """Raised inside a query or a slice that is overdue. `except Exception` does not catch it."""
 
 
 @define(eq=False)
@@ -122,7 +122,7 @@ class QueryGuard:
         """leftfold's own code is never interrupted, since it may be rolling a write back. The
         supervisor repeats the signal."""
         running = self.running
-        if frame is None or not 0 != running.query_number() == running.words[OVERDUE]:
+        if frame is None or not 0 != running.interruptible_number() == running.words[OVERDUE]:
             return
         module = str(frame.f_globals.get("__name__"))
         if module.partition(".")[0] != OWN or module.startswith(_SHIPPED):

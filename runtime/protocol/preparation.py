@@ -29,6 +29,8 @@ class Stage(IntEnum):
     """The new build cannot read the state as it is now."""
     NO_MEMORY = 3
     """It will convert the whole state at the switch."""
+    STOPPED = 4
+    """The new build's code hung or crashed while it converted the state."""
 
 
 @frozen

@@ -26,9 +26,11 @@ both emits events and has commands that free memory."""
 QUERY_BYTES_MAX = 64 * 1024
 SIZE_BYTES = WORDS * 8 + QUERY_BYTES_MAX
 
-IDLE, APPLYING, QUERYING = range(3)
+IDLE, APPLYING, QUERYING, PREPARING = range(4)
 """The values of the word RUNNING. A query never parks the replica, because a restart does not run it
-again."""
+again. Nor does a slice of the preparation for a new build, whose ORDINAL counts the slices."""
+PREPARATION = "preparation"
+"""Among the fingerprints of crashed queries, it says that a slice has crashed logic."""
 
 
 @define
@@ -72,6 +74,14 @@ class RunningCommand:
         if self.words[RUNNING] != QUERYING:
             return 0
         return 1 + crc32(self.query[: COMMAND.size])
+
+    def is_preparing(self) -> bool:
+        """Whether logic is running a slice of a preparation."""
+        return self.words[RUNNING] == PREPARING
+
+    def interruptible_number(self) -> int:
+        """A number that identifies the running query or slice; 0 if neither is running."""
+        return self.words[ORDINAL] if self.is_preparing() else self.query_number()
 
     def details(self) -> dict[str, Any]:
         """Return the position as the tools show it."""

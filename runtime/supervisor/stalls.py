@@ -5,6 +5,8 @@
     a query     after the same time, its stack is reported; after its own budget it is interrupted
                 (runtime/logic/query_guard.py); if it ignores that for as long again, as compiled
                 code does, logic is killed
+    a slice     of the preparation for a new build (runtime/logic/preparer.py) is interrupted like a
+                query, when a command would count as stuck
 
 A query that has crashed logic is answered with an error before the gateway is stopped. Otherwise its
 client would send it to the next leader. Later logic processes refuse it.
@@ -23,7 +25,14 @@ from ...actors.protocol.slot_layout import COMMAND
 from ..replica import shared_memory
 from ..replica.config import ReplicaConfig
 from ..replica.reporting import reporting
-from ..replica.running_command import INDEX, OVERDUE, RunningCommand, failed_answer, fingerprint
+from ..replica.running_command import (
+    INDEX,
+    OVERDUE,
+    PREPARATION,
+    RunningCommand,
+    failed_answer,
+    fingerprint,
+)
 from ..replica.topology import LOGIC
 
 STUCK_BUDGETS = 5
@@ -40,6 +49,7 @@ TAKEN_S = 2.0
 SENT_S = 0.2
 """How long the gateway gets to send an answer that it has read."""
 KEY_SHOWN_MAX = 64
+SLICE = "A step of the preparation for the new build"
 
 
 @define(eq=False)
@@ -70,7 +80,7 @@ class Stalls:
     def poll(self, now_s: float, send_signal: Callable[[int], None], *, served: bool) -> None:
         """Call this several times a second."""
         config, running = self.config, self.running
-        position, query = seen = running.running(), running.query_number()
+        position, number = seen = running.running(), running.interruptible_number()
         self._running_s += min(now_s - self._polled_s, STEP_S_MAX)
         self._polled_s = now_s
         self._follow_migration(served=served)
@@ -78,19 +88,22 @@ class Stalls:
             self._seen, self._running_s, self._has_stack, self.stuck = seen, 0.0, False, None
             self._interrupted_ms = 0.0
             return
-        running_ms = self._running_s * 1e3
+        running_ms, stuck_ms = self._running_s * 1e3, STUCK_BUDGETS * config.handler_budget_ms
+        budget_ms = stuck_ms if running.is_preparing() else config.query_budget_ms
         if running_ms >= config.handler_budget_ms and not self._has_stack:
             self._has_stack = True
             with reporting("The stack of a slow handler", self._warn):
                 self._report_stack(send_signal, replaying=not served)
-        elif query and running_ms >= config.query_budget_ms:
-            self._interrupt(query, running_ms, send_signal)
-        elif not query and running_ms >= STUCK_BUDGETS * config.handler_budget_ms:
+        elif number and running_ms >= budget_ms:
+            self._interrupt(number, running_ms, budget_ms, send_signal)
+        elif not number and running_ms >= stuck_ms:
             self.stuck = self.stuck or self._stuck(served=served)
 
     def details(self) -> dict[str, Any]:
         """What is running, with the name of its message."""
         details = self.running.details()
+        if self.running.is_preparing():
+            return details | {"name": None, "is_preparation": True}
         if migration := self.migrations.get(str(details["message"])):
             return details | {"name": migration, "is_migration": True}
         return details | {"name": self.names.get(str(details["message"]))}
@@ -134,13 +147,14 @@ class Stalls:
             remedy = f"stop the replica, and start it with --skip {where}"
         return remedy + "; the old build then serves until `leftfold upgrade --now`" * is_migration
 
-    def _interrupt(self, query: int, running_ms: float, send_signal: Callable[[int], None]) -> None:
-        budget_ms = self.config.query_budget_ms
+    def _interrupt(
+        self, number: int, running_ms: float, budget_ms: int, send_signal: Callable[[int], None]
+    ) -> None:
         if not self._interrupted_ms:
             self._interrupted_ms = running_ms
-            self.running.words[OVERDUE] = query
-            warning = f"{self._query()} has run for more than {budget_ms} ms, and is interrupted."
-            self._warn(warning)
+            self.running.words[OVERDUE] = number
+            what = SLICE if self.running.is_preparing() else self._query()
+            self._warn(f"{what} has run for more than {budget_ms} ms, and is interrupted.")
         is_ignored = running_ms >= self._interrupted_ms + max(budget_ms, IGNORED_MS_MIN)
         send_signal(signal.SIGKILL if is_ignored else signal.SIGUSR2)
 
@@ -153,11 +167,15 @@ class Stalls:
         return f"The query for key {label} ({message_name(self.details())})"
 
     def logic_died(self, status: int, memory: shared_memory.SharedMemory, generation: int) -> None:
-        """If a query has crashed logic, report it, answer it, and remember it."""
+        """If a query or a slice has crashed logic, report it and remember it. A query is answered."""
         running = self.running
-        query = running.query_number()
-        has_run_long = self._seen[1] == query and self._running_s >= SUSPECT_S
-        if not query or (status == -signal.SIGKILL and not has_run_long):
+        number = running.interruptible_number()
+        has_run_long = self._seen[1] == number and self._running_s >= SUSPECT_S
+        if not number or (status == -signal.SIGKILL and not has_run_long):
+            return
+        if running.is_preparing():
+            self.crashed_queries.append(PREPARATION)
+            self._warn(f"{SLICE} has ended the logic process, and is not tried again.")
             return
         self.crashed_queries.append(fingerprint(running.query))
         warning = (

@@ -43,6 +43,7 @@ STAGES = {
     "preparing": "has prepared {}% of its state",
     "ready": "is prepared",
     "failed": "cannot prepare its state",
+    "stopped": "has stopped preparing, since the new code hung or crashed",
     "no_memory": "has no memory to prepare its state, and will pause at the switch",
 }
 LONG_WAIT_S = 0.5
@@ -199,6 +200,12 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
             f"The new build cannot read the state: {failure.removesuffix('.')}. It takes effect once "
             "commands have corrected that; otherwise restart the voters with other code. "
             "`leftfold upgrade --check` with its code shows what to change."
+        )
+    elif any(each["stage"] == "stopped" for each in preparing):
+        step = (
+            "An upcaster or a hook of the new build hangs or crashes; the replicas' output has its "
+            "stack. Restart the voters with other code. If it is only slow, `leftfold upgrade --now` "
+            "converts the state while clients wait."
         )
     elif preparing:
         step = (

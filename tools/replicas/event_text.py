@@ -12,7 +12,7 @@ from typing import Any
 from ...actors.protocol.failure import Code
 from ...actors.protocol.plain_text import one_line
 from ...runtime.replica.config import MIB
-from ...runtime.supervisor.stalls import message_name
+from ...runtime.supervisor.stalls import SLICE, message_name
 from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING
 
 FRAMES_HEADER = "The handler's stack (most recent call last):\n"
@@ -82,6 +82,9 @@ def _overrun(fields: dict[str, Any]) -> Iterator[tuple[str, int]]:
     what = "A query" if fields.get("query") else f"The handler at {position}"
     running = f"has been running for more than {fields['budget_ms']} ms"
     stack = fields["stack"].rstrip()
+    if fields.get("is_preparation"):
+        yield f"{SLICE} {running}. Its stack:\n{stack}", WARNING
+        return
     yield f"{what} ({message_name(fields)}) {running}. Its stack:\n{stack}", WARNING
     if fields["replaying"]:
         remedy = f"stop the replica and start with --skip {position} to skip the command"

@@ -302,6 +302,14 @@ def test_a_failed_preparation_points_to_the_check() -> None:
     assert "`leftfold upgrade --check`" in command._report(members)["next"]
 
 
+def test_a_stopped_preparation_names_the_ways_out() -> None:
+    voter = {"id": 1, "kind": "voter", "offers": "b", "preparation": {"stage": "stopped"}}
+
+    step = command._report({"build": "a", "rules": 8, "members": [voter]})["next"]
+
+    assert "other code" in step and "`leftfold upgrade --now`" in step
+
+
 def test_each_replica_shows_how_far_it_has_prepared(capsys: pytest.CaptureFixture[str]) -> None:
     stages = [("preparing", 40), ("ready", 100), ("failed", 0), ("no_memory", 0)]
     voters = [
