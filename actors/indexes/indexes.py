@@ -229,6 +229,19 @@ def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
     return instances
 
 
+def index_one(
+    built: dict[int, dict[str, _native.Index]], state: State, name: tuple[int, bytes], *, adds: bool
+) -> bool:
+    """Between transactions: add or remove the entries of an actor, if it is in service. Returns
+    whether its unique values are still unique. Raises TypeError for a value that no index can hold."""
+    id, key = name
+    if id not in built or key not in state.actors[id] or name in state.quarantined:
+        return True
+    one = Table({key: state.actors[id][key]})
+    duplicates = [index.update(one, adds) for index in built[id].values()]
+    return not any(duplicates)
+
+
 def build(
     actor: ActorType,
     state: State,

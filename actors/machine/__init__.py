@@ -7,6 +7,7 @@ transaction_context.py  the context of their handlers; context_calls.c has its c
 timer_calls.c     those of timers       first_uuid.c    the first UUID of a command
 lifetime_calls.c  creates and deletes actors
 lifetimes.py      what follows from creating and deleting an actor
+due_timers.py     fires the timers of a TIME entry
 failures.py       the messages and stacks of recent failures, which are not state
 adoption.py       converts actors from older cluster versions for transactions
 command_loop.c    the loop over an entry's commands    outputs.c       the outputs of an entry

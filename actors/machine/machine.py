@@ -9,9 +9,8 @@ end.
 A machine that replays the log outputs the same replies again, and the logic process drops them: a
 client that got no answer asks again under the same request number, and gets the kept reply.
 
-An entry may activate another build of the application (build_record.py). The machine then continues
-with that code, and with the state as that code reads it (build_change.py) and migrates it
-(migration.py).
+An entry may activate another build of the application (upgrade/activation.py). The machine then
+continues with that code, and with the state as that code reads and migrates it.
 
 The logic process reads the log, waits for time, and sends the outputs.
 """
@@ -20,56 +19,46 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Self, TypeVar
 from zlib import crc32
 
-from attrs import Factory, define, evolve
+from attrs import Factory, define
 
 from .. import _native
 from ..app import App
-from ..clock.schedules import changes_zones, check_zones, follow_new_zones, take_run
 from ..context import Context
 from ..determinism.secure_random import mix_entropy
-from ..errors import ActorsError
 from ..fields.text_keys import Key
-from ..indexes.indexes import in_service
-from ..limits import MIGRATION_OUTPUTS_MAX, Limits
-from ..machine_state.forgetting import Forgetting, Sweep
-from ..machine_state.jobs import Batch, Jobs, read_batch
-from ..machine_state.pending_effects import EFFECT
+from ..indexes.indexes import index_one
+from ..limits import Limits
+from ..machine_state.forgetting import Sweep
+from ..machine_state.jobs import Batch, read_batch
 from ..machine_state.state import State
-from ..machine_state.timers import Timer, Timers
+from ..machine_state.timers import Timer
 from ..protocol.assigned_ids import assign
-from ..protocol.build_record import BuildRecord, is_rollback, may_drop_values, python_of
+from ..protocol.build_record import BuildRecord, is_rollback, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
 from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
-from ..snapshot.jobs import check_jobs_can_continue
 from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
 from ..system_messages.web_requests import WebLoad
-from . import adoption, lifetimes, quarantines, sweeps
-from .execution import SKIPPED_TEXT, Executor, Watch
+from . import adoption, due_timers, quarantines, sweeps
+from .execution import Executor, Watch
 from .failures import Failures
 from .jobs.visits import RecentSteps, Visits
 from .legacy.quarantining import QuarantiningExecutor
 from .recording.witness import Witness
 from .requests import inspection, system
-from .requests.effects import Effects
 from .requests.web_requests import WebRequests
 from .session_slots import REFUSALS, SessionSlots
 from .transaction_executor import TransactionExecutor
-from .upgrade import build_change, upgrade_checks
+from .upgrade import activation
 from .upgrade.build_change import Indexes
-from .upgrade.former_state import serving_former_state
-from .upgrade.handover import ABORTED, Handover
-from .upgrade.migration_code import applied_by
-from .upgrade.preparation import Preparation, is_worthwhile
+from .upgrade.handover import Handover
+from .upgrade.preparation import Preparation
 from .warnings.declaration_warnings import warn_about_declarations
 from .warnings.shared_counts import SharedCounts
 
 T = TypeVar("T")
-
-REFUSAL_MAX = 4_000
-"""The maximum stored length of the reason why a build could not load the state."""
 
 
 @define
@@ -256,22 +245,18 @@ class Machine:
             elif len(body) and self.active_rules.secure_random:
                 state.random_key = mix_entropy(state.random_key, bytes(body))
             state.sessions.expire(state.clock_ns)
-            self._fire_timers()
+            due_timers.fire(self)
             state.receipts.expire(state.clock_ns)
             WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
-            self._change_build(kind, bytes(body))
+            activation.change_build(self, kind, bytes(body))
             # A rollback names no build, and has the same leader as the entries before it.
             if not is_rollback(bytes(body)) or kind == EntryKind.TERM_START:
                 self._note_writer(bytes(body))
             if self.active_rules.differences_settled:
                 self.unsettled = quarantines.unsettled(self.app, self.state)
         elif kind == EntryKind.QUARANTINE:
-            self._executor.change_log.forget()
-            self.stop_preparing()
-            record = quarantines.apply(self.app, state, bytes(body))
-            self.unsettled = [] if record is None else [record]
-            self._adopt_replaced(quarantines.QuarantineRecord.read(bytes(body)))
+            self._quarantine(bytes(body))
         state = self.state  # An upgrade replaces it.
         if state.streams.holds:
             self.drop_holds()
@@ -306,182 +291,31 @@ class Machine:
         self.dropped_holds |= state.streams.drop_holds(state.events, state.time_ns, state.clock_ns)
         return bool(self.dropped_holds)
 
-    def _adopt_replaced(self, record: quarantines.QuarantineRecord) -> None:
-        actor = self.app.actor_types.get(record.actor_type)
-        if self.active_rules.transactions and actor and record.key in self.state.actors[actor.id]:
-            adoption.adopt(self.app, self.state, actor, record.key)
-            if self.active_rules.quarantined_unindexed and self.indexes:
-                instances = in_service(actor, self.state)
-                for index in self.indexes[actor.id].values():
-                    index.fill(instances)
-
-    def _change_build(self, kind: int, body: bytes) -> None:
-        """Switch to the build that the entry names, if any. An UPGRADE without a body rolls back to
-        the previous build.
-
-        If the code cannot load the state, the current build stays active. That happens on all
-        replicas, since all have the same code and state.
-        """
-        before, former, former_app = self.build, self.state, self.app
-        self._position[1] = self._position[2] = 0  # No command runs, whatever ends this process.
-        if (former.index, 0) in self._skips:
-            self._abort(BuildRecord.read(body))
-            return
-        withdrawn, may_drop, handover = "", may_drop_values(body), None
-        if kind == EntryKind.UPGRADE and is_rollback(body) and before is not None:
-            body, withdrawn = former.previous_build, before.name
-        record = BuildRecord.read(body)
-        body = record.encode() if record and may_drop else body
-        if record is None or body == former.build:
-            return
-        if kind == EntryKind.TERM_START and record.is_called(former.withdrawn_build):
-            return
-        self.refused_name = self.refused_build = ""
-        self.migrated, self.dropped_values, pending = [], [], list[str]()
-        indexes, is_converted = self.indexes, False
-        if self._load is not None:
-            app = self._load(record)
-            try:
-                check_zones(former, body)
-                check_jobs_can_continue(former.jobs, Rules(record.rules))
-                is_other = app.written is not self.app.written
-                if is_other or build_change.resets_fields(app, self.rules, record.rules):
-                    numbered = app.numbered(build_change.ids_with(app, self.app, former))
-                    upgrade_checks.try_upcasters(self.app, numbered, Rules(record.rules))
-                    handover = self._handover(numbered, record, former, may_drop)
-                    self.state, indexes = self._converted(app, body, handover)
-                    self.app, is_converted = app, True
-                    pending = app.migrations_after(former.ids) if before else []
-            except ActorsError as refused:
-                self._refuse(record, str(refused), before, handover)
-                return
-        state = self.state
-        if not is_converted:
-            indexes = build_change.keep_indexes(self.app, state, Rules(record.rules), indexes)
-        restore_timers = state.timers.checkpoint(
-            with_schedules=bool(pending) and changes_zones(former.build, body)
-        )
-        is_same = before is not None and (
-            before.name == record.name or record.is_called(before.name)
-        )
-        if not is_same:
-            state.previous_build = b"" if withdrawn else former.build
-            state.withdrawn_build = withdrawn
-        former_build, state.build = former.build, body
-        # A new release alone may change the name: of an app that includes the cache, or in a log
-        # that has named no build so far.
-        has_run = is_same or state.actors_count > 0
-        old, new = self.active_rules, Rules(record.rules)
-        if has_run and new.calls_checked and not old.calls_checked:
-            state.unchecked_build = record.name
-        if new.differences_settled:
-            if not old.differences_settled:
-                quarantines.keep_all(state)
-            elif not is_same:
-                quarantines.end_all(state)
-        for id in [] if is_same and new.transactions else list(state.timers.parked):
-            state.timers.unpark(id)
-        if old.runs_follow_zone_rules or new.runs_follow_zone_rules:
-            follow_new_zones(state, former_build, new)
-        if not new.values_kept:
-            state.migrations = {}
-        elif before is not None:  # Also for the same App, which another replica may import anew.
-            state.migrations = applied_by(former_app, former)
-        if not new.jobs:
-            state.jobs = Jobs()
-        if not new.dropped_timers_kept:
-            state.timers.dropped_timers.clear()
-        if not new.old_data_forgotten:
-            state.forgetting = Forgetting()
-        if new.transactions and not old.transactions:
-            adoption.adopt_all(self.app, state)
-        elif old.transactions and not new.transactions:
-            adoption.release_all(self.app, state)
-        if failure := self.migrate(pending, handover, indexes):
-            restore_timers()
-            if not old.transactions:  # The two states share containers.
-                adoption.release_all(self.app, state)
-            self.app, self.state = former_app, former
-            self._refuse(record, failure, before, handover)
-            self._prepare()
-            return
-        if handover is not None:
-            self.dropped_values = handover.dropped
-        if old.wills_admitted and not new.wills_admitted:
-            state.wills.forget_admissions()
-        if old.dropped_orphans_refused != new.dropped_orphans_refused:
-            lifetimes.adapt_dropped(state, new)
-
-    def _handover(
-        self, new: App, record: BuildRecord, state: State, may_drop: bool = False
-    ) -> Handover | None:
-        """What decides whether this build may take over; None under older rules."""
-        if self.build is None or not Rules(max(self.rules, record.rules)).values_kept:
-            return None
-        previous = BuildRecord.read(state.previous_build)
-        goes_back = previous is not None and (record == previous or record.is_called(previous.name))
-        return Handover(self.app, new, state, goes_back, may_drop)
-
-    def _converted(
-        self, app: App, build: bytes, handover: Handover | None
-    ) -> tuple[State, Indexes | None]:
-        """The state for another App, and its indexes if they are ready. Raises ActorsError."""
-        preparation = self.preparation
+    def _quarantine(self, body: bytes) -> None:
+        self._executor.change_log.forget()
         self.stop_preparing()
-        is_expected = preparation is not None and preparation.is_for(app, build)
-        prepared, losses = preparation.finish() if preparation and is_expected else ({}, None)
-        if handover is not None:
-            handover.judge(losses)
-            handover.set_timers_aside()
-        return build_change.take_over(
-            self.app, app, self.state, self.limits, self.seed, build, self.indexes, prepared
+        state, rules, record = (
+            self.state,
+            self.active_rules,
+            quarantines.QuarantineRecord.read(body),
         )
-
-    def _abort(self, record: BuildRecord | None) -> None:
-        """An operator has skipped the entry that names this build. Like one that was rolled back, it
-        is not tried again until an operator asks for that."""
-        if record is None or self.build is None or record.is_called(self.build.name):
-            return
-        if Rules(record.rules).values_kept:
-            self.state.withdrawn_build = self.refused_name = record.name
-            self.refused_build = ABORTED
-
-    def _refuse(
-        self,
-        record: BuildRecord,
-        reason: str,
-        active: BuildRecord | None,
-        handover: Handover | None,
-    ) -> None:
-        assert self._load is not None
-        if handover is not None:
-            handover.restore_timers()
-        self.refused_name, self.refused_build = record.name, reason[:REFUSAL_MAX]
-        # Handlers import from the modules of the build that was loaded last.
-        self._load(active or BuildRecord("", FIRST))
+        name, actor = (record.actor_type, record.key), self.app.actor_types.get(record.actor_type)
+        indexes = self.indexes if rules.quarantined_unindexed and self.indexes else {}
+        index_one(indexes, state, name, adds=False)
+        unsettled = quarantines.apply(self.app, state, body)
+        self.unsettled = [] if unsettled is None else [unsettled]
+        if rules.transactions and actor and record.key in state.actors[actor.id]:
+            adoption.adopt(self.app, state, actor, record.key)
+        index_one(
+            indexes, state, name, adds=True
+        )  # It may have been read back, and stay in service.
 
     def migrate(
         self, names: list[str], handover: Handover | None = None, indexes: Indexes | None = None
     ) -> str:
         """Run these migrations of the App, if any, and prepare for its commands. If one fails,
         nothing changes, and the reason is returned."""
-        failure, error = "", None
-        if names:
-            self._prepare(
-                evolve(self.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX), indexes
-            )
-            indexes = self.indexes
-            if not isinstance(self._executor, TransactionExecutor):
-                failure = f"the migration {names[0]} needs cluster version 6 or later"
-            else:
-                routes = [self.app.migrations[name] for name in names]
-                self.on_migrations({route.message_id: route.method.name for route in routes})
-                with serving_former_state(handover):
-                    failure = self._executor.migrate(routes, handover and handover.judge_timers)
-                error = self._executor.last_error
-        self.migrated, self.migration_error = [] if failure else names, error
-        self._prepare(indexes=indexes)
-        return failure
+        return activation.migrate(self, names, handover, indexes)
 
     @property
     def indexes(self) -> Indexes | None:
@@ -490,25 +324,12 @@ class Machine:
 
     def begin_preparing(self, build: bytes) -> Preparation | None:
         """Expect an entry with this build record, unless the state needs no preparation for it."""
-        record, transaction, state = BuildRecord.read(build), self._executor.transaction, self.state
-        if not (self._load and record and self.build and transaction and self.indexes):
+        transaction = self._executor.transaction
+        if transaction is None or (begun := activation.preparation_for(self, build)) is None:
             return None
-        try:
-            app = self._load(record)
-            if app.written is self.app.written or not is_worthwhile(self.app, state, build):
-                return None
-            new = app.numbered(build_change.ids_with(app, self.app, state))
-            # Timers are judged at the switch, since that may take a look at each of them.
-            handover = self._handover(new, record, evolve(state, timers=Timers()))
-            self.preparation = Preparation(
-                self.app, new, state, build, self.limits, self.indexes, handover, self._load
-            )
-        except ActorsError:  # The entry is refused before it converts anything.
-            return None
-        finally:
-            self._load(self.build)
-        transaction.mark_changes(self.preparation.marks)
-        return self.preparation
+        self.preparation = begun
+        transaction.mark_changes(begun.marks)
+        return begun
 
     def prepare_slice(self, actors: int) -> None:
         """Convert about this many actors for the expected build."""
@@ -764,30 +585,3 @@ class Machine:
         """An actor as plain values, ready for JSON; KeyError if there is none."""
         actor = self.app.actor_type(cls)
         return inspection.describe(actor, actor.encode_key(key), self.state)
-
-    def _fire_timers(self) -> None:
-        state = self.state
-        waiting = state.quarantined if self.active_rules.differences_settled else ()
-        due = self.fired = state.timers.due(state.time_ns, self.limits.timers_per_entry, waiting)
-        is_observed = bool(self._skips) or type(self._witness) is not Witness
-        ordinal = 0
-        while ordinal < len(due):
-            end = ordinal if is_observed else self._executor.run_plain_timers(due, ordinal)
-            if end == ordinal and (timer := state.timers.by_id.get(due[ordinal].id)):
-                self._fire_timer(ordinal, timer)
-            ordinal = max(end, ordinal + 1)
-
-    def _fire_timer(self, ordinal: int, timer: Timer) -> None:
-        state = self.state
-        position = state.index, ordinal
-        if timer.message_id != EFFECT or position in self._skips:
-            self._witness.timer(position, timer, timer.id in state.timers.schedules)
-        if position in self._skips:
-            take_run(state, timer, self.active_rules)
-            self._witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
-        elif timer.message_id == EFFECT:
-            self._executor.begin(ordinal, EFFECT)
-            Effects(self.app, state, self._executor).fire(timer)
-        else:
-            take_run(state, timer, self.active_rules)
-            self._executor.run_timer(ordinal, timer)

@@ -1,7 +1,7 @@
 /* `set_timer` and `cancel_timer` of a handler's context, their commit, and the firing of timers.
  *
  * As in context_calls.c, the common case is done here: a delay, and a message that C can encode. Everything else goes to
- * context.py, execution.py and machine.py, which define the behavior and every error.
+ * context.py, execution.py and due_timers.py, which define the behavior and every error.
  */
 #include "tracked.h"
 #include "transaction.h"

@@ -51,27 +51,37 @@ class QuarantinedActors:
             state.actors_count -= state.actors[actor.id].pop(request.key, None) is not None
             position = self.executor.context.position
             lifetimes.apply(state, Lifetime(*name, begins=False), position)
-            if self.executor.context._rules.dropped_orphans_refused:  # pyright: ignore[reportPrivateUsage]
+            if self._context._rules.dropped_orphans_refused:
                 state.timers.orphan_dropped(name)
         del state.quarantined[name]
         if not self._index(actor, request.key):
+            indexes.index_one(self._context._indexes, state, name, adds=False)
             state.quarantined[name] = quarantine
-            self._index(actor, request.key)
+            self._refill(actor)
             raise Rejected("its state does not fit its indexes, so it can only be deleted")
         state.timers.wake()
         self.executor.change_log.forget()
         return requests.Done(True)
 
+    @property
+    def _context(self) -> TransactionContext:
+        return cast(TransactionContext, self.executor.context)
+
     def _index(self, actor: ActorType, key: bytes) -> bool:
-        """Fill the indexes again, which leave out quarantined actors. Returns whether this actor
-        fits: another may have taken its unique value meanwhile."""
-        context = cast(TransactionContext, self.executor.context)
-        instances = indexes.in_service(actor, self.state)
+        """Add an actor to the indexes. Returns whether it fits: another may have taken its unique
+        value meanwhile."""
         try:
-            filled = [index.fill(instances) for index in context._indexes[actor.id].values()]
+            self._refill(actor)
+            return indexes.index_one(self._context._indexes, self.state, (actor.id, key), adds=True)
         except TypeError:
             return False
-        return not any(key in pair for duplicates in filled for pair in duplicates)
+
+    def _refill(self, actor: ActorType) -> None:
+        """Under older rules, the indexes may hold what quarantined actors had before."""
+        if not self._context._rules.quarantined_unindexed:
+            instances = indexes.in_service(actor, self.state)
+            for index in self._context._indexes[actor.id].values():
+                index.fill(instances)
 
     def _row(self, id: int, key: bytes, quarantine: Quarantine) -> requests.QuarantinedRow:
         actor = self.app.actor_types[id]

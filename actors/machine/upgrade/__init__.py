@@ -1,5 +1,6 @@
 """Hands the state to another build of the App.
 
+activation.py      the steps of the entry that names a build
 build_change.py    converts the state; build_change.c has the common case
 dropped_values.py  which fields a class loses, and who holds a value in them
 former_state.py    what a migration sees of the previous build

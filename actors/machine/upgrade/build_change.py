@@ -48,12 +48,40 @@ class Actors:
     """The instances whose containers the new build does not track yet."""
 
 
+@frozen
+class Takeover:
+    """The state as another build reads it."""
+
+    state: State
+    indexes: Indexes | None = None
+    """None unless they are ready, and the containers are tracked."""
+    _sources: Indexes = attrs.Factory(Indexes)
+    """The indexes that have given up their entries to those."""
+    _sharing: dict[int, Table[bytes, Any]] = attrs.Factory(dict[int, Table[bytes, Any]])
+    """The actors that may share containers with the old state, by type."""
+
+    def undo(self, old: App, former: State) -> bool:
+        """The old build stays after all, with every change rolled back. Returns whether its indexes
+        and its tracking are as before; otherwise they have to be made again."""
+        if self.indexes is None:
+            return False
+        for id, sources in self._sources.items():
+            for name, source in sources.items():
+                source.take(self.indexes[id][name])
+        for id, sharing in self._sharing.items():
+            instances = former.actors[id]
+            if sharing is not self.state.actors[id]:
+                instances = Table((key, instances[key]) for key in sharing)
+            old.shapes.classes[old.actor_types[id].cls].track(instances, True)
+        return True
+
+
 def convert(
     old: App, new: App, state: State, limits: Limits, seed: int, build: bytes = b""
 ) -> State:
     """The state as `new` reads it, by the rules in the record `build`, if one is given. Raises
     ActorsError if that is not possible. The two states share whatever is unchanged."""
-    return take_over(old, new, state, limits, seed, build, None, {})[0]
+    return take_over(old, new, state, limits, seed, build, None, {}).state
 
 
 def take_over(
@@ -65,7 +93,7 @@ def take_over(
     build: bytes,
     old_indexes: Indexes | None,
     prepared: Mapping[int, Actors],
-) -> tuple[State, Indexes | None]:
+) -> Takeover:
     """Like `convert`. Given the old build's indexes, it also returns the new build's and tracks the
     containers, unless the rules or a quarantine prevent that. The old indexes are then used up."""
     ids, build = ids_with(new, old, state), build or state.build
@@ -91,11 +119,11 @@ def take_over(
     filled = {id: actors.indexes for id, actors in moved.items()}
     new_indexes = _indexed(new, converted, rules, filled, checks=True)
     if old_indexes is None:
-        return converted, None
+        return Takeover(converted)
     for id, instances in converted.actors.items():
         shape = new.shapes.classes[new.actor_types[id].cls]
         shape.track(moved[id].untracked if id in moved else instances, True)
-    return converted, new_indexes
+    return Takeover(converted, new_indexes, filled, {id: moved[id].untracked for id in moved})
 
 
 def _through_snapshot(

@@ -8,15 +8,27 @@ needs an immutable default. Anything that this file does not know counts as chan
 import dataclasses
 from enum import Enum, Flag
 from types import NoneType, UnionType
-from typing import Any, Literal, Union, cast, get_args, get_origin, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NewType,
+    Union,
+    cast,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 import attrs
+import msgspec
 from attrs import Factory, define
 
 from ...app import App
 from ...codec.field_types import SCALARS
 from ...codec.message_codec import is_bare
 from ...codec.records import HOOKS, is_record
+from ...codec.unions import is_tagged_union
 from ...message import message_versions
 from ...schema.routes import ActorType, reply_types
 from ...table import dict_hint
@@ -24,6 +36,7 @@ from ...table import dict_hint
 PLAIN = (int, float, str, bytes, bool, NoneType)
 CONTAINERS = (list, dict, tuple, Union, UnionType)
 OWN = ("__new__", "__getattribute__")
+BOUNDS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
 FIELDS_MAX = 64
 IMMUTABLE = tuple(scalar.cls for scalar in SCALARS.values())
 
@@ -124,8 +137,11 @@ class _Comparison:
 
     def keeps(self, old: Any, new: Any) -> bool:
         """Whether each value of the old type is decoded as the same value of the new one."""
+        if _bounds(old) != _bounds(new):
+            return False
         if dict_hint(old) and dict_hint(new):
             old, new = dict_hint(old), dict_hint(new)
+        old, new = _bare(old), _bare(new)
         origin, parts, others = _origin(old), get_args(old), get_args(new)
         if origin is not _origin(new) or len(parts) != len(others):
             return False
@@ -155,7 +171,8 @@ class _Comparison:
         kept, defaults, fields = _defaults(old).keys(), _defaults(new), list[Field]()
         for name, default in defaults.items():
             hint = after[name]
-            choices = get_args(hint) if _origin(hint) is Union else (hint,)
+            union = _bare(hint) if is_tagged_union(hint) else hint
+            choices = get_args(union) if _origin(union) is Union else (hint,)
             if name in kept and self.keeps(before[name], hint):
                 fields.append((name, _has_no_class(hint)))
             elif name not in kept and type(default) in PLAIN and type(default) in choices:
@@ -166,13 +183,33 @@ class _Comparison:
         return kept <= defaults.keys()
 
 
+def _bare(hint: Any) -> Any:
+    """The type of the values: without notes or a NewType, and a union of classes as it was written."""
+    if is_tagged_union(hint):
+        return cast(Any, Union)[hint.alternatives]
+    if isinstance(hint, NewType):
+        return _bare(hint.__supertype__)
+    return _bare(hint.__origin__) if get_origin(hint) is Annotated and not dict_hint(hint) else hint
+
+
+def _bounds(hint: Any) -> list[tuple[str, object]]:
+    """What the decoder checks besides the type. It ignores the constraints of other libraries."""
+    if isinstance(hint, NewType):
+        return _bounds(hint.__supertype__)
+    if get_origin(hint) is not Annotated:
+        return []
+    notes = (note for note in hint.__metadata__ if isinstance(note, msgspec.Meta))
+    named = ((name, getattr(note, name)) for note in notes for name in BOUNDS)
+    return [bound for bound in named if bound[1] is not None] + _bounds(hint.__origin__)
+
+
 def _origin(hint: Any) -> Any:
     origin = get_origin(hint)
     return Union if origin is UnionType else origin
 
 
 def _has_no_class(hint: Any) -> bool:
-    hint = dict_hint(hint) or hint
+    hint = _bare(dict_hint(hint) or hint)
     if get_origin(hint) in (*CONTAINERS, set, frozenset):
         return all(map(_has_no_class, get_args(hint)))
     return hint is Ellipsis or hint in IMMUTABLE or get_origin(hint) is Literal

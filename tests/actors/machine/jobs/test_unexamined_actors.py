@@ -6,6 +6,7 @@ from apps.betting import Bet, Market, app
 from leftfold import Folded, Rejected
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state.state import Quarantine
+from leftfold.actors.protocol.failure import Code
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages.job_requests import ListJobs, RetryJob
 from leftfold.actors.system_messages.system_requests import ReleaseActor
@@ -47,3 +48,16 @@ def test_a_quarantine_takes_an_actor_out_of_the_indexes(rules, count):
     fold.apply(EntryKind.QUARANTINE, record.encode())
 
     assert fold.machine.read(lambda: Bet.count(market="cup")) == count
+
+
+@pytest.mark.parametrize(("code", "count"), [(Code.LOST_STATE, 3), (Code.DIFFERENT_STATES, 2)])
+def test_an_actor_that_is_read_back_stays_in_the_indexes(code, count):
+    fold = Folded(app, strict=False)
+    fold.at(Market, "cup").place(0, 3)
+    bets, quarantine = fold.app.actor_type(Bet), Quarantine(1, 0, str(code), "Bet.pay", "differs")
+    record = QuarantineRecord(bets.id, bets.encode_key(0), quarantine)
+
+    for _ in range(2):
+        fold.apply(EntryKind.QUARANTINE, record.encode())
+
+        assert fold.machine.read(lambda: Bet.count(market="cup")) == count

@@ -23,7 +23,7 @@ from leftfold.actors.testing import CommandFailed, Folded
 
 SHOP = """
 from dataclasses import dataclass, field
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from leftfold import *
@@ -40,6 +40,14 @@ class Line:
     notes: list[str] = field(default_factory=list)
     # line
 
+@dataclass
+class Card:
+    used: datetime
+
+@dataclass
+class Cash:
+    tier: Tier
+
 @effect
 class Mail(Effect[str]):
     to: str
@@ -53,6 +61,7 @@ class Account(Actor[int]):
     by_tier: dict[Tier, tuple[int, Line]] = {}
     tags: set[str] = set()
     stock: Table[int, int] = Table()
+    payments: dict[datetime, Card | Cash | None] = {}
     # fields
 
     @command
@@ -63,6 +72,8 @@ class Account(Actor[int]):
         self.lines.append(Line(Decimal(n) / 4, tier))
         self.by_tier[tier] = n, Line(Decimal(1), None)
         self.tags.add(str(n % 5))
+        local = self.context.now.astimezone(timezone(timedelta(hours=n % 3)))
+        self.payments = {local: [Card(local), Cash(tier), None][n % 3]}
         self.context.set_timer(Account.tick(n), after=timedelta(seconds=n % 9))
         if n % 11 == 0:
             self.context.start(Mail("a"))
@@ -366,6 +377,42 @@ def test_only_changed_types_are_encoded(change):
 
     assert (plans is None) == (change in ("container", "loss", "upcaster", "fragile"))
     assert reads_all_effects(old, new.numbered(old.ids))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_kept"),
+    [
+        ("Annotated[str, Meta(max_length=9)]", "Annotated[str, Meta(max_length=9)]", True),
+        ("Annotated[str, Meta(max_length=9)]", "Annotated[str, Meta(max_length=8)]", False),
+        ("str", "Annotated[str, Meta(pattern='a*')]", False),
+        ("str", "NewType('City', str)", True),
+        ("str", "NewType('City', Annotated[str, Meta(max_length=8)])", False),
+    ],
+)
+def test_a_field_is_decoded_again_if_its_bounds_change(old, new, is_kept, monkeypatch):
+    imports = "from enum", "from typing import *\nfrom msgspec import Meta\nfrom enum"
+    apps = []
+    for name, hint in ((f"{old} before", old), (f"{new} after", new)):
+        monkeypatch.setitem(CHANGES, name, [imports, ("city: str", f"city: {hint}")])
+        apps.append(shop(name).app)
+
+    plans = plans_for(*apps, apps[1].actor_type(shop(name).Account).id, is_exact=True)
+
+    assert (plans is not None) == is_kept
+
+
+def test_a_failed_migration_gives_the_indexes_back_and_shares_no_container():
+    fold, _ = prepared_with("failing migration", 1, 2, 3)
+    account, indexes = shop("").Account, fold.machine.indexes
+    for n in (0, 50, 100):  # It is huge then, so the switch moves its containers.
+        fold.ask(1, account.hoard(n))
+
+    fold.apply(EntryKind.UPGRADE, BUILD)
+
+    assert fold.machine.refused_build and fold.machine.indexes is indexes
+    assert fold.ask("", shop("").Office.lookups()) == [0, 1, 2, 0, 0]
+    hoarder, other = fold.actor(account, 1), fold.actor(account, 2)
+    assert type(hoarder.tags) is type(other.tags)
 
 
 def test_a_failed_migration_leaves_parked_timers_parked():
