@@ -53,6 +53,8 @@ class Lib:
     WIRE_ERROR: Final[int]
     WIRE_PONG: Final[int]
     WIRE_ANSWER_PART: Final[int]
+    WIRE_ROSTER: Final[int]
+    WIRE_ROSTER_BYTES_MAX: Final[int]
     WIRE_ENTRY: Final[int]
     WIRE_HARD_STATE: Final[int]
     WIRE_PERSISTED: Final[int]

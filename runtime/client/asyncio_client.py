@@ -14,7 +14,7 @@ each command is applied once. If a command has no answer by its deadline, `ask` 
 session: `Client.connect(addresses, session=id)`.
 
 This file handles time and waiting. asyncio_connection.py owns the socket, session.py decides
-what is sent, reconnect.py where the client connects, and liveness.py when it gives up.
+what is sent, reconnect.py where the client connects, and lookout.py when it moves.
 """
 
 import asyncio
@@ -34,6 +34,7 @@ from ..protocol.client_frames import OLDEST_RETAINED, Position
 from . import failover
 from .asyncio_batch import Replies, send_all
 from .asyncio_connection import Connection, set_done
+from .asyncio_lookout import Watcher
 from .batch import Item
 from .cluster_client import ClusterClient
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
@@ -65,6 +66,7 @@ class Client(ClusterClient):
     _loop: asyncio.AbstractEventLoop | None = field(default=None, init=False)
     _opened: asyncio.Event = field(factory=asyncio.Event, init=False)
     _deadlines: Deadlines = field(init=False, repr=False)
+    _watcher: Watcher = field(init=False, repr=False)
     _closing: bool = field(default=False, init=False)
     _flushing: bool = field(default=False, init=False)
     _in_step: bool = field(default=False, init=False)
@@ -73,6 +75,7 @@ class Client(ClusterClient):
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
         self._deadlines = Deadlines(lambda: self.session.waiting())
+        self._watcher = self._lookout.io = Watcher(self._tls, self.token)
 
     async def __aenter__(self) -> Self:
         self._begin_recording()
@@ -441,26 +444,28 @@ class Client(ClusterClient):
     async def _run(self) -> None:
         """Connect and reconnect until the client is closed or the session ends."""
         now_s = asyncio.get_running_loop().time
-        while self.session.dead is None and not self._closing:
-            address, pause_s = self._addresses.next(now_s())
-            if pause_s:
-                await asyncio.sleep(pause_s)
-            link = Connection(self)
-            try:
-                await self._use_connection(link, address)
-            except (OSError, UnicodeError) as error:
-                link.leave(failover.on_exception(error))
-            finally:
-                self._link = None
-                link.close()
-                if self.session.connected_now:
-                    self.session.disconnected()
-            self._depart(link.departure or failover.CLOSED, now_s())
+        try:
+            while self.session.dead is None and not self._closing:
+                address, pause_s = self._lookout.next(now_s())
+                if pause_s:
+                    await asyncio.sleep(pause_s)
+                link = Connection(self)
+                try:
+                    await self._use_connection(link, address)
+                except (OSError, UnicodeError) as error:
+                    link.leave(failover.on_exception(error))
+                finally:
+                    self._link = None
+                    link.close()
+                    if self.session.connected_now:
+                        self.session.disconnected()
+                self._depart(link.departure or failover.CLOSED, now_s())
+        finally:
+            self._watcher.close(self._lookout)
         self._opened.set()
 
     async def _use_connection(self, link: Connection, address: Address) -> None:
         """Use one connection until it ends."""
-        self._liveness.several = self._addresses.several
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(ATTEMPT_S if self._addresses.several else self.connect_s):
             host = None if self._tls is None else address[0]
@@ -468,21 +473,9 @@ class Client(ClusterClient):
                 lambda: link, *address, ssl=self._tls, server_hostname=host
             )
             self._link = link
-            self._liveness.began(loop.time())
             self._flush_soon()
             await link.greeted
-        while not link.lost.done():
-            reason, ping, check_s = self._liveness.check(
-                loop.time(),
-                waiting=self.session.is_waiting,
-                listening=len(self.session.subscriptions) > 0,
-            )
-            if reason:
-                link.leave(failover.TryNext(reason, timed_out=True))
-                return
-            if ping and link.is_writable:
-                link.write(frames.ping(0))
-            await asyncio.wait({link.lost}, timeout=check_s)
+        await self._watcher.watch(link, self._check)
 
     def _received(self, connection: Connection, count: int) -> None:
         self._begin_step()

@@ -40,6 +40,11 @@ class Connection(asyncio.BufferedProtocol):
         if self.transport is not None and self._is_open:
             self.transport.write(data)
 
+    def ping(self) -> None:
+        """Ask for a sign of life, unless earlier output is still waiting."""
+        if self.is_writable:
+            self.write(frames.ping(0))
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # Other event loops, such as uvloop's, have transports that do not inherit from asyncio's.
         self.transport = cast(asyncio.Transport, transport)

@@ -49,6 +49,8 @@ Reply = TypeVar("Reply")
 NOT_YET = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 HANDOVER_S = 0.0001
 """How long a thread leaves the client to the others after its turn."""
+SCOUT_POLL_S = 0.005
+"""How often a client that is in doubt looks for its scouts' news."""
 
 
 A = TypeVar("A")
@@ -110,6 +112,7 @@ class BlockingClient(ClusterClient):
                     raise self._unopened()
         except BaseException:
             self._drop()
+            self._lookout.recall()
             self._stop_recording()
             raise
         return self
@@ -144,6 +147,7 @@ class BlockingClient(ClusterClient):
                 except OSError:
                     pass  # it expires by itself
             self._drop()
+        self._lookout.recall()
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
 
@@ -457,6 +461,7 @@ class BlockingClient(ClusterClient):
             return  # Another thread was first.
         inherited = self.session
         self._drop()
+        self._lookout.recall()
         inherited.expire(ClientClosed("the request was made by the parent process"))
         self._unresolved.clear()
         self._waiting.clear()
@@ -527,7 +532,7 @@ class BlockingClient(ClusterClient):
 
     def _connect(self, deadline: float) -> bool:
         """Connect to the next address, after any backoff. Returns False past the deadline."""
-        address, pause_s = self._addresses.next(time.monotonic())
+        address, pause_s = self._lookout.next(time.monotonic())
         self._pause(pause_s, deadline)
         if self._closing:
             return False
@@ -541,10 +546,7 @@ class BlockingClient(ClusterClient):
         self._wait_for_socket = waiter(self._socket)
         self._link = Link()
         self._unsent = frames.greeting(self.session.cluster_id, self.token)
-        now_s = time.monotonic()
-        self._greet_by_s = now_s + attempt_s
-        self._liveness.several = self._addresses.several
-        self._liveness.began(now_s)
+        self._greet_by_s = time.monotonic() + attempt_s
         return True
 
     def _exchange(self, left_s: float) -> None:
@@ -569,15 +571,13 @@ class BlockingClient(ClusterClient):
             if now_s >= self._greet_by_s:
                 raise _Leave(failover.NO_GREETING)
             return self._greet_by_s - now_s
-        reason, ping, check_s = self._liveness.check(
-            now_s, waiting=self.session.is_waiting, listening=len(self.session.subscriptions) > 0
-        )
-        if reason:
-            raise _Leave(failover.TryNext(reason, timed_out=True))
+        departure, ping, check_s = self._check(now_s)
+        if departure is not None:
+            raise _Leave(departure)
         if ping and not self._unsent:
             self._unsent = frames.ping(0)
             return 0.0
-        return check_s
+        return SCOUT_POLL_S if self._lookout.is_scouting else check_s
 
     def _receive(self, connected: socket.socket) -> None:
         try:

@@ -1,4 +1,5 @@
 """The socket of the blocking client: opening it by a deadline, and waiting until it is ready.
+Each scout (lookout.py) has a thread, since connecting blocks.
 
 It also works where `select.poll` is missing, as it is under eventlet.
 """
@@ -10,9 +11,18 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
+from attrs import field, frozen
+
+from ..protocol import client_frames as frames
+from .failover import on_exception
+from .lookout import SCOUT_S, Scout
 from .reconnect import Address
+from .turns import HOLD_S
+
+SCOUT_READ_BYTES = 4096
 
 Wait = Callable[[bool, float], bool]
 """(also for room to write, timeout in seconds): whether there is something to receive."""
@@ -63,6 +73,43 @@ def waiter(connected: socket.socket) -> Wait:
         return by_select
     poll = select.poll()
     return by_poll
+
+
+@frozen
+class ScoutThreads:
+    """Connects each scout in a thread that ends by itself."""
+
+    tls: ssl.SSLContext | None
+    token: str = field(repr=False)
+
+    def dispatch(self, scout: Scout) -> None:
+        """Start its thread."""
+        thread = threading.Thread(
+            target=self._run, args=[scout], name="leftfold scout", daemon=True
+        )
+        try:
+            thread.start()
+        except RuntimeError as error:  # There are too many threads, or the interpreter is exiting.
+            scout.end(str(error))
+
+    def wake(self) -> None:
+        """The blocking client checks after each read anyway."""
+
+    def _run(self, scout: Scout) -> None:
+        deadline = time.monotonic() + SCOUT_S
+        try:
+            with open_socket(scout.address, self.tls, SCOUT_S / 2, deadline) as connected:
+                connected.settimeout(HOLD_S)
+                connected.sendall(frames.greeting(scout.cluster_id, self.token))
+                while not scout.is_over and time.monotonic() < deadline:
+                    with suppress(TimeoutError):
+                        if not (data := connected.recv(SCOUT_READ_BYTES)):
+                            break
+                        scout.receive(data)
+        except (OSError, UnicodeError) as error:
+            scout.end(on_exception(error).reason)
+        finally:
+            scout.end()
 
 
 def _left_s(deadline: float) -> float:

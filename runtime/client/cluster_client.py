@@ -20,6 +20,7 @@ from ..protocol import client_frames as frames
 from . import reconnect as addresses
 from . import tracing
 from .batch import Batch
+from .blocking_socket import ScoutThreads
 from .callers import encoded_caller, request_for
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
 from .credentials import Credentials
@@ -30,13 +31,13 @@ from .failover import (
     Departure,
     Retry,
     TryNext,
-    depart,
     on_error,
     on_exception,
     on_rejection,
 )
 from .history import Recorder
 from .liveness import PATIENCE_S, Liveness
+from .lookout import Lookout
 from .outage_log import OutageLog
 from .outcomes import attach
 from .reconnect import Address, Addresses
@@ -94,6 +95,7 @@ class ClusterClient:
     """Commands whose callers stopped waiting, by number."""
     _addresses: Addresses = field(init=False)
     _liveness: Liveness = field(init=False)
+    _lookout: Lookout = field(init=False, repr=False)
     _outage: OutageLog = field(factory=OutageLog, init=False, repr=False)
     _tls: ssl.SSLContext | None = field(init=False)
 
@@ -101,6 +103,8 @@ class ClusterClient:
         self._addresses = Addresses([(self.host, self.port), *self.others])
         self._liveness = Liveness(self.patience_s)
         self._tls = Credentials(self.authority, self.token).context()
+        scouts = ScoutThreads(self._tls, self.token)
+        self._lookout = Lookout(self._addresses, self._liveness, scouts)
         self._codec.ids = self.session.ids
         self.session.on_new_ids = self._codec.drop_routes_without_ids
         self.session.caller = encoded_caller(self.caller)
@@ -148,6 +152,14 @@ class ClusterClient:
 
     # The connection
 
+    def _check(self, now_s: float) -> tuple[Departure | None, bool, float]:
+        """Whether to leave the replica, whether to ping it, and the time until the next check."""
+        lookout, session = self._lookout, self.session
+        if lookout.is_scouting and lookout.is_leaderless:
+            self._note_outage(now_s, lambda: "its replica is in touch with no leader")
+        listening = len(session.subscriptions) > 0
+        return lookout.check(now_s, waiting=session.is_waiting, listening=listening)
+
     def _take(self, link: Link, count: int, now_s: float) -> Departure | None:
         """Handle `count` bytes that were read into the link's buffer. Returns any departure."""
         session, replies = self.session, self.session.replies
@@ -156,6 +168,11 @@ class ClusterClient:
             for frame in link.decoder.remaining(link.buffer[:count], session.take):
                 if isinstance(frame, frames.Welcome) and not session.connected_now:
                     session.connected(frame)
+                    self._lookout.greeted(frame, now_s)
+                elif isinstance(frame, frames.Roster) and session.connected_now:
+                    self._lookout.take(frame, now_s)
+                    if frame.leader and link.has_served:
+                        self._outage.end()
                 elif isinstance(frame, frames.Error):
                     if frame.code == FORBIDDEN and session.connected_now:
                         session.subscriptions.forbid(frame.text)
@@ -173,7 +190,6 @@ class ClusterClient:
             if link.retries or not link.has_served:
                 self._addresses.served()
                 self._outage.end()
-                self._liveness.several = self._addresses.several
                 link.retries, link.has_served = 0, True
         return None
 
@@ -192,7 +208,7 @@ class ClusterClient:
 
     def _depart(self, departure: Departure, now_s: float) -> None:
         """The connection has ended. If no address is left to try, so has the session."""
-        depart(self._addresses, departure, now_s)
+        self._lookout.depart(departure, now_s)
         self._note_outage(now_s, self._addresses.report)
         if self._addresses.none_left and self.session.dead is None:
             self.session.expire(WrongCluster(f"No replica to talk to: {self._addresses.report()}"))
@@ -318,3 +334,9 @@ class ClusterClient:
                 "pass the key and the command too: its class defines how to decode the reply"
             )
         return call(key, command).result(reply)
+
+
+def inherit_addresses(client: ClusterClient, earlier: ClusterClient | None) -> None:
+    """Let a client that is not open yet use what a closed one has learned of the same cluster."""
+    if earlier is not None:
+        client._addresses = client._lookout.addresses = earlier._addresses  # pyright: ignore[reportPrivateUsage]

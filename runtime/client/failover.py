@@ -46,6 +46,7 @@ class Redirect:
 
     reason: str
     hint: str
+    timed_out: bool = False
 
 
 @frozen
@@ -100,7 +101,9 @@ def on_exception(error: Exception) -> TryNext:
 def depart(addresses: Addresses, departure: Departure, now_s: float) -> None:
     """Record why the client left the current address, which determines the next one."""
     match departure:
-        case Redirect(hint=hint):
+        case Redirect(reason, hint, timed_out):
+            if timed_out:
+                addresses.failed(reason, now_s, timed_out=True)
             addresses.redirected(hint)
         case TryNext(reason, timed_out):
             addresses.failed(reason, now_s, timed_out=timed_out)

@@ -1,22 +1,29 @@
-"""Whether the replica at the other end of a connection still answers. No I/O; both clients use it.
+"""Whether the replica at the other end of a connection still answers. No I/O.
 
 The gateway answers PING by itself. If it is silent, the gateway, its machine or the network has
 failed. If it answers PING but no requests, the replica behind it makes no progress; it may have
-lost its quorum, and not know the leader.
+lost its quorum, and not know the leader. Or it is only busy, which looks the same from here.
 
-If there is another address, a client leaves after `patience_s` of silence, or after twice that time
-without answers to requests. This second limit doubles each time that it ends a connection and the
-next replica does not answer either, so a slow cluster is not flooded with retries. With
-one address, only a long silence ends the connection.
+After half an election timeout of either, the client is *in doubt*, and lookout.py asks the other
+replicas. Time alone ends a connection only when they cannot tell, or when the fault is in the
+connection itself:
 
-The clients send the PING, close the connection, and pass the time to each call.
+- If there is another address, a client leaves after `patience_s` of silence, or after twice that time
+  without answers to requests. This second limit doubles each time that it ends a connection and the
+  next replica does not answer either, so a slow cluster is not flooded with retries.
+- While another replica vouches for this one as its leader, both limits are at least SILENCE_S.
+- With one address, only SILENCE_S of silence ends the connection. The pings before that make a
+  machine that has restarted reset it.
 """
+
+from math import inf
 
 from attrs import define, field
 
 PING_S = 15.0
-SILENCE_S = 60.0
-"""When to send PING and when to give up, if no reply is pending or there is no other address."""
+"""When to send PING if nothing is expected."""
+SILENCE_S = 15.0
+"""How long a PING may go unanswered if there is no reason to expect better of a new connection."""
 
 PATIENCE_S = 1.5
 STALLED_S_MAX = 60.0
@@ -29,6 +36,10 @@ class Liveness:
     patience_s: float = PATIENCE_S
     several: bool = False
     """Whether there is another address to go to."""
+    doubt_s: float = field(default=inf, init=False)
+    """How long the replica may take before the client is in doubt; inf if nobody could be asked."""
+    vouched_s: float = field(default=-inf, init=False)
+    """When another replica last named this one as its leader."""
     _heard_s: float = field(default=0.0, init=False)
     _pinged_s: float | None = field(default=None, init=False)
     _waiting_s: float | None = field(default=None, init=False)
@@ -49,6 +60,13 @@ class Liveness:
         self._waiting_s = None
         self._stalled_s = 0.0
 
+    def is_in_doubt(self, now_s: float) -> bool:
+        """Whether an answer or a PONG is overdue."""
+        waiting_s, pinged_s = self._waiting_s, self._pinged_s
+        return (waiting_s is not None and now_s >= waiting_s + self.doubt_s) or (
+            pinged_s is not None and now_s >= pinged_s + self.doubt_s
+        )
+
     def check(
         self, now_s: float, *, waiting: bool, listening: bool = False
     ) -> tuple[str, bool, float]:
@@ -60,18 +78,24 @@ class Liveness:
             self._waiting_s = None
         elif self._waiting_s is None:
             self._waiting_s = now_s
-        is_urgent = self.several and (waiting or listening)
-        ping_s = self.patience_s / 3 if is_urgent else PING_S
-        patience_s = self.patience_s if is_urgent else SILENCE_S - PING_S
+        patience_s, is_urgent = self.patience_s, waiting or listening
+        is_patient = not (self.several and is_urgent) or now_s - self.vouched_s < patience_s
+        least_s = SILENCE_S if is_patient else 0.0
         # Measured from the ping, since this process may have been too busy to send it earlier.
-        if self._pinged_s is not None and now_s - self._pinged_s >= patience_s:
+        if self._pinged_s is not None and now_s - self._pinged_s >= max(patience_s, least_s):
             return "the gateway is silent", False, 0.0
         if self.several and self._waiting_s is not None:
-            limit_s = self._stalled_s or 2 * self.patience_s
+            limit_s = max(self._stalled_s or 2 * patience_s, least_s)
             if now_s - self._waiting_s >= limit_s:
                 self._stalled_s = min(2 * limit_s, STALLED_S_MAX)
                 return "requests are not answered", False, 0.0
-        ping = self._pinged_s is None and now_s - self._heard_s >= ping_s
-        if ping:
-            self._pinged_s = now_s
-        return "", ping, self.patience_s / 3 if self.several else PING_S
+        check_s = min(patience_s / 3 if self.several else patience_s, self.doubt_s)
+        if self._pinged_s is not None:
+            return "", False, check_s
+        # A subscriber is then in doubt 1.25 election timeouts after the last sign of life.
+        ping_s = min(patience_s / 3 if self.several else patience_s, 1.5 * self.doubt_s)
+        left_s = self._heard_s + (ping_s if is_urgent else PING_S) - now_s
+        if left_s > 0:
+            return "", False, min(check_s, left_s)
+        self._pinged_s = now_s
+        return "", True, check_s

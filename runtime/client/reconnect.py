@@ -9,15 +9,22 @@ that counts as an attempt, so a cycle of hints is as slow as any other failure. 
 timed out is avoided for a while, even if a replica names it. One that belongs to another
 cluster, or speaks another version, is never tried again.
 
+The addresses in a replica's roster may be unreachable from here, as behind NAT. So they are only
+*spare*, and join the known ones once a scout has been greeted there (lookout.py). The address of a
+member that has left becomes spare if the client was given it, and is otherwise forgotten.
+
 The clients own the sockets, and pass the time to each call.
 """
 
 import random
 from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any
 
 from attrs import define, field
 
 from ..errors import OperatorError
+from ..protocol.client_frames import ANY_CLUSTER, Roster, Welcome
 from ..replica.host_address import address_text, parse_address
 
 Address = tuple[str, int]
@@ -64,6 +71,26 @@ class Addresses:
     _pause_s: float = field(default=PAUSE_S[0], init=False)
     _cold: dict[Address, _Cold] = field(factory=dict[Address, _Cold], init=False)
     _banned: set[Address] = field(factory=set[Address], init=False)
+    given: tuple[Address, ...] = field(init=False)
+    cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
+    """The cluster to which the learned addresses belong."""
+    _advertised: dict[int, Address] = field(factory=dict[int, Address], init=False)
+    """Each member's address, according to the rosters."""
+    _reached: dict[Address, int] = field(factory=dict[Address, int], init=False)
+    """The replica that last answered at each address, or else that advertises it."""
+    _is_last_round: bool = field(default=False, init=False)
+    """Whether all given addresses were just banned. The others then get one try each."""
+
+    def __attrs_post_init__(self) -> None:
+        self.given = tuple(self.known)
+
+    @property
+    def spare(self) -> list[Address]:
+        """The addresses that may lead to a member that no known address leads to."""
+        reached = {self._reached.get(address) for address in self.known}
+        learned = (address for id, address in self._advertised.items() if id not in reached)
+        taken = {*self.known, *self._banned}
+        return [each for each in dict.fromkeys((*learned, *self.given)) if each not in taken]
 
     @property
     def several(self) -> bool:
@@ -101,13 +128,48 @@ class Addresses:
         """The current address has accepted or answered a request: forget earlier failures."""
         address = self.current
         assert address is not None
-        self._attempts, self._pause_s = 0, PAUSE_S[0]
+        self._attempts, self._pause_s, self._is_last_round = 0, PAUSE_S[0], False
+        self.confirm(address)
+        if address in self.known:
+            self._at = self.known.index(address)
+
+    def confirm(self, address: Address) -> None:
+        """A replica of this cluster answers at this address."""
         self._cold.pop(address, None)
         self.reasons.pop(address, None)
         if address not in self.known and len(self.known) < ADDRESSES_MAX:
             self.known.append(address)
-        if address in self.known:
-            self._at = self.known.index(address)
+
+    def greeted(self, address: Address, welcome: Welcome) -> None:
+        """Note which replica is at this address. Only the web server accepts another cluster, and
+        only at a given address; what was learned from the earlier one is then void."""
+        if self.cluster_id not in (ANY_CLUSTER, welcome.cluster_id):
+            self.known = [*self.given]
+            for table in (self._advertised, self._reached, self._banned):
+                table.clear()
+        self.cluster_id, self._reached[address] = welcome.cluster_id, welcome.replica_id
+        self._trim()
+
+    def learn(self, roster: Roster, *, is_from_leader: bool) -> None:
+        """Take the members' addresses. Only a leader's word removes any: others may lag."""
+        for id, text in roster.members.items():
+            with suppress(OperatorError):
+                address = self._advertised[id] = parse_address(text)
+                if address in self.known:
+                    self._reached.setdefault(address, id)
+        if is_from_leader and self.current is not None:
+            self.confirm(self.current)
+            for id in self._advertised.keys() - roster.members.keys():
+                del self._advertised[id]
+            for address, id in self._reached.items():
+                if id not in roster.members and address in self.known and address != self.current:
+                    self.known.remove(address)
+        self._trim()
+
+    def address_of(self, id: int) -> Address | None:
+        """Where this member has answered, or else where it says that it serves."""
+        answered = (address for address in self.known if self._reached.get(address) == id)
+        return next(answered, self._advertised.get(id))
 
     def failed(self, reason: str, now_s: float, *, timed_out: bool = False) -> None:
         """The current address cannot be reached, or hung up, or fell silent."""
@@ -120,6 +182,8 @@ class Addresses:
             self._cold[address] = _Cold(now_s + wait_s, min(2 * wait_s, COLD_S[1]))
         self._trim()
         self._advance(address)
+        if self._is_last_round and address in self.known:
+            self.known.remove(address)
 
     def redirected(self, hint: str) -> None:
         """The current address is not the leader; the hint may say who is."""
@@ -131,8 +195,20 @@ class Addresses:
             hinted = parse_address(hint) if hint else None
         except OperatorError:
             hinted = None
+        if hinted is not None and hinted not in self.known:
+            hinted = self._way_to(hinted)
         if hinted is not None and hinted != address and hinted not in self._banned:
             self._hinted = hinted
+
+    def _way_to(self, hinted: Address) -> Address | None:
+        """Behind NAT, the hinted member may be reachable only at one of the known addresses."""
+        id = next((id for id, address in self._advertised.items() if address == hinted), None)
+        if id is None:
+            return hinted
+        if (address := self.address_of(id)) in self.known:
+            return address
+        tried = {*self._reached, *self.reasons}
+        return next((address for address in self.known if address not in tried), hinted)
 
     def ban(self, reason: str) -> None:
         """The current address can never serve: another cluster, another version."""
@@ -144,6 +220,9 @@ class Addresses:
         if address in self.known:
             self.known.remove(address)
         self._at = 0
+        if address in self.given and self._banned >= {*self.given}:
+            self.known += self.spare
+            self._is_last_round = True
 
     def report(self) -> str:
         """Each address's last failure, as part of an error message."""
@@ -176,6 +255,7 @@ class Addresses:
 
     def _trim(self) -> None:
         """Hints may name any number of addresses; the tables about them are bounded (I10)."""
-        for table in (self.reasons, self._cold):
+        tables: list[dict[Any, Any]] = [self.reasons, self._cold, self._advertised, self._reached]
+        for table in tables:
             while len(table) > 2 * ADDRESSES_MAX:
                 del table[next(iter(table))]

@@ -21,6 +21,7 @@ from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
 from ..redaction import redact
 from .asyncio_client import Client
+from .cluster_client import inherit_addresses
 from .credentials import Credentials
 from .errors import BadRequest, ClientError, Forbidden, NoSuchActor, UnknownMessage, WrongCluster
 
@@ -100,6 +101,8 @@ class ServiceClient:
     """How long the process waits for an unreachable server."""
     credentials: Credentials = field(factory=Credentials.from_environment)
     _client: Client | None = field(default=None, init=False)
+    _last: Client | None = field(default=None, init=False)
+    """The last client that was open, which knows the current members."""
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _connecting: asyncio.Lock = field(factory=asyncio.Lock, init=False)
     _outage: Outage = field(init=False)
@@ -172,13 +175,15 @@ class ServiceClient:
         async with self._connecting:
             while self._client is None:
                 try:
-                    self._client = await Client.connect(
+                    client = Client.connect(
                         self.addresses,
                         cluster=self.cluster_id,
                         authority=self.credentials.authority,
                         token=self.credentials.token,
-                    ).__aenter__()
-                    self.cluster_id = self._client.cluster_id
+                    )
+                    inherit_addresses(client, self._last)
+                    self._client = self._last = await client.__aenter__()
+                    self.cluster_id = client.cluster_id
                 except (WrongCluster, ValueError) as error:
                     raise OperatorError(f"{str(error).rstrip('.')}.") from None
                 except ClientError as error:

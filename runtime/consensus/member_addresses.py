@@ -1,4 +1,4 @@
-"""Keeps the membership's addresses current when members return at new ones.
+"""Keeps the membership's addresses current when members return at new ones, and tells clients.
 
 Each replica tells its linked peers where it listens (runtime/gateway/peers/handshake.py). If that
 differs from the membership in the log, the leader proposes the new address, so that everyone learns
@@ -6,6 +6,9 @@ it.
 
 A replica that starts at a new address and finds no leader reports that once: all the members may
 have moved, and be unable to find each other.
+
+Clients get the roster: the leader, and where the members serve them. The gateway keeps the last one,
+and passes on each change (runtime/client/lookout.py).
 """
 
 from collections.abc import Callable
@@ -14,6 +17,8 @@ from typing import Any
 from attrs import define, field
 
 from ...raft import Change, Raft, Refused, Role
+from .._native import lib
+from ..protocol.client_frames import Roster
 from .peer_messages import PeerMessages
 
 LOST_NS = 3_000_000_000
@@ -29,12 +34,15 @@ class MemberAddresses:
     own: str
     """Where this replica listens for others."""
     report: Callable[[dict[str, Any]], None]
+    election_ms: int
+    _published: Roster | None = field(default=None, init=False)
     _lost_since_ns: int | None = field(default=None, init=False)
     _is_reported: bool = field(default=False, init=False)
 
     def poll(self, now_ns: int) -> None:
         """On the leader, update the addresses. Elsewhere, report when the peers are unreachable."""
         raft = self.raft
+        self.publish_roster()
         if raft.role is Role.LEADER:
             self._update_addresses()
         if raft.leader_id or not raft.is_member:
@@ -46,6 +54,28 @@ class MemberAddresses:
             listed = self.peers.addresses().get(raft.id, self.own)
             if listed != self.own:
                 self.report({"notice": _advice(raft.id, listed, self.own)})
+
+    def publish_roster(self) -> None:
+        """Give the gateway the roster if it has changed. Without room, the next poll does."""
+        raft, serves, send = self.raft, self.peers.serves, self.peers.send
+        members = {id: serves.get(id, "") for id in sorted(raft.membership.members)}
+        roster = Roster(raft.term, self._leader(), self.election_ms, members)
+        if roster != self._published:
+            frame = roster.encode(min(lib.WIRE_ROSTER_BYTES_MAX, send.slot_bytes_max))
+            if send.write(frame + bytes(-len(frame) % 8)):
+                self._published = roster
+
+    def _leader(self) -> int:
+        raft, config = self.raft, self.raft.config
+        if raft.role is not Role.LEADER:
+            # A learner that is cut off never campaigns, so only its link shows that.
+            return raft.leader_id if raft.leader_id in self.peers.serves else 0
+        # A leader that is cut off steps down long after its successor is elected. Its subscribers
+        # must look around before that.
+        ticks = max(config.election_ticks // 2, 2 * config.heartbeat_ticks)
+        silent = {id for id, progress in raft.progress.items() if progress.is_silent(ticks)}
+        voters = raft.membership.voters
+        return raft.id if 2 * len(voters - silent) > len(voters) else 0
 
     def _update_addresses(self) -> None:
         raft, known = self.raft, self.peers.addresses()

@@ -573,6 +573,8 @@ class Consensus:
                 self._role_changed()
             if ready.membership is not None and self.config.peer_address:
                 self.peers.announce_members()
+            if (ready.role_changed or ready.membership is not None) and self.config.peer_address:
+                self.member_addresses.publish_roster()
             if ready.send_now:
                 self.peers.send_all(ready.send_now)
             if ready.persist is not None:

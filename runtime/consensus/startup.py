@@ -185,7 +185,9 @@ class Startup:
         peers.clocks = clocks
         peers.repair = StateRepair(raft, peers, journal, snapshots, report)
         log_clock = LogClock(clocks, report)
-        member_addresses = MemberAddresses(raft, peers, config.peer_address, report)
+        member_addresses = MemberAddresses(
+            raft, peers, config.peer_address, report, config.election_ms
+        )
         upgrades = Upgrades(raft, offered, peers.offers, report)
         admin_replies = AdminReplies(send)
         known = dict.fromkeys(recovered.skips, recovered.last) | dict.fromkeys(config.skip, 0)

@@ -30,6 +30,7 @@ from ..client import (
     Position,
     WrongCluster,
 )
+from ..client.cluster_client import inherit_addresses
 from ..client.codec import call
 from ..client.service_client import Outage
 from ..errors import OperatorError
@@ -174,12 +175,13 @@ class Acceptor:
         outage, cluster = Outage("the cluster", self._report), ANY_CLUSTER
         credentials = self.config.credentials
         options: dict[str, Any] = {"authority": credentials.authority, "token": credentials.token}
+        last: Client | None = None
         while True:
             try:
-                async with Client.connect(
-                    self.config.connect, cluster=cluster, **options
-                ) as client:
-                    cluster = client.cluster_id
+                client = Client.connect(self.config.connect, cluster=cluster, **options)
+                inherit_addresses(client, last)
+                async with client:
+                    cluster, last = client.cluster_id, client
                     await self._serve_with(client, outage)
             except Forbidden as error:
                 raise OperatorError(

@@ -192,6 +192,7 @@ struct connection {
     uint8_t token;                       /* 1 + the index of the token that it presented, or 0 */
     uint8_t reads_details;               /* it gets the class and the fields of a rejection */
     uint8_t reads_parts;                 /* it gets large answers */
+    uint8_t reads_roster;                /* it gets each new ROSTER */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
     uint8_t *output;
@@ -228,6 +229,7 @@ struct gateway {
     uint32_t retained_number, retained_generation;
     struct connection *parts_receiver;  /* of the large answer that is arriving; NULL: it is dropped */
     uint32_t parts_generation;
+    uint8_t roster[WIRE_ROSTER_BYTES_MAX];  /* the last ROSTER; zeros until there is one */
     int epoll;
 };
 

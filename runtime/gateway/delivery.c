@@ -97,6 +97,16 @@ static void hang_up_subscribers(struct gateway *gateway)
     }
 }
 
+static void publish_roster(struct gateway *gateway, const uint8_t *slot)
+{
+    memcpy(gateway->roster, slot, wire_length(slot));
+    for (uint32_t number = 0; number < gateway->used; number++) {
+        struct connection *connection = &gateway->connections[number];
+        if (connection->state == CONNECTION_OPEN && connection->reads_roster)
+            connection_send(gateway, connection, slot, wire_length(slot));
+    }
+}
+
 int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t bytes,
                         uint64_t now_ns)
 {
@@ -128,6 +138,11 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
         case WIRE_EVENT:
             if (deliver_event(gateway, slot, size) != 0)
                 return -1;
+            break;
+        case WIRE_ROSTER:
+            if (wire_length(slot) > sizeof gateway->roster)
+                return -1;
+            publish_roster(gateway, slot);
             break;
         case WIRE_DRAIN:
             gateway->report.drained = 1;

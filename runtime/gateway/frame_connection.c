@@ -28,6 +28,11 @@ static void pong(struct gateway *gateway, struct connection *connection, const u
     uint8_t answer[WIRE_PING_BYTES];
     connection->reads_details |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_DETAILS) != 0;
     connection->reads_parts |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PARTS) != 0;
+    if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_ROSTER) {
+        connection->reads_roster = 1;
+        if (wire_length(gateway->roster))
+            connection_send(gateway, connection, gateway->roster, wire_length(gateway->roster));
+    }
     memcpy(answer, frame, sizeof answer);
     wire_header(answer, sizeof answer, WIRE_PONG, wire_u16(frame + WIRE_TAG_AT));
     connection_send(gateway, connection, answer, sizeof answer);

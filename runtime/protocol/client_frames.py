@@ -38,6 +38,8 @@ READS_DETAILS = 0x8000
 """The client can read the details of a rejection (actors/protocol/rejection.py)."""
 READS_PARTS = 0x4000
 """The client can join the parts of a large answer (answer_parts.py)."""
+READS_ROSTER = 0x2000
+"""The client wants the Roster, now and whenever it changes."""
 ANY_CLUSTER = bytes(16)
 FRAME_BYTES_MAX = 16 * 1024 * 1024
 """The longest frame that a client accepts. The gateway's own limit is in its WELCOME."""
@@ -55,6 +57,7 @@ WELCOME = Struct("<IHH16sIIQ")
 PING = Struct("<IHHQ")
 REFUSED = Struct("<IHH16sQ")
 UNSUBSCRIBE = Struct("<IHH16sQ")
+ROSTER = Struct("<IHHQQQ")
 
 Position: TypeAlias = tuple[int, int, int]
 """The position of an event: the log index of its entry, the ordinal of the command in the entry,
@@ -217,8 +220,31 @@ class Pong:
     number: int
 
 
+@define
+class Roster:
+    """Who leads and who is a member, as far as one replica knows. Older replicas send none."""
+
+    term: int
+    leader: int
+    """0 if the replica is in touch with no leader, or leads and has not heard from a majority."""
+    election_ms: int
+    members: dict[int, str]
+    """Where each serves clients; empty for the sender, and for members that it has no link to."""
+
+    def encode(self, bytes_max: int) -> bytes:
+        """The frame. Addresses that do not fit are left out."""
+        room = bytes_max - ROSTER.size - sum(len(f"{id}=,") for id in self.members)
+        listed: list[bytes] = []
+        for id, address in self.members.items():
+            room -= len(encoded := address.encode())
+            listed.append(b"%d=%s" % (id, encoded if room >= 0 else b""))
+        text = b",".join(listed)
+        fields = (self.term, self.leader, self.election_ms)
+        return ROSTER.pack(ROSTER.size + len(text), SlotType.ROSTER, 0, *fields) + text
+
+
 Frame: TypeAlias = (
-    Welcome | Reply | Answer | EventFrame | Subscribed | Lost | Refused | Error | Pong
+    Welcome | Reply | Answer | EventFrame | Subscribed | Lost | Refused | Error | Pong | Roster
 )
 
 
@@ -298,6 +324,10 @@ def decode(frame: bytes) -> Frame:
             return Refused(tag & 0xFF, tag >> 8, session, request, hint)
         case SlotType.ERROR:
             return Error(tag, frame[HEADER.size :].decode(errors="replace"))
+        case SlotType.ROSTER:
+            _, _, _, term, leader, election_ms = ROSTER.unpack_from(frame)
+            listed = (each.partition("=") for each in frame[ROSTER.size :].decode().split(","))
+            return Roster(term, leader, election_ms, {int(id): at for id, _, at in listed if id})
         case _:
             return Pong(PING.unpack_from(frame)[3])
 
@@ -312,6 +342,7 @@ FIXED_BYTES: dict[int, int] = {
     SlotType.REFUSED: REFUSED.size,
     SlotType.ERROR: HEADER.size,
     SlotType.PONG: PING.size,
+    SlotType.ROSTER: ROSTER.size,
 }
 
 
@@ -331,7 +362,7 @@ def hello(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
 def greeting(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
     """HELLO, and then the features that this client supports. They are in the tag of a PING, which
     older gateways ignore."""
-    features = READS_DETAILS | READS_PARTS
+    features = READS_DETAILS | READS_PARTS | READS_ROSTER
     return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, features, 0)
 
 
@@ -430,6 +461,7 @@ __all__ = [
     "ProtocolError",
     "Refused",
     "Reply",
+    "Roster",
     "Status",
     "Subscribed",
     "Welcome",

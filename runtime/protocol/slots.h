@@ -4,7 +4,7 @@
  * runtime/ defines them only here: C includes this file, and slots.py reads it through `_native`.
  * The structs of slots.py, client_frames.py and raft_messages.py describe the fields after the
  * header, and check their sizes against these. actors/protocol/slot_layout.py describes the types from 1 to
- * 25, which clients and actors use too.
+ * 26, which clients and actors use too.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -31,6 +31,7 @@ enum wire_type {
     WIRE_ERROR = 23,
     WIRE_PONG = 24,
     WIRE_ANSWER_PART = 25,
+    WIRE_ROSTER = 26,
     /* between the processes of a replica */
     WIRE_ENTRY = 32,
     WIRE_HARD_STATE = 33,
@@ -167,6 +168,8 @@ enum {
     WIRE_DETAILS_FOLLOW = 0xff,  /* in a rejection, after the reason (actors/protocol/rejection.py) */
     WIRE_READS_DETAILS = 0x8000, /* in the tag of a PING: the client wants them */
     WIRE_READS_PARTS = 0x4000,   /* likewise: it can join the parts of a large answer */
+    WIRE_READS_ROSTER = 0x2000,  /* likewise: it wants the ROSTER, now and whenever it changes */
+    WIRE_ROSTER_BYTES_MAX = 2048,
     WIRE_FIRST_PART = 1,         /* in the tag of an ANSWER_PART */
     WIRE_SUBSCRIBE_KEY_LENGTH_AT = 50,
     WIRE_SUBSCRIBE_FLAGS_AT = 52,

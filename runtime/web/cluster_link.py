@@ -13,9 +13,12 @@ from attrs import define, field
 
 from ...actors.protocol.slot_layout import HEADER, SlotType
 from ..client import failover
+from ..client.asyncio_connection import set_done
+from ..client.asyncio_lookout import Watcher
 from ..client.codec import ATTEMPT_S, CONNECT_S
 from ..client.credentials import Credentials
 from ..client.liveness import Liveness
+from ..client.lookout import Lookout
 from ..client.reconnect import Address, Addresses
 from ..client.session import why
 from ..errors import OperatorError
@@ -60,12 +63,20 @@ class _Connection(asyncio.Protocol):
         self.retry_at_s = 0.0
         """Rejections before this time belong to the last retry, however many browsers get one."""
         self.greeted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.ended = asyncio.Event()
+        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=OUTPUT_BYTES_MAX)
-        self.write(frames.greeting(token=self.link.credentials.token))
+        # A given address may lead to a new cluster, as after a restore; a learned one must not.
+        addresses = self.link.addresses
+        is_given = addresses.current in addresses.given
+        cluster_id = frames.ANY_CLUSTER if is_given else addresses.cluster_id
+        self.write(frames.greeting(cluster_id, self.link.credentials.token))
+
+    def ping(self) -> None:
+        """Ask for a sign of life."""
+        self.write(frames.ping(0))
 
     def write(self, data: bytes) -> None:
         """Drop the data if the connection is closing: uvloop would raise."""
@@ -95,9 +106,8 @@ class _Connection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self.departure is None and exc is not None:
             self.departure = failover.on_exception(exc)
-        self.ended.set()
-        if not self.greeted.done():
-            self.greeted.set_result(None)
+        set_done(self.lost)
+        set_done(self.greeted)
 
     def pause_writing(self) -> None:
         self.link.listener.cluster_writable(False)
@@ -123,12 +133,16 @@ class ClusterLink:
     """Why there is no connection, or why its replica refuses requests."""
     _connection: _Connection | None = field(default=None, init=False)
     _liveness: Liveness = field(factory=Liveness, init=False)
+    _watcher: Watcher = field(init=False)
+    _lookout: Lookout = field(init=False)
     _waiting: bool = field(default=False, init=False)
     """Whether a request was sent since the last answer."""
     _tls: ssl.SSLContext | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._tls = self.credentials.context()
+        self._watcher = Watcher(self._tls, self.credentials.token)
+        self._lookout = Lookout(self.addresses, self._liveness, self._watcher)
 
     @property
     def connected(self) -> bool:
@@ -145,17 +159,20 @@ class ClusterLink:
         """Connect, and reconnect whenever the connection ends, until cancelled. Raises OperatorError if
         no replica speaks this version of the protocol."""
         loop = asyncio.get_running_loop()
-        while not self.addresses.none_left:
-            address, pause_s = self.addresses.next(loop.time())
-            await asyncio.sleep(pause_s)
-            connection = _Connection(self)
-            try:
-                await self._use(connection, address)
-            except (OSError, UnicodeError) as error:
-                connection.leave(failover.on_exception(error))
-            finally:
-                connection.leave(failover.CLOSED)
-                self._left(connection)
+        try:
+            while not self.addresses.none_left:
+                address, pause_s = self._lookout.next(loop.time())
+                await asyncio.sleep(pause_s)
+                connection = _Connection(self)
+                try:
+                    await self._use(connection, address)
+                except (OSError, UnicodeError) as error:
+                    connection.leave(failover.on_exception(error))
+                finally:
+                    connection.leave(failover.CLOSED)
+                    self._left(connection)
+        finally:
+            self._watcher.close(self._lookout)
         raise OperatorError(f"No replica to talk to: {self.disconnect_reason}.")
 
     async def _use(self, connection: _Connection, address: Address) -> None:
@@ -169,47 +186,39 @@ class ClusterLink:
             )
             await connection.greeted
         self._waiting = False
-        self._liveness.began(loop.time())
-        while not connection.ended.is_set():
-            self._liveness.several = self.addresses.several
-            reason, ping, check_in_s = self._liveness.check(
-                loop.time(), waiting=self._waiting, listening=True
-            )
-            if reason:
-                connection.leave(failover.TryNext(reason, timed_out=True))
-                return
-            if ping:
-                connection.write(frames.ping(0))
-            try:
-                async with asyncio.timeout(check_in_s):
-                    await connection.ended.wait()
-            except TimeoutError:
-                pass
+        await self._watcher.watch(
+            connection,
+            lambda now_s: self._lookout.check(now_s, waiting=self._waiting, listening=True),
+        )
 
     def _left(self, connection: _Connection) -> None:
         """Record why the connection ended, which determines the next address."""
         was_connected = self._connection is connection
         self._connection = None
         departure = connection.departure or failover.CLOSED
-        failover.depart(self.addresses, departure, asyncio.get_running_loop().time())
+        self._lookout.depart(departure, asyncio.get_running_loop().time())
         self.disconnect_reason = self.addresses.report()
         if was_connected:
             self.listener.cluster_lost(departure.reason)
 
     def received(self, connection: _Connection, batch: list[tuple[int, bytes]]) -> None:
         """Handle a connection's frames, and pass on those that are for the listener."""
-        self._liveness.heard(asyncio.get_running_loop().time())
+        now_s = asyncio.get_running_loop().time()
+        self._liveness.heard(now_s)
         forwarded: list[tuple[int, bytes]] = []
         for kind, frame in batch:
             match kind:
-                case SlotType.WELCOME | SlotType.ERROR:
+                case SlotType.WELCOME | SlotType.ERROR | SlotType.ROSTER:
                     (decoded,) = frames.Decoder().receive(frame)
                     if isinstance(decoded, frames.Error):
                         connection.leave(failover.on_error(decoded))
                     elif isinstance(decoded, frames.Welcome) and self._connection is None:
                         self._connection = connection
-                        connection.greeted.set_result(None)
+                        set_done(connection.greeted)
+                        self._lookout.greeted(decoded, now_s)
                         self.listener.cluster_connected(decoded)
+                    elif isinstance(decoded, frames.Roster) and self._connection is connection:
+                        self._lookout.take(decoded, now_s)
                 case SlotType.REFUSED:
                     if not self._leave_refusing(connection, frame):
                         forwarded.append((kind, frame))

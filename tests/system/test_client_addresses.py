@@ -627,10 +627,13 @@ def test_an_address_from_a_hint_is_kept_only_after_it_has_answered() -> None:
 def test_a_connection_to_the_only_address_is_closed_only_after_a_long_silence() -> None:
     liveness = Liveness(1.0)
     liveness.began(0.0)
-    assert liveness.check(10.0, waiting=True) == ("", False, PING_S)
-    assert liveness.check(PING_S, waiting=True)[1]
-    assert liveness.check(PING_S + 1, waiting=True) == ("", False, PING_S)
-    assert liveness.check(SILENCE_S, waiting=True)[0] == "the gateway is silent"
+    assert liveness.check(PING_S - 1, waiting=False) == ("", False, 1.0)
+    assert liveness.check(PING_S, waiting=False)[1]
+    liveness.began(100.0)
+    assert liveness.check(100.5, waiting=True) == ("", False, 0.5)
+    assert liveness.check(101.0, waiting=True)[1], "a restarted machine answers with a reset"
+    assert liveness.check(100.0 + SILENCE_S, waiting=True) == ("", False, 1.0)
+    assert liveness.check(101.0 + SILENCE_S, waiting=True)[0] == "the gateway is silent"
 
 
 def test_the_time_limit_for_a_stalled_connection_doubles_after_each_stall() -> None:

@@ -18,6 +18,7 @@ from harnesses.gateway_thread import Fold, slots_of
 from harnesses.socketless_connections import CLUSTER, ping
 from leftfold.actors import App
 from leftfold.actors.limits import Limits
+from leftfold.runtime.protocol.client_frames import READS_ROSTER, Roster
 
 HELLO, OPEN, SUBSCRIBE, UNSUBSCRIBE, PING, EVENT = 1, 2, 6, 7, 8, 19
 NOT_LEADER = 1
@@ -45,6 +46,8 @@ class ScriptedReplica:
         self.refuses: tuple[int, str] | None = None
         """A reason and hint with which to refuse everything. If None, the replica serves as leader
         or redirects to the leader."""
+        self.roster: Roster | None = None
+        """What it sends after a greeting. None, as from an older release, until `elect`."""
         self.greets = True
         self.answers = True
         """Whether it answers anything at all, including PING."""
@@ -105,6 +108,8 @@ class Connection(asyncio.Protocol):
             self._greet(slot[8:24])
             return
         if kind == PING:
+            if replica.roster and struct.unpack_from("<H", slot, 6)[0] & READS_ROSTER:
+                self.send(replica.roster.encode(1024))
             self.send(ping(struct.unpack_from("<Q", slot, 8)[0], 24))
             return
         replica.asked.append(slot)
@@ -192,6 +197,19 @@ class ScriptedCluster:
             return function()
 
         return asyncio.run_coroutine_threadsafe(call(), self._loop).result(30)
+
+    def elect(self, leader: ScriptedReplica, term: int, election_ms: int = 20) -> None:
+        """Change the leader, and have the replicas that answer send their rosters."""
+        members = {replica.number: replica.text for replica in self.replicas}
+
+        def announce() -> None:
+            self.leader = leader
+            for replica in (replica for replica in self.replicas if replica.answers):
+                replica.roster = Roster(term, leader.number, election_ms, members)
+                for connection in list(replica.open):
+                    connection.send(replica.roster.encode(1024))
+
+        self.do(announce)
 
     def serve(self, number: int) -> None:
         """Make a replica that has only been listening start accepting connections."""

@@ -17,7 +17,6 @@ from attrs import evolve, frozen
 
 from leftfold.actors.machine.upgrade import preparation
 from leftfold.actors.protocol.rules import NEWEST
-from leftfold.runtime.client.liveness import PING_S
 from leftfold.runtime.replica.config import KIB, TransportLimits
 
 from .checks import require
@@ -121,7 +120,6 @@ def _run(cluster, rng):
         padding_bytes=rng.choice((0, config.limits.frame_bytes_max * 3 // 4)),
         ballast_bytes=rng.choice((0, 2 * KIB, 30 * KIB)),
     )
-    has_one_address = len(cluster.replicas) == 1  # Such a client pings rarely.
     workload.may_forget = bool(config.forget_after_s)
     actions = rng.sample(FAULTS, rng.randint(1, 5)) + rng.sample(OPERATIONS, rng.randint(0, 3))
     cluster.note(f"{len(cluster.replicas)} replicas, with {[a.__name__ for a in actions]}")
@@ -130,7 +128,7 @@ def _run(cluster, rng):
     chaos.stop()
 
     _repair(chaos, _majority(chaos, rng))
-    workload.wait_until_served(SERVED_WITHIN_S + has_one_address * 2 * PING_S)
+    workload.wait_until_served(SERVED_WITHIN_S)
     cluster.heal()
     _repair(chaos, [replica for replica in cluster if not chaos.is_removed(replica)])
     while chaos.is_changing_members:

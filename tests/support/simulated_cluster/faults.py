@@ -293,10 +293,7 @@ async def change_members(chaos):
     chaos.is_changing_members = True
     with contextlib.suppress(Refused, OSError):
         if len(chaos.voters) > 2 and chaos.rng.random() < 0.5:
-            leaving = chaos.victim().id
-            # The clients know only the initial members, so one of those must stay.
-            if any(not cluster[id].identity.joining for id in chaos.voters - {leaving}):
-                await cluster.request(leader, "members", operation="remove", id=leaving)
+            await cluster.request(leader, "members", operation="remove", id=chaos.victim().id)
         else:
             await chaos.start_later(await cluster.add_member(leader))
     while chaos.is_changing_members:

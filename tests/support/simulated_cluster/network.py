@@ -115,6 +115,9 @@ class Transport(asyncio.Transport):
     def write(self, data):
         self._end.send(bytes(data))
 
+    def set_write_buffer_limits(self, high=None, low=None):
+        pass
+
     def is_closing(self):
         return self._is_closing
 

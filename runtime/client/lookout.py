@@ -1,0 +1,207 @@
+"""Finds out from the other replicas whether to leave one that is slow to answer. No I/O; both
+clients and the web server use it.
+
+A replica sends each client its roster, and again whenever that changes: the term, the leader, and
+the members' addresses. A client that is in doubt (liveness.py) sends *scouts* to the other replicas:
+connections that only receive rosters, and cost the cluster nothing while no leader changes. It moves
+as soon as one names a leader that its own replica does not know of, and stays while they name its own.
+
+A client that has lost its connection sends scouts to its spare addresses (reconnect.py). Nothing
+ever waits for a scout, so an unreachable address delays nothing. A scout verifies certificates as any
+connection does, and accepts only the cluster from which its address was learned.
+
+The clients own the sockets (asyncio_lookout.py, blocking_socket.py), and pass the time to each call.
+"""
+
+from collections.abc import Iterable
+from math import inf
+from typing import Protocol
+
+from attrs import define, field
+
+from ..protocol import client_frames as frames
+from ..replica.host_address import address_text
+from .failover import Departure, Redirect, TryNext, depart
+from .liveness import Liveness
+from .reconnect import Address, Addresses
+
+SCOUT_S = 5.0
+"""How long a scout stays, so that a run of slow commands needs few connections."""
+SCOUT_AGAIN_S = 1.0
+"""The shortest time between two scouts to one address."""
+SCOUTS_MAX = 16
+
+
+@define(eq=False)
+class Scout:
+    """One connection that receives rosters. Its socket may be in another thread."""
+
+    address: Address
+    cluster_id: bytes
+    sent_s: float
+    welcome: frames.Welcome | None = field(default=None, init=False)
+    roster: frames.Roster | None = field(default=None, init=False)
+    failure: str = field(default="", init=False)
+    is_over: bool = field(default=False, init=False)
+    """Set by either side; the socket is then closed."""
+    is_noted: bool = field(default=False, init=False)
+    """Whether the addresses know that it was greeted, or why not."""
+    _decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
+
+    def receive(self, data: bytes) -> None:
+        """Take what the socket has returned."""
+        try:
+            for frame in self._decoder.receive(data):
+                if isinstance(frame, frames.Error):
+                    self.end(frame.text)
+                elif isinstance(frame, frames.Welcome) and frame.cluster_id != self.cluster_id:
+                    self.end("it belongs to another cluster")
+                elif isinstance(frame, frames.Welcome):
+                    self.welcome = frame
+                elif isinstance(frame, frames.Roster) and self.welcome is not None:
+                    self.roster = frame
+        except frames.ProtocolError as error:
+            self.end(str(error))
+
+    def end(self, failure: str = "") -> None:
+        """The connection has ended, or should."""
+        self.failure, self.is_over = self.failure or failure, True
+
+
+class ScoutIO(Protocol):
+    """What a Lookout needs of its client."""
+
+    def dispatch(self, scout: Scout) -> None:
+        """Connect a scout in the background, for at most SCOUT_S."""
+
+    def wake(self) -> None:
+        """Call `check` again now."""
+
+
+@define(eq=False)
+class Lookout:
+    """Watches over the successive connections of one client."""
+
+    addresses: Addresses
+    liveness: Liveness
+    io: ScoutIO
+    roster: frames.Roster | None = field(default=None, init=False)
+    """The last one on the current connection."""
+    is_scouting: bool = field(default=False, init=False)
+    """Whether a scout's news would be acted on now, so that `check` should follow it."""
+    _replica_id: int = field(default=0, init=False)
+    _orphaned_s: float = field(default=inf, init=False)
+    """From when on the current replica has been without a leader for too long."""
+    _scouts: dict[Address, Scout] = field(factory=dict[Address, Scout], init=False)
+
+    @property
+    def is_leaderless(self) -> bool:
+        """Whether the current replica is in touch with no leader, and so gets no events."""
+        return self.roster is not None and not self.roster.leader
+
+    def next(self, now_s: float) -> tuple[Address, float]:
+        """The address to try now, and how long to pause first."""
+        self._note_scouts()
+        address, pause_s = self.addresses.next(now_s)
+        if pause_s:
+            self._send_scouts(self.addresses.spare, now_s)
+        return address, pause_s
+
+    def greeted(self, welcome: frames.Welcome, now_s: float) -> None:
+        """There is a new connection, to the current address."""
+        assert self.addresses.current is not None
+        if welcome.cluster_id != self.addresses.cluster_id:
+            self.recall()
+        self.addresses.greeted(self.addresses.current, welcome)
+        self._replica_id, self.roster, self._orphaned_s = welcome.replica_id, None, inf
+        self.liveness.doubt_s, self.liveness.vouched_s = inf, -inf
+        self.liveness.began(now_s)
+
+    def take(self, roster: frames.Roster, now_s: float) -> None:
+        """The current replica has sent its roster."""
+        last, self.roster = self.roster, roster
+        if roster.members.keys() - {self._replica_id}:
+            self.liveness.doubt_s = min(roster.election_ms / 1e3, self.liveness.patience_s) / 2
+        if roster.leader:
+            self._orphaned_s = inf
+        elif last is not None and (last.term, last.leader) == (roster.term, self._replica_id):
+            self._orphaned_s = now_s  # It has lost its majority, and will not hear of a successor.
+            self.io.wake()
+        else:
+            self._orphaned_s = min(self._orphaned_s, now_s + self.liveness.doubt_s)
+        self.addresses.learn(roster, is_from_leader=roster.leader == self._replica_id)
+
+    def check(
+        self, now_s: float, *, waiting: bool, listening: bool
+    ) -> tuple[Departure | None, bool, float]:
+        """As `Liveness.check`, but with the scouts' news."""
+        addresses, liveness = self.addresses, self.liveness
+        is_in_doubt = liveness.is_in_doubt(now_s) or now_s >= self._orphaned_s
+        self.is_scouting = is_in_doubt and (waiting or listening)
+        if self.is_scouting:
+            self._note_scouts()
+            if redirect := self._consult_scouts(now_s):
+                return redirect, False, 0.0
+            others = (each for each in addresses.known if each != addresses.current)
+            self._send_scouts((*others, *addresses.spare), now_s)
+        liveness.several = addresses.several
+        reason, ping, check_s = liveness.check(now_s, waiting=waiting, listening=listening)
+        return TryNext(reason, timed_out=True) if reason else None, ping, check_s
+
+    def depart(self, departure: Departure, now_s: float) -> None:
+        """The connection has ended, or could not be made."""
+        self.roster, self.is_scouting = None, False
+        depart(self.addresses, departure, now_s)
+        if isinstance(departure, TryNext):
+            self._send_scouts(self.addresses.spare, now_s)
+
+    def recall(self) -> None:
+        """End all scouts."""
+        for scout in self._scouts.values():
+            scout.end()
+        self._scouts = {}
+
+    def _consult_scouts(self, now_s: float) -> Redirect | None:
+        """The way to a leader that the current replica does not know of, if a scout has one."""
+        own, own_id = self.roster, self._replica_id
+        named = [
+            (roster.term, roster.leader)
+            for scout in self._scouts.values()
+            if not scout.is_over and (roster := scout.roster) and roster.leader
+            if scout.welcome and scout.welcome.replica_id != own_id
+        ]
+        if own is None or not named:
+            return None
+        term, leader = max(named)
+        if term > own.term or (term == own.term and not own.leader and leader != own_id):
+            address = self.addresses.address_of(leader)
+            hint = address_text(address) if address else ""
+            return Redirect(f"replica {leader} leads now", hint, timed_out=leader != own_id)
+        if (term, leader) == (own.term, own_id):
+            self.liveness.vouched_s = now_s
+        return None
+
+    def _note_scouts(self) -> None:
+        addresses = self.addresses
+        for scout in self._scouts.values():
+            if not scout.is_noted and scout.welcome is not None:
+                scout.is_noted = True
+                addresses.greeted(scout.address, scout.welcome)
+                addresses.confirm(scout.address)
+            elif not scout.is_noted and scout.failure:
+                scout.is_noted = True
+                addresses.reasons[scout.address] = scout.failure
+            if scout.roster is not None and not scout.is_over:
+                addresses.learn(scout.roster, is_from_leader=False)
+
+    def _send_scouts(self, targets: Iterable[Address], now_s: float) -> None:
+        scouts = self._scouts = {
+            address: scout
+            for address, scout in self._scouts.items()
+            if not scout.is_over or now_s - scout.sent_s < SCOUT_AGAIN_S
+        }
+        for address in targets:
+            if address not in scouts and len(scouts) < SCOUTS_MAX:
+                scout = Scout(address, self.addresses.cluster_id, now_s)
+                self.io.dispatch(scout)
+                scouts[address] = scout
