@@ -51,6 +51,8 @@ FOR_REPAIR = 1 << 63
 MESSAGE_FIXED_BYTES = 128
 TAKE_BYTES = 1024 * 1024
 REPORT_NS = 1_000_000_000
+DECLINE_NS = 20_000_000
+"""How often a replica whose disk is full answers entries that it cannot take."""
 
 
 @define(eq=False)
@@ -99,6 +101,7 @@ class PeerMessages:
     _fetched: list[Entry] = field(factory=list[Entry], init=False)
     _next_tag: int = field(default=slots.SINGLE_BATCH_TAG_MIN, init=False)
     _report_again_ns: int = field(default=0, init=False)
+    _decline_again_ns: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.leader_commit = LeaderCommit(self.raft, self.offers, self.send_own)
@@ -328,6 +331,10 @@ class PeerMessages:
             and message.entries
             and (self.disk_low or self.journal.full)
         ):
+            if self.disk_low:
+                if now_ns < self._decline_again_ns:
+                    return  # Each answer makes the leader send all that is missing again.
+                self._decline_again_ns = now_ns + DECLINE_NS
             # `bulk` tells Raft that the leader's log does not end here.
             message = evolve(message, entries=(), bulk=True)
         self.leader_commit.heard(message, now_ns)

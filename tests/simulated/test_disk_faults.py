@@ -2,6 +2,7 @@
 lost its promises is not trusted."""
 
 import shutil
+from unittest import mock
 
 import pytest
 from attrs import evolve
@@ -175,3 +176,18 @@ def test_a_replica_of_another_cluster_cannot_join():
         assert cluster.ask("a", Add(2)) == Total(value=3, commands=2)
         cluster.run(1)
         assert not foreign.is_ready
+
+
+def test_a_follower_with_a_full_disk_is_not_flooded_with_the_entries_that_it_lacks():
+    with loaded() as (cluster, _):
+        full = cluster.followers()[0]
+        full.disk.is_nearly_full = True
+        cluster.run_until(lambda: full.said("disk is nearly full"))
+        cluster.partition(full)
+        cluster.run(0.2)
+        cluster.heal()
+        checks = cluster.checks
+        with mock.patch.object(checks, "message_sent", wraps=checks.message_sent) as sent:
+            cluster.run(0.5)
+        assert sent.call_count < 1000
+        full.disk.is_nearly_full = False

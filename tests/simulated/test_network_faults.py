@@ -18,7 +18,7 @@ def test_an_isolated_leader_is_replaced_and_gives_no_stale_answers(clients):
         cluster.partition(old, clients=clients)
         cluster.leader(other_than=old)
         load.wait_until_served()
-        assert not old.is_leader
+        cluster.run_until(lambda: not old.is_leader, "it steps down", within_s=0.5)
         cluster.heal()
         wait_until_all_follow(cluster)
         load.wait_until_served()

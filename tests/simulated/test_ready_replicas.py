@@ -60,7 +60,10 @@ def test_a_follower_with_a_full_disk_takes_snapshots_but_is_not_ready():
         full.kill()
         cluster.run(0.5)
         full.disk.is_nearly_full = True
+        cluster.partition(full)  # Or it might catch up before its journal has looked at the disk.
         full.start()
+        cluster.run_until(lambda: full.said("disk is nearly full"))
+        cluster.heal()
         cluster.run_until(lambda: full.counter("snapshot_index"), "a snapshot to make room")
         cluster.run(1)
         assert not full.is_ready
