@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 from harnesses.gateway_thread import Fold, RunningGateway
-from whispers import Diary, Note, Room, Said, Say, app
+from samples.audiences import COMMANDS, VISIBLE
+from whispers import Diary, Room, Said, Say, app
 
 from leftfold import BlockingClient, DefinitionError, Folded, audience
 from leftfold.actors.access.private_events import decode_audience, default_audience, encode_audience
@@ -18,21 +19,6 @@ from leftfold.actors.system_messages.system_requests import ReadEvents
 from leftfold.actors.testing import CommandFailed, slots_of
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.streams.records import EventRecords, events_of
-
-COMMANDS = [
-    ("hall", Say("public")),
-    ("hall", Say("for ann", ["ann"])),
-    ("hall", Say("for both", ["bob", "ann"])),
-    ("hall", Say("for nobody", [])),
-    ("ann", Note("ann's diary")),
-    ("hall", Say("end")),
-]
-VISIBLE = {
-    "": ["public", "end"],
-    "an": ["public", "end"],
-    "ann": ["public", "for ann", "for both", "ann's diary", "end"],
-    "bob": ["public", "for both", "end"],
-}
 
 
 def folded() -> Folded:

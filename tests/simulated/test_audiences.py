@@ -1,22 +1,8 @@
 """Each subscriber gets only the events that are meant for its caller, from whichever replica."""
 
+from samples.audiences import COMMANDS, VISIBLE
 from simulated_cluster import Cluster
-from whispers import Note, Said, Say
-
-COMMANDS = [
-    ("hall", Say("public")),
-    ("hall", Say("for ann", ["ann"])),
-    ("hall", Say("for both", ["bob", "ann"])),
-    ("hall", Say("for nobody", [])),
-    ("ann", Note("ann's diary")),
-    ("hall", Say("end")),
-]
-VISIBLE = {
-    "": ["public", "end"],
-    "an": ["public", "end"],
-    "ann": ["public", "for ann", "for both", "ann's diary", "end"],
-    "bob": ["public", "for both", "end"],
-}
+from whispers import Said
 
 
 def test_events_keep_their_audience_across_a_failover() -> None:
