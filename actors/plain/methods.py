@@ -316,7 +316,7 @@ def make_method(
         mark.frees,
         mark.leaves,
     )
-    vars(twin).update(vars(method))
+    twin.__dict__.update(method.__dict__)
     method.__signature__ = inspect.Signature(parameters)
     return method
 
