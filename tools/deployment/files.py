@@ -98,7 +98,7 @@ class Deployment:
             files[f"{host}/leftfold.toml"] = self._settings(
                 f"{state}/data", f"{state}/backups", per_host
             ) + "".join(
-                service.section(f"/opt/{self.name}", in_container=False)
+                service.section(f"/opt/{self.name}", state, in_container=False)
                 for service in self.services
             )
         return files
@@ -162,7 +162,7 @@ class Deployment:
         settings = self._settings("/data/replica", backups, FROM_ENVIRONMENT, **paths)
         secrets = os.path.dirname(paths.get("tokens", ""))
         for service in self.services:
-            settings += service.section("/app", in_container=True, secrets=secrets)
+            settings += service.section("/app", "/data", in_container=True, secrets=secrets)
         return files | {"leftfold.toml": settings}
 
     def _settings(

@@ -32,9 +32,11 @@ class Service:
     """Comments on what the operator still has to decide."""
     settings: Mapping[str, Any] = field(factory=dict[str, Any])
 
-    def section(self, app_directory: str, *, in_container: bool, secrets: str = "") -> str:
+    def section(
+        self, app_directory: str, writable: str, *, in_container: bool, secrets: str = ""
+    ) -> str:
         """Its part of the deployment's leftfold.toml. `secrets`: the folder of the token file."""
-        own = self._own(app_directory, secrets)
+        own = self._own(app_directory, writable, secrets)
         return "\n".join([f"\n[{self.name}]", *self._listening(in_container), *own, ""])
 
     @property
@@ -52,7 +54,7 @@ class Service:
             yield 'host = "127.0.0.1"'
         yield self.advice
 
-    def _own(self, app_directory: str, secrets: str) -> Iterator[str]:
+    def _own(self, app_directory: str, writable: str, secrets: str) -> Iterator[str]:
         if self.name == FIX.name:
             yield "# Passwords are not copied: add the members to this file."
             yield f'members = "{PurePosixPath(secrets, FIX_MEMBERS)}"'
@@ -62,6 +64,9 @@ class Service:
         for name, value in self.settings.items():
             if name in FILES:
                 yield f"{name} = {json.dumps(str(PurePosixPath(app_directory, value)))}"
+            elif name == "message-log":
+                yield f"# The acceptor can write only in {writable}."
+                yield f'{name} = "{writable}/fix-log"'
             elif name not in LOCAL | SECRET:
                 yield f"{name} = {json.dumps(value, ensure_ascii=False)}"
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import pytest
 import yaml
+from documentation.manual import PAGE
 
 from leftfold.runtime.fix.members import Members
 from leftfold.runtime.replica.token_file import read_token_file
@@ -118,6 +120,34 @@ def test_the_fix_section_gets_an_empty_list_of_members(platform, config, members
     file = Path(written, "fix-members.toml")
     assert file.stat().st_mode & 0o777 == 0o600 and "BANK" not in Members(file)
     assert platform != "kubernetes" or file.name in Path("d/kustomization.yaml").read_text()
+
+
+@pytest.mark.parametrize(
+    ("platform", "config", "writable"),
+    [
+        ("systemd", "d/bank-1", "/var/lib/bank"),
+        ("compose", "d", "/data"),
+        ("kubernetes", "d", "/data"),
+    ],
+)
+def test_the_fix_message_log_goes_where_the_acceptor_can_write(platform, config, writable):
+    Path("leftfold.toml").write_text('[fix]\nmessage-log = "logs/fix"\n')
+
+    assert call(["deploy", platform, "bank:app", "--to", "d"]) == 0
+
+    options = cli.parse_args(["fix", "--config", f"{config}/leftfold.toml"])[1].arguments
+    assert options["message_log"] == Path(writable, "fix-log")
+
+
+def test_the_manual_names_the_data_directory_and_how_to_pass_a_flag(monkeypatch):
+    page = PAGE["deploy"].read_text()
+    assert call(["deploy", "systemd", "bank:app", "--to", "d"]) == 0
+    monkeypatch.setenv(*re.search(r"`(LEFTFOLD_SKIP)=(.*?)`", page).groups())
+
+    options = cli.parse_args(["run", "--config", "d/bank-1/leftfold.toml"])[1].arguments
+
+    assert f"the data directory, {options['directory']}." in page
+    assert f"`--skip {options['skip'][0]}`" in page
 
 
 def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> None:
