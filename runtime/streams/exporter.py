@@ -14,6 +14,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import islice
+from shlex import quote
 from typing import TypeVar
 
 from attrs import define, field
@@ -207,10 +208,12 @@ class Exporter:
         event = next(events_of(events.run), None)
         is_ours = event and event.position == end.position and end.time_ns in (0, event.time_ns)
         if events.floor < end.position and not is_ours:
+            release = f"`leftfold streams --release {quote(self.hold_name)}`"
             raise OperatorError(
                 f"{self.sink.location} ends with an event {position_text(end.position)} that this cluster "
                 "never emitted: it is another cluster's, or this one was restored to an earlier "
                 "time. Keep it as it is, and export to a new stream or file."
+                + ("" if hold is None else f" Its hold still keeps events: end it with {release}.")
             )
         return end.position
 

@@ -5,6 +5,7 @@ import io
 import json
 import random
 import re
+import shlex
 import shutil
 import tarfile
 import tempfile
@@ -305,6 +306,7 @@ def test_erasures_are_applied_again_by_the_manual(tmp_path: Path):
         assert done.returncode == 0, done.stderr
 
     with replica(tmp_path / "data", APP) as running, planted(f"127.0.0.1:{running.port}") as client:
+        type_in(export, running.port)
         assert leftfold("backup", running.directory, tmp_path / "old.tar").returncode == 0
         erase(client)
         client.ask("registered-later", Person.erase())
@@ -321,5 +323,11 @@ def test_erasures_are_applied_again_by_the_manual(tmp_path: Path):
         with pytest.raises(NoSuchActor):
             client.query("gone-key", Person.read())
         assert client.query("kept-key", Person.read()) == "kept-field"
+        connect = "--connect", f"127.0.0.1:{restored.port}"
+        refused = leftfold(*export.split(), "--once", *connect, cwd=tmp_path).stderr
+        (release,) = re.findall(r"new stream or file.*`leftfold (streams --release .*)`", refused)
+        assert leftfold(*shlex.split(release), *connect).returncode == 0
         type_in(export.replace("erasures.jsonl", "erasures-2.jsonl"), restored.port)
+        holds = json.loads(leftfold("streams", "--json", *connect).stdout)["holds"]
+        assert ["erasures-2" in name for name in holds] == [True]
     assert "gone-key" in (tmp_path / "erasures-2.jsonl").read_text()
