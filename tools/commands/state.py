@@ -33,7 +33,7 @@ from ..history.fold import check_index, fold
 from ..history.log_position import parse_position
 from ..history.refused_builds import leave_out_refused
 from ..replicas.admin_client import Address, AdminClient, address_of
-from ..replicas.find_leader import candidates, find_leader, running_directory
+from ..replicas.find_leader import candidates, find_leader, leader_behind, running_directory
 from ..replicas.local_cluster import CLUSTER_NAME
 from ..terminal.spellings import Connect
 
@@ -62,9 +62,9 @@ def state(
     key
         The actor's key. Write a key of type bytes in hexadecimal.
     directory
-        The replica's data directory. A running replica is asked for the state, unless --at is
-        given; otherwise the log is replayed. For the directory of `leftfold up`, the leader is
-        asked. Default: leftfold-data, or leftfold-cluster if only that is running.
+        The replica's data directory. If the replica is running, its leader is asked for the state,
+        unless --at is given; otherwise the log is replayed. The directory of `leftfold up` works
+        too. Default: leftfold-data, or leftfold-cluster if only that is running.
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     at
@@ -84,7 +84,7 @@ def state(
     else:
         target = address_of(directory) if at is None else None
     if target is not None:
-        described = _ask(target, actor, key, _app_for_keys(app, address, directory))
+        described = _ask(leader_behind(target), actor, key, _app_for_keys(app, address, directory))
     else:
         with redirect_stdout(sys.stderr):  # The app may print.
             described = _replay(directory, actor, key, at, app)

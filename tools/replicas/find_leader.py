@@ -85,13 +85,12 @@ def find_leader(
 ) -> tuple[Address, dict[str, Any]]:
     """Return the leader's address and its member list. Waits a few seconds for an election."""
     deadline = time.monotonic() + ELECTION_WAIT_S
-    answered = False
+    replies: dict[Address, dict[str, Any]] = {}
     last_error = ""
     while time.monotonic() < deadline:
         for address in addresses:
             try:
-                reply = ask(address, CONTROL_MEMBERS, credentials=credentials)
-                answered = True
+                reply = replies[address] = ask(address, CONTROL_MEMBERS, credentials=credentials)
                 if reply["leader"] == reply["id"]:
                     return address, reply
                 if reply["leader_serves"]:
@@ -102,9 +101,23 @@ def find_leader(
             except OperatorError as error:
                 last_error = str(error)
         time.sleep(POLL_S)
-    if not answered:
+    if not replies:
         raise OperatorError(last_error)
     raise OperatorError(
         "The cluster has no leader: a majority must be running and able to reach each other. "
-        f"{last_error}".rstrip()
+        f"{''.join(map(_missing_links, replies.values()))}{last_error}".rstrip()
     )
+
+
+def _missing_links(reply: dict[str, Any]) -> str:
+    """A sentence and a space, if that replica has no link to some member."""
+    missing = [f"{one['id']} at {one['address']}" for one in reply["members"] if not one["linked"]]
+    if not missing:
+        return ""
+    return f"Replica {reply['id']} cannot reach replica {' or '.join(missing)}. "
+
+
+def leader_behind(address: Address) -> Address:
+    """The leader of this replica. Unlike `find_leader`, it fails at once if none answers there."""
+    reply = ask(address, CONTROL_MEMBERS)
+    return address if reply["leader"] == reply["id"] else find_leader([address])[0]

@@ -10,16 +10,21 @@ from typing import Any
 
 import keyed
 import pytest
+from counting import Add
+from processes.cluster import STEADY, Cluster
 from processes.command import leftfold
-from processes.replica import APPS, RunningReplica, replica, shm_leftovers
+from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, shm_leftovers, wait_until
 from processes.wire_clients import ADD, FAIL, connected
 from samples.written_log import WrittenLog
 
+from leftfold import BlockingClient
 from leftfold.actors.ledger import Deposit, app
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.host_address import parse_address
+from leftfold.tools.cli import call
 from leftfold.tools.commands.state import actor_named, parse_key
 from leftfold.tools.history.log_reader import open_history
+from leftfold.tools.replicas import find_leader
 from leftfold.tools.replicas.admin_client import AdminClient
 
 LEDGER = "leftfold.actors.ledger:app"
@@ -210,3 +215,33 @@ def test_addresses_are_parsed_and_validated() -> None:
     for wrong in ("7700", ":7700", "host:", "host:0", "host:99999", "host:x"):
         with pytest.raises(OperatorError, match="write host:port"):
             parse_address(wrong)
+
+
+@pytest.mark.campaign
+def test_a_follower_is_asked_for_its_leader_and_without_one_for_whom_it_lacks(
+    tmp_path: Path, monkeypatch, capsys
+) -> None:
+    running = Cluster(tmp_path, **STEADY)
+    try:
+        running.start_all()
+        leader = running.leader()
+        with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
+            client.ask("a", Add(5))
+        follower = min(running.replicas.keys() - {leader})
+        address = "{}:{}".format(*running.serves[follower])
+        for place in ("--dir", running.path(follower)), ("--connect", address):
+            assert state_json("Counter", "a", *place, cwd=APPS)["state"]["value"] == 5
+
+        others = sorted(running.replicas.keys() - {follower})
+        for id in others:
+            running.kill(id)
+        monkeypatch.setattr(find_leader, "ELECTION_WAIT_S", 0.2)
+        missing = " or ".join(f"{id} at {running.peers[id]}" for id in others)
+
+        def names_them() -> bool:
+            assert call(["members", "--connect", address]) == 1
+            return f"Replica {follower} cannot reach replica {missing}." in capsys.readouterr().err
+
+        wait_until(names_them, "it names the others")
+    finally:
+        running.end()
