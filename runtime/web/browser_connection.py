@@ -281,7 +281,9 @@ class BrowserConnection:
             if (unknown := server.actor_quota.unknown(sent)) and server.link.connected:
                 denied = await server.actor_quota.charge(self._quota, self.caller.decode(), unknown)
         if self._closing is None:
-            server.link.send(b"".join([self._pass_on(frame, denied) for frame in requests]))
+            forwarded = b"".join([self._pass_on(frame, denied) for frame in requests])
+            if forwarded:  # After a ping, the link must not expect an answer.
+                server.link.send(forwarded)
         await self._spend(len(requests))
 
     def _pass_on(self, frame: Frame, denied: set[Sent]) -> bytes:
