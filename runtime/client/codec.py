@@ -431,12 +431,11 @@ class EventFilter:
             self.readers,
             position_class(cluster_id),
         )
-        while items := _native.read_events(islice(unread, EVENTS_CHUNK), *options):
-            yield (
-                self._remaining(items, cluster_id)
-                if frames.EventFrame in map(type, items)
-                else items
-            )
+        while True:
+            items, has_frames = _native.read_events(islice(unread, EVENTS_CHUNK), *options)
+            if not items:
+                return
+            yield self._remaining(items, cluster_id) if has_frames else items
 
     def _remaining(self, items: list[Any], cluster_id: bytes) -> Iterator[Event[Any]]:
         """Lazily decode the frames that C has left, so that an error loses no earlier event."""

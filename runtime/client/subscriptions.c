@@ -164,19 +164,21 @@ static PyObject *read_events(PyObject *Py_UNUSED(module), PyObject *const *argum
                                   .position_class = arguments[5]};
     if (!find_event_frame_class(&reader.frame, arguments[1]) || !find_offsets(arguments[2], reader.offsets, "message"))
         return NULL;
-    PyObject *items = PySequence_List(arguments[0]);
+    PyObject *items = PySequence_List(arguments[0]), *has_frames = Py_False;
     for (Py_ssize_t at = 0; items && at < PyList_Size(items); at++) {
         PyObject *event = new_event(&reader, PyList_GetItem(items, at));
         if (event ? PyList_SetItem(items, at, event) < 0 : PyErr_Occurred() != NULL)
             Py_CLEAR(items);
+        if (!event)
+            has_frames = Py_True;
     }
-    return items;
+    return items ? Py_BuildValue("NO", items, has_frames) : NULL;
 }
 
 static PyMethodDef functions[] = {
     {"read_events", FASTCALL(read_events),
      "(frames, EventFrame, Event, class of the keys, readers, class of the positions): a list with an Event for each "
-     "frame, or the frame itself where it is left to Python."},
+     "frame, or the frame itself where it is left to Python; and whether any is."},
     {0},
 };
 
