@@ -44,9 +44,9 @@ def stages(running):
     return [(member["preparation"] or {}).get("stage") for member in members]
 
 
-def restart(running, id, directory):
+def restart(running, id, directory, **options):
     assert running.stop(id) == 0, running.output()
-    running.start(id, app_directory=directory)
+    running.start(id, app_directory=directory, **options)
     running.wait_ready(id)
 
 
@@ -55,14 +55,13 @@ def test_the_old_build_serves_on_and_corrected_code_takes_effect(tmp_path):
     old = sources(tmp_path, "old")
     with imports_undone():
         [fill] = [each for each in load_app("tallies:app", tmp_path / "old").commands.values()]
-    options = {"app_directory": old, "handler_budget_ms": 200}
-    with cluster(tmp_path, "tallies:app", **options) as running:
+    with cluster(tmp_path, "tallies:app", app_directory=old) as running:
         first, *others = running.addresses
         with BlockingClient(*first, others=others) as client:
             assert client.ask(1, fill.message()) == 1
             looping = sources(tmp_path, "looping", "pass")
             for id in 1, 2, 3:
-                restart(running, id, looping)
+                restart(running, id, looping, handler_budget_ms=400)
 
             wait_until(lambda: stages(running) == ["stopped"] * 3, "a stop", running.output)
 

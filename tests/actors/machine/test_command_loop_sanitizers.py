@@ -121,6 +121,7 @@ THE_REST = (
     "machine/legacy/test_nested_values.py",
     "test_cache_plain_sets.py",
     "machine/test_message_reuse.py",
+    "machine/test_context_shortcuts.py",
     "indexes/test_indexes.py::test_an_index_that_is_rarely_read_stays_exact_while_it_grows_and_shrinks",
     "test_shipped_tables.py",
     "../runtime/client/test_fast_path.py",
