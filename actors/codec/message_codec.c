@@ -92,19 +92,23 @@ static int read_fields(const struct message_codec *codec, struct reader *reader,
         if (!*slot && !(*slot = Py_XNewRef(codec->fields[at].default_value)))
             return 0;
     }
-    return reader->at == reader->end;
+    return 1;
 }
 
-PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length)
+static inline PyObject *read_message(const struct message_codec *codec, struct reader *reader, int is_last)
 {
-    struct reader reader = {body, body + length};
     PyObject *message = empty_message(codec->class, codec->type);
-    if (message && !read_fields(codec, &reader, message)) {
+    if (message && (!read_fields(codec, reader, message) || (is_last && reader->at != reader->end))) {
         Py_CLEAR(message); /* this also releases the fields that were read */
         if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_Exception) && !PyErr_ExceptionMatches(PyExc_MemoryError))
             PyErr_Clear();
     }
     return message;
+}
+
+PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length)
+{
+    return read_message(codec, &(struct reader){body, body + length}, 1);
 }
 
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
@@ -274,6 +278,26 @@ static PyObject *decode(PyObject *self, PyObject *body)
     return message || PyErr_Occurred() ? message : Py_NewRef(Py_None);
 }
 
+static PyObject *decode_all(PyObject *self, PyObject *payload)
+{
+    Py_buffer view;
+    if (!has_slots(self) || PyObject_GetBuffer(payload, &view, PyBUF_SIMPLE) < 0)
+        return NULL;
+    struct reader reader = {view.buf, (const uint8_t *)view.buf + view.len};
+    const uint8_t *head = next(&reader, 1);
+    uint64_t count = head ? *head & 0x0f : 0;
+    int is_array = head && (*head >> 4 == 9 || (*head == 0xdc && next_number(&reader, 2, &count)));
+    PyObject *list = is_array && count ? PyList_New(0) : NULL;
+    while (list && count--) {
+        PyObject *message = read_message((struct message_codec *)self, &reader, !count);
+        if (!message || PyList_Append(list, message) < 0)
+            Py_CLEAR(list);
+        Py_XDECREF(message);
+    }
+    PyBuffer_Release(&view);
+    return list || PyErr_Occurred() ? list : Py_NewRef(Py_None);
+}
+
 static PyObject *encode(PyObject *self, PyObject *message)
 {
     struct message_codec *codec = (struct message_codec *)self;
@@ -329,6 +353,7 @@ static void end(PyObject *self)
 
 static PyMethodDef methods[] = {
     {"decode", decode, METH_O, "The message with this body; None: it is left to msgspec."},
+    {"decode_all", decode_all, METH_O, "The instances in this array; None: it is left to msgspec."},
     {"encode", encode, METH_O, "The body of a message; None: it is left to msgspec."},
     {"check", check, METH_O, "Raise if a field of this actor holds what a snapshot cannot keep."},
     {NULL, NULL, 0, NULL},

@@ -17,6 +17,7 @@ static int read_stored(struct reader *reader, struct stored_timer *stored)
     const uint8_t *head = next(reader, 1);
     if (!head || *head != 0x80 + TIMER_FIELDS)
         return 0;
+#pragma GCC unroll 6 /* so that the names and their lengths are constants */
     for (int at = 0; at < TIMER_FIELDS; at++) {
         int field = sorted[at];
         uint64_t *number = &stored->numbers[field];

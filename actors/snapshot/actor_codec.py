@@ -9,6 +9,8 @@ from typing import Any
 
 from attrs import define
 
+from .. import _native
+from ..codec.message_codec import row_codec
 from ..schema.routes import ActorType
 from . import large_fields
 
@@ -29,6 +31,14 @@ class ActorCodec:
     def decode(self, version: int, payload: bytes | memoryview) -> list[Any]:
         """Several states. Those of an older version are upcast to the current one."""
         return self.actor.decode_states(version, payload)
+
+    def decode_flat(self, payload: bytes | memoryview) -> list[Any] | None:
+        """Like `decode` for the current version, but in C. None unless all values are plain."""
+        return self._row_codec and self._row_codec.decode_all(payload)
+
+    @cached_property
+    def _row_codec(self) -> _native.MessageCodec | None:
+        return row_codec(self.actor.cls)
 
     @cached_property
     def splittable_fields(self) -> tuple[large_fields.LargeField, ...]:

@@ -221,7 +221,8 @@ class Reader:
         states_at = records.ACTORS.size + keys_bytes
         keys = records.decode_keys(payload[records.ACTORS.size : states_at])
         if version == codec.version:
-            states = self._decoded(codec, version, keys, payload[states_at:])
+            flat = None if self.is_upgrade else codec.decode_flat(payload[states_at:])
+            states = flat or self._decoded(codec, version, keys, payload[states_at:])
         else:
             states = decode_untyped(payload[states_at:])
             self._outdated = OutdatedActors(

@@ -257,14 +257,14 @@ def _peers(
     descriptors: "PythonSockets",
 ) -> "Peers | None":
     """Return the connections to the other replicas, or None without a peer address."""
+    config, identity = context.config, context.identity
+    if not config.peer_address:
+        return None
     from ..gateway.listeners import listen, listen_address
     from ..gateway.peers.handshake import NAMES_FOLLOW, RAFT_LINK, Hello
     from ..gateway.peers.links import Peers
     from ..replica.host_address import address_text, host_of, is_numeric, is_unspecified
 
-    config, identity = context.config, context.identity
-    if not config.peer_address:
-        return None
     # Advertise an address that clients on other machines can use, preferably a name.
     serving, port = str(clients.getsockname()[0]), int(clients.getsockname()[1])
     if is_unspecified(config.host):

@@ -18,11 +18,12 @@ from ..start_time import cache_methods
 
 MODULES = (
     "supervisor.child_main",
-    *("gateway.process", "gateway.listeners", "gateway.peers.links"),
+    *("gateway.process", "gateway.listeners"),
     *("consensus.startup", "consensus.fast_path.switch"),
     *("journal.startup", "logic.startup"),
 )
 """What the four processes import, below `runtime`."""
+FOR_PEERS = "gateway.peers.links"
 
 
 def fork_all() -> None:
@@ -32,7 +33,8 @@ def fork_all() -> None:
     from .forked_process import VARIABLE
 
     processes: dict[str, dict[str, Any]] = json.loads(os.environ.pop(VARIABLE))
-    for name in MODULES:
+    has_peers = any(spec["config"]["peer_address"] for spec in processes.values())
+    for name in (*MODULES, FOR_PEERS) if has_peers else MODULES:
         importlib.import_module(f"leftfold.runtime.{name}")
     gc.freeze()  # So collections do not copy the pages that the processes share.
     descriptors = {descriptor for spec in processes.values() for descriptor in spec["descriptors"]}

@@ -39,7 +39,7 @@ def prepare_replicas() -> None:
 
     from leftfold.runtime.supervisor import supervisor, template
 
-    for name in template.MODULES:
+    for name in (*template.MODULES, template.FOR_PEERS):
         import_module(f"leftfold.runtime.{name}")
     hash_seed = os.environ["PYTHONHASHSEED"]
     new_identity, fork_processes = supervisor.new_identity, supervisor.fork_processes
