@@ -596,8 +596,6 @@ int add_index_functions(PyObject *module)
 
 /* The class */
 
-static int by_bytes(const void *left, const void *right) { return compare_entries(left, right); }
-
 /* Whether the actor of an entry may share its value. */
 static int is_exempt(const struct index *self, PyObject *instances, const struct entry *entry)
 {
@@ -634,7 +632,7 @@ static PyObject *index_fill(PyObject *object, PyObject *instances)
         Py_XDECREF(new_value);
     }
     if (new_duplicates)
-        qsort(entries, count, sizeof *entries, by_bytes);
+        sort_entries(entries, (uint32_t)count, 0);
     for (size_t at = 0; new_duplicates && self->is_unique && at + 1 < count; at++) {
         PyObject *new_pair = are_duplicates(&entries[at], &entries[at + 1]) && !is_exempt(self, instances, &entries[at])
                                  ? Py_BuildValue("NN", key_of_entry(self, &entries[at]), key_of_entry(self, &entries[at + 1]))

@@ -65,6 +65,40 @@ static inline int compare(const struct entry *left, const struct entry *right)
 
 int compare_entries(const struct entry *left, const struct entry *right) { return compare(left, right); }
 
+static int by_bytes(const void *left, const void *right) { return compare(left, right); }
+
+static inline uint8_t byte_at(const struct entry *entry, int depth) { return (uint8_t)(entry->words[depth / 8] >> (56 - depth % 8 * 8)); }
+
+/* A radix sort in place, from the first byte on. qsort alone takes three times as long, and needs a copy of all. */
+void sort_entries(struct entry *entries, uint32_t count, int depth)
+{
+    enum { RADIX_MIN = 32 };
+    if (count < RADIX_MIN || depth == ENTRY_INLINE_BYTES) {
+        qsort(entries, count, sizeof *entries, by_bytes);
+        return;
+    }
+    uint32_t next[256], ends[256] = {0}; /* of each byte's bucket: the first entry that may be misplaced, and its end */
+    for (uint32_t at = 0; at < count; at++)
+        ends[byte_at(&entries[at], depth)]++;
+    for (uint32_t byte = 0, start = 0; byte < 256; start = ends[byte++]) {
+        next[byte] = ends[byte] == count ? count : start;
+        ends[byte] += start;
+    }
+    for (uint32_t byte = 0, start = 0; byte < 256; start = ends[byte++]) {
+        while (next[byte] < ends[byte]) {
+            struct entry entry = entries[next[byte]];
+            for (uint8_t home; (home = byte_at(&entry, depth)) != byte;) {
+                struct entry displaced = entries[next[home]];
+                entries[next[home]++] = entry;
+                entry = displaced;
+            }
+            entries[next[byte]++] = entry;
+        }
+        if (ends[byte] - start > 1)
+            sort_entries(entries + start, ends[byte] - start, depth + 1);
+    }
+}
+
 /* 0: no memory. */
 static int copy_entry(struct entry *copy, const struct entry *entry)
 {

@@ -65,6 +65,8 @@ void free_entry(struct entry *entry);
 /* `buffer` is used for a short one. */
 const uint8_t *entry_bytes(const struct entry *entry, uint8_t buffer[ENTRY_INLINE_BYTES], size_t *length, size_t *value_length);
 int compare_entries(const struct entry *left, const struct entry *right);
+/* Sort entries whose first `depth` bytes are equal. */
+void sort_entries(struct entry *entries, uint32_t count, int depth);
 
 /* Reading. It sorts the leaves that it enters. A cursor is valid until the next change. */
 

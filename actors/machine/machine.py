@@ -553,13 +553,14 @@ class Machine:
         figures: memoryview | None = None,
         warn: reader.Warn | None = None,
         load: LoadBuild | None = None,
+        is_digested: bool = False,
     ) -> Self:
         """Restore a machine from snapshot chunks.
 
         If they name a build, and `load` is given, the machine uses that build's App.
         """
         limits = limits or Limits()
-        app, state = reader.read(app, limits, seed, chunks, warn, load)
+        app, state = reader.read(app, limits, seed, chunks, warn, load, is_digested=is_digested)
         return cls(
             app,
             limits,

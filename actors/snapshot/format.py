@@ -38,6 +38,7 @@ The caller cuts the stream into chunks, and stores it.
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from enum import IntEnum
 from hashlib import blake2b
 from struct import Struct
@@ -228,6 +229,14 @@ class Digest:
     def end(self) -> bytes:
         """The payload of END."""
         return encode_body(End(self.records, self.value()))
+
+    def matches(self, end: memoryview, *, by_count: bool = False) -> bool:
+        """Whether this is the payload of END, or at least has the right number of records."""
+        if not by_count:
+            return bytes(end) == self.end()
+        with suppress(msgspec.DecodeError):
+            return msgspec.msgpack.decode(end, type=End).records == self.records
+        return False
 
 
 def record(kind: Kind, *payload: bytes) -> bytes:

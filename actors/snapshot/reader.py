@@ -50,12 +50,17 @@ def read(
     warn: Warn | None = None,
     load: LoadBuild | None = None,
     is_upgrade: bool = False,
+    *,
+    is_digested: bool = False,
 ) -> tuple[App, State]:
     """The state, and the App that reads it: that of the active build if the snapshot names one
     and `load` is given, else `app`.
 
     SnapshotRefused if anything is missing, changed or unknown. Before any actor is read, `warn`
     gets a message for everything that is lost or that this App reads differently.
+
+    `is_digested`: the source of the chunks checks a digest of them all before it yields the last,
+    so each record's CRC and their number suffice here.
     """
     collecting = gc.isenabled()
     gc.disable()
@@ -63,7 +68,7 @@ def read(
         RUNNING_ENTRY.rules = Rules(FIRST)
         reader = Reader(app, seed, empty(limits), warn, load, is_upgrade)
         with more_depth(), reader.stack:
-            reader.read(chunks)
+            reader.read(chunks, is_digested)
         return reader.app, reader.state
     finally:
         if collecting:
@@ -107,7 +112,7 @@ class Reader:
     # The ids of the messages in pending effects.
     _effects: set[int] = Factory(set[int])
 
-    def read(self, chunks: Iterable[bytes]) -> None:
+    def read(self, chunks: Iterable[bytes], is_digested: bool = False) -> None:
         """Read all records, and check that none is missing."""
         readers = {
             Kind.HEADER: self._header,
@@ -147,9 +152,9 @@ class Reader:
             if is_early and (last, kind) != (Kind.PART, Kind.ACTORS):
                 raise SnapshotRefused(f"record {number} of the snapshot is out of order")
             last = kind
-            if kind == Kind.END and bytes(payload) != digest.end():
+            if kind == Kind.END and not digest.matches(payload, by_count=is_digested):
                 raise SnapshotRefused("the snapshot's digest does not match its records")
-            digest.add(raw)
+            digest.add(b"" if is_digested else raw)
             if kind == Kind.BUILD:
                 self._build(payload)
                 continue

@@ -62,6 +62,7 @@ def start_logic(
             figures=figures,
             warn=lambda warning: report({"warning": f"Loading a snapshot: {warning}"}),
             load=loader.load,
+            is_digested=True,  # By the journal.
         )
         if first is not None and machine.build is None:
             machine.name_build(first)

@@ -1,4 +1,4 @@
-"""C reads actors of plain values as msgspec does, and leaves it everything else."""
+"""The shortcuts of a restore give the same state as the long way."""
 
 from random import Random
 
@@ -6,12 +6,14 @@ import attrs
 import msgspec
 import pytest
 
-from leftfold import Actor, App, Folded, command, index
+from leftfold import Actor, App, Folded, command, index, query
+from leftfold.actors.errors import SnapshotRefused
 from leftfold.actors.snapshot.actor_codec import ActorCodec
+from leftfold.actors.snapshot.format import split
 
 
 class Account(Actor[int]):
-    email: str | None = index(None, unique=True)
+    email: str | None = index(None, unique=True, ordered=True)
     cents: int = 7
     rate: float = 0
     photo: bytes = b""
@@ -20,6 +22,14 @@ class Account(Actor[int]):
     @command
     def pay(self, cents: int) -> None:
         self.cents = cents
+
+    @command
+    def rename(self, email: str) -> None:
+        self.email = email
+
+    @query
+    def by_email(self) -> list[int]:
+        return [account.key for account in Account.find(order_by="email")]
 
 
 class Hooked(Actor[int]):
@@ -75,3 +85,26 @@ def test_a_restart_keeps_the_state(cents):
     restored = fold.machine.restore(app, None, fold.machine.seed, fold.machine.snapshot())
     assert restored.state_digest() == fold.machine.state_digest()
     assert restored.instance(Account, 1).cents == cents
+
+
+def test_an_index_of_many_actors_is_restored_in_order():
+    random, fold = Random(2), Folded(app)
+    prefixes = ["", "a", "user", "x" * 22, "x" * 40]
+    emails = {key: f"{random.choice(prefixes)}{random.random()}" for key in range(-600, 600)}
+    for key, email in emails.items():
+        fold.at(Account, key).rename(email)
+    fold.machine = fold.machine.restore(app, None, fold.machine.seed, fold.machine.snapshot())
+    assert fold.at(Account, 0).by_email() == sorted(emails, key=emails.get)
+
+
+def test_a_missing_record_is_noticed_without_the_digest():
+    fold = Folded(app)
+    fold.at(Account, 1).pay(5)
+    records = [bytes(record.raw) for record in split(fold.machine.snapshot())]
+
+    def restore(chunks):
+        return fold.machine.restore(app, None, fold.machine.seed, chunks, is_digested=True)
+
+    assert restore(records).state_digest() == fold.machine.state_digest()
+    with pytest.raises(SnapshotRefused, match="does not match its records"):
+        restore([*records[:-2], records[-1]])
