@@ -240,7 +240,8 @@ class Queries:
         request: Row = {"ask": "explain", "large": large, "owners": None}
         if summary["kind"] in ("command", "timer", "effect"):
             request["owners"] = [named for _, *named in touched]
-            if not touched:  # It may still have cancelled a timer.
+            is_refused = summary["kind"] == "command" and summary["status"] != "OK"
+            if not touched and not is_refused:  # It may still have cancelled a timer.
                 request |= self._ask(step, {"ask": "used_actors"})
         replayed = self._ask(step, request)
         return summary | replayed | {"changes": changes + replayed["changes"]}
