@@ -308,7 +308,9 @@ def _check(
         answer = client.receive()
         assert isinstance(answer, frames.Answer)
         assert msgspec.msgpack.decode(answer.body)["texts"] == kept
-        assert len(running.events("warning")) == warnings, running.output()
+        # The texts that fill a segment have over half of the size that a command may have.
+        others = [each for each in running.events("warning") if "W501" not in each["sentence"]]
+        assert len(others) == warnings, running.output()
         snapshot_directory = directory / "snapshots"
         assert list(snapshot_directory.glob("*.tmp")) == []
         _keep_more(client, kept, 1)
