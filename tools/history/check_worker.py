@@ -33,6 +33,8 @@ from .log_reader import History, open_history
 from .worker import Forker, take_stdin, take_stdout
 
 BASELINE, UPGRADED, ACTIVATION, REPLAY = CHANNELS = range(4)
+COLLECT_OBJECTS = 10_000_000
+"""Converting a state makes millions of objects, and no garbage."""
 
 
 @define
@@ -67,6 +69,7 @@ def main() -> int:
     directory, name, sources, first, last, *channels = sys.argv[1:]
     take_stdout()
     forker = Forker.of(channels)
+    gc.set_threshold(COLLECT_OBJECTS)
     try:
         history = open_history(Path(directory))
         builds = builds_of(history, None, Path(sources), local_name=name)

@@ -40,7 +40,7 @@ import sys
 import time
 import zlib
 from base64 import b64decode, b64encode
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -53,12 +53,15 @@ from ...actors import ActorsError, App
 from ...actors.machine.adoption import adopt_all
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.machine.recording.change_log import OBSERVED_MAX
-from ...actors.machine.upgrade.build_change import convert, ids_with
+from ...actors.machine.upgrade.build_change import ids_with, rules_of, take_over
 from ...actors.machine.upgrade.handover import Handover
 from ...actors.machine.upgrade.upgrade_checks import check_upcasters
+from ...actors.machine_state.jobs import Jobs
+from ...actors.machine_state.timers import Timers
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST, Rules
 from ...actors.protocol.slot_layout import EntryKind
+from ...actors.table import Table
 from ...runtime.builds.app_build import build_of
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
@@ -237,13 +240,28 @@ def _wanted_actors(
         yield from actors_of(machine, msgspec.msgpack.decode(wanted), by_id)
 
 
-def _changed_actors(machine: Machine, changed: set[Actor] | None) -> Iterator[bytes]:
-    """The same, after both sides have named the only actors that can differ, if they know them."""
+def _narrowed(changed: set[Actor] | None) -> Generator[bytes, None, set[Actor] | None]:
+    """Name the actors that this side has changed. Returns those of both sides, which are the only
+    ones that can differ; None if a side does not know."""
     yield _packed(None if changed is None or len(changed) >= OBSERVED_MAX else [*changed])
     yield b""
-    if line := take_stdin().readline():
-        only = msgspec.msgpack.decode(b64decode(line), type=set[Actor] | None)
-        yield from _wanted_actors(machine, only=only)
+    if not (line := take_stdin().readline()):
+        raise BrokenPipeError
+    return msgspec.msgpack.decode(b64decode(line), type=set[Actor] | None)
+
+
+def _with_only(machine: Machine, actors: set[Actor]) -> Machine:
+    """A machine whose state has these actors, and nothing else that takes long to convert."""
+    state = machine.state
+    tables = {id: Table[bytes, Any]() for id in state.actors}
+    for id, key in actors:
+        if key in state.actors.get(id, ()):
+            tables[id][key] = state.actors[id][key]
+    quarantined = {actor: state.quarantined[actor] for actor in actors & state.quarantined.keys()}
+    state = attrs.evolve(
+        state, actors=tables, quarantined=quarantined, timers=Timers(), jobs=Jobs()
+    )
+    return Machine(machine.app, machine.limits, machine.seed, state=state)
 
 
 def _packed(value: object) -> bytes:
@@ -290,8 +308,10 @@ def baseline(
         check_upcasters(machine.app, local or machine.app, may_refuse=True)
     except ActorsError as refused:
         raise OperatorError(f"{refused}.") from None
+    if (only := (yield from _narrowed(changed))) is not None:
+        machine = _with_only(machine, only)
     machine, handover = _hand_over(machine, history, builds.local_app)
-    yield from _changed_actors(_migrate(machine, history, handover)[0], changed)
+    yield from _wanted_actors(_migrate(machine, history, handover)[0])
 
 
 def upgraded(
@@ -308,7 +328,8 @@ def upgraded(
     machine, _ = _migrate(machine, history, handover)  # Only the current state has to suit them.
     changed = None if handover.pending else _observed(machine)
     yield from _continue(machine, builds.local_record, history, first, last)
-    yield from _changed_actors(machine, changed)
+    only = yield from _narrowed(changed)
+    yield from _wanted_actors(machine, only=only)
 
 
 def _observed(machine: Machine) -> set[Actor] | None:
@@ -403,13 +424,15 @@ def _take_over(machine: Machine, history: History, app: App) -> Machine:
 def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Handover]:
     """The same, and what its migrations need. It drops whatever the app has no place for."""
     limits, seed, state = machine.limits, machine.seed, machine.state
+    indexes = machine.indexes if rules_of(state.build).version == machine.rules else None
     try:
         numbered = app.numbered(ids_with(app, machine.app, state))
         handover = Handover(machine.app, numbered, state, may_drop=True)
         if app.written is not machine.app.written:
             handover.set_timers_aside()
-            state = convert(machine.app, app, state, limits, seed)
-        successor = Machine(app, limits, seed, state=state)
+            taken = take_over(machine.app, app, state, limits, seed, b"", indexes, {})
+            state, indexes = taken.state, taken.indexes
+        successor = Machine(app, limits, seed, state=state, indexes=indexes)
     except ActorsError as refused:
         reason = str(refused).removesuffix(".")
         raise OperatorError(f"it cannot load the state of entry {state.index}: {reason}.") from None

@@ -182,12 +182,12 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             result.answers += 1
             if result.answers <= SHOWN_MAX:
                 result.shown.append(difference)
-        by_old = old.changed()
-        has_migrations = bool(msgspec.json.decode(b"".join(activation.lines())))
-        by_new = new.changed()
+        by_old, by_new = old.changed(), new.changed()
         for output in old, new:
             output.narrow_to(None if by_old is None or by_new is None else by_old | by_new)
-        for old_line, new_line in differing_actors(old, new):
+        actors = differing_actors(old, new)
+        has_migrations = bool(msgspec.json.decode(b"".join(activation.lines())))
+        for old_line, new_line in actors:
             result.state.add(old_line, new_line)
         result.replay = _checked_replay(replay)
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
