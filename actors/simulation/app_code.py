@@ -1,5 +1,5 @@
-"""What a simulation learns from an App's code: the lines that have run, the constants that a
-handler uses, and whether it would ever end.
+"""What a simulation learns from an App's code: the lines that have run, the constants and
+comparisons in a handler, and whether it would ever end.
 
 The same seed must give the same histories, whatever the process has run before. So only the modules
 of the handlers guide it, since others may keep state, and nothing below a cached function does.
@@ -7,10 +7,12 @@ of the handlers guide it, since others may keep state, and nothing below a cache
 
 import dis
 import sys
-from collections.abc import Callable, Generator, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from datetime import timedelta
+from decimal import Decimal
+from functools import cached_property
 from inspect import getattr_static
-from itertools import pairwise
+from itertools import groupby, pairwise
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, cast
 
@@ -21,40 +23,60 @@ from ..schema.routes import Route
 CONSTANT_LENGTH_MAX = 64
 HANDLER_LINES_MAX = 1_000_000
 LOOPS_IN_C = frozenset(("range", "pow", "factorial", "comb", "perm"))
+LOADS_CONSTANT = ("LOAD_CONST", "LOAD_SMALL_INT")
+CONSTANT_TYPES = (int, float, Decimal, str, timedelta)
 
+Line = tuple[str, int]
 TraceFunction = Callable[[FrameType, str, Any], Any]
 
 
-class Lines:
-    """Records the lines of the first handler in a `with` block, and of what it calls. The rest,
-    such as the checks of strict mode, runs at full speed. A debugger is suspended meanwhile."""
+class _Stopped(KeyboardInterrupt):
+    """It passes through a handler's `except Exception`, and through the machine."""
 
-    def __init__(self, app: App) -> None:
-        self.reached: set[tuple[str, int]] = set()
+
+class Lines:
+    """Records the lines of the App that run in a `with` block, and stops a handler that a large
+    value keeps busy. That counts lines and not time, so that a seed has the same result on every
+    machine. A debugger is suspended meanwhile."""
+
+    def __init__(self, *apps: App | None) -> None:
+        self.path: set[Line] = set()
+        """The lines that may guide the search. The caller empties it."""
+        self.reached: set[Line] = set()
         self._suspended: Any = None
         self._outermost: FrameType | None = None
-        functions: list[Any] = [route.method.function for route in _routes_of(app)]
+        self._count = 0
+        functions = [function for app in apps if app for function in _handlers_of(app)]
         handlers = {id(function.__code__) for function in functions}
         modules = {function.__module__ for function in functions}
-        add = self.reached.add
 
-        def on_line(frame: FrameType, event: str, argument: object) -> TraceFunction:
-            if event == "line":
-                add((frame.f_code.co_filename, frame.f_lineno))
-            elif event == "return" and frame is self._outermost:
-                sys.settrace(None)
+        def tracer(*sets: set[Line]) -> TraceFunction:
+            def on_line(frame: FrameType, event: str, argument: object) -> TraceFunction:
+                if event == "line":
+                    line = frame.f_code.co_filename, frame.f_lineno
+                    for lines in sets:
+                        lines.add(line)
+                    self._count += 1
+                    if self._count > HANDLER_LINES_MAX:
+                        raise _Stopped((self._outermost or frame).f_code.co_qualname)
+                elif event == "return" and frame is self._outermost:
+                    self._outermost, self._count = None, 0
+                return on_line
+
             return on_line
 
+        guiding, other = tracer(self.reached, self.path), tracer(self.reached)
+
         def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
+            names, caller = frame.f_globals, frame.f_back
             if id(frame.f_code) in handlers:
                 self._outermost = self._outermost or frame
-                return on_line
-            names = frame.f_globals
+                return guiding
             if names.get("__name__") not in modules:
-                return None
+                return other if self._outermost and _is_app_module(names) else None
+            self._outermost = self._outermost or frame
             is_cached = hasattr(names.get(frame.f_code.co_name), "cache_info")
-            caller = frame.f_back
-            return on_line if caller and caller.f_trace is on_line and not is_cached else None
+            return guiding if caller and caller.f_trace is guiding and not is_cached else other
 
         self._on_call = on_call
 
@@ -62,77 +84,109 @@ class Lines:
         self._suspended = sys.gettrace()
         sys.settrace(self._on_call)
 
-    def __exit__(self, *raised: object) -> None:
-        self._outermost = None
+    def __exit__(self, cls: object, error: BaseException | None, traceback: object) -> None:
         sys.settrace(self._suspended)
+        self._outermost, self._count = None, 0
+        if isinstance(error, _Stopped):
+            raise StrictViolation(
+                f"{error} has run {HANDLER_LINES_MAX:,} lines without ending, which would stall "
+                "every replica: reject such a value, or declare a limit for it"
+            ).with_traceback(error.__traceback__) from None
 
 
-class _Stopped(KeyboardInterrupt):
-    """It passes through a handler's `except Exception`, and through the machine."""
+class Code:
+    """What some handlers, and the App's functions that they may call, have in their code."""
 
+    def __init__(self, functions: Iterable[Any], actor: type = object) -> None:
+        self._reachable = _reachable_functions(functions)
+        self._parts: dict[Route, Code] = {}
+        self.names = {name for code, _ in self._reachable for name in code.co_names}
+        found = (
+            value
+            for code, names in self._reachable
+            for value in _values_in(code, names, actor, set())
+        )
+        self.constants: dict[type, list[Any]] = {cls: [] for cls in CONSTANT_TYPES}
+        """By type and in order: the literals and the global constants."""
+        for cls, value in {(value.__class__, value) for value in found if _is_constant(value)}:
+            self.constants[cls].append(value)
+        for values in self.constants.values():
+            values.sort()
 
-@contextmanager
-def limited_lines(*apps: App | None) -> Generator[None]:
-    """Stop a handler that an extreme value keeps busy. This counts lines and not time, so that a
-    seed has the same result on every machine."""
-    modules = {route.method.function.__module__ for app in apps if app for route in _routes_of(app)}
-    outermost, count, suspended = None, 0, sys.gettrace()
+    @classmethod
+    def of(cls, *apps: App | None) -> "Code":
+        """That of all handlers."""
+        return cls(function for app in apps if app for function in _handlers_of(app))
 
-    def on_line(frame: FrameType, event: str, argument: object) -> TraceFunction:
-        nonlocal outermost, count
-        count += 1
-        if event == "return" and frame is outermost:
-            outermost, count = None, 0
-        elif count > HANDLER_LINES_MAX:
-            raise _Stopped(
-                f"{(outermost or frame).f_code.co_qualname} has run {HANDLER_LINES_MAX:,} lines "
-                "without ending, which would stall every replica: reject such a value, or declare "
-                "a limit for it"
+    def of_route(self, route: Route) -> "Code":
+        """The part that one handler may reach."""
+        if route not in self._parts:
+            self._parts[route] = Code([route.method.function], route.actor.cls)
+        return self._parts[route]
+
+    @cached_property
+    def may_loop_in_c(self) -> bool:
+        """Whether it may reach something like `set(range(n))` or `2 ** n`, which nothing could stop
+        for a huge n."""
+        return not LOOPS_IN_C.isdisjoint(self.names) or any(
+            operation.argrepr in ("**", "**=") and operand.opname not in LOADS_CONSTANT
+            for code, _ in self._reachable
+            for operand, operation in pairwise(dis.get_instructions(code))
+        )
+
+    def comparisons(self) -> dict[str, list[str | int]]:
+        """For each attribute or variable, the others and the integers that share a line with it, if
+        that line compares or subtracts."""
+        found: dict[str, dict[str | int, None]] = {}
+        for code, names in self._reachable:
+            by_line = groupby(
+                dis.get_instructions(code), lambda at: at.positions and at.positions[0]
             )
-        return on_line
+            for line in (list(instructions) for _, instructions in by_line):
+                if not any(at.opname == "COMPARE_OP" or at.argrepr == "-" for at in line):
+                    continue
+                attributes = [at.argval for at in line if at.opname == "LOAD_ATTR"]
+                for at in line:  # One instruction may load two variables.
+                    attributes += (
+                        at.argrepr.split(", ") if at.opname.startswith("LOAD_FAST") else ()
+                    )
+                values = [names.get(at.argval) for at in line if at.opname == "LOAD_GLOBAL"]
+                values += [at.argval for at in line if at.opname in LOADS_CONSTANT]
+                others = [*attributes, *(value for value in values if type(value) is int and value)]
+                for name in attributes:
+                    found.setdefault(name, {}).update((at, None) for at in others if at != name)
+        return {name: list(others) for name, others in found.items()}
 
-    def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
-        nonlocal outermost
-        names = frame.f_globals
-        if names.get("__name__") not in modules and not (outermost and _is_app_module(names)):
-            return None
-        outermost = outermost or frame
-        return on_line
-
-    sys.settrace(on_call)
-    try:
-        yield
-    except _Stopped as stopped:
-        raise StrictViolation(str(stopped)).with_traceback(stopped.__traceback__) from None
-    finally:
-        sys.settrace(suspended)
-
-
-def may_loop_in_c(app: App) -> bool:
-    """Whether a handler may reach something like `set(range(n))` or `2 ** n`, which nothing could
-    stop for a huge n."""
-    for code in _reachable_code(app):
-        if not LOOPS_IN_C.isdisjoint(code.co_names):
-            return True
-        for operand, operation in pairwise(dis.get_instructions(code)):
-            is_constant = operand.opname in ("LOAD_CONST", "LOAD_SMALL_INT")
-            if operation.argrepr in ("**", "**=") and not is_constant:
-                return True
-    return False
+    def lines_outside(self, reached: set[Line]) -> list[Line]:
+        """Its other lines, in order. A cached function may have run before the simulation."""
+        return sorted(
+            {
+                (code.co_filename, number)
+                for code, names in self._reachable
+                if not hasattr(names.get(code.co_name), "cache_info")
+                for _, _, number in code.co_lines()
+                if number and number != code.co_firstlineno
+            }
+            - reached
+        )
 
 
-def _reachable_code(app: App) -> list[CodeType]:
-    """The handlers, and each function of the app whose name appears in reachable code."""
-    waiting: list[Any] = [route.method.function for route in _routes_of(app)]
-    by_name = _functions_by_name([function.__globals__ for function in waiting])
-    found: list[CodeType] = []
-    while waiting:
-        value = waiting.pop()
-        if isinstance(code := getattr(value, "__code__", value), CodeType):
-            found.append(code)
-            waiting += code.co_consts
-            for name in code.co_names:
-                waiting += by_name.pop(name, ())
+def _is_constant(value: Any) -> bool:
+    if type(value) is str:
+        return len(value) <= CONSTANT_LENGTH_MAX and " " not in value
+    if type(value) in (float, Decimal):
+        return Decimal(value).is_finite()
+    return type(value) in CONSTANT_TYPES
+
+
+def _reachable_functions(functions: Iterable[Any]) -> list[tuple[CodeType, dict[str, Any]]]:
+    """The code and the globals of these, and of each function of the app that they may name."""
+    found = [(function.__code__, function.__globals__) for function in functions]
+    by_name = _functions_by_name([names for _, names in found])
+    for code, names in found:  # It grows during the loop.
+        found += [(inner, names) for inner in code.co_consts if isinstance(inner, CodeType)]
+        for name in code.co_names:
+            found += [(each.__code__, each.__globals__) for each in by_name.pop(name, ())]
     return found
 
 
@@ -174,22 +228,9 @@ def _is_app_module(names: dict[str, Any]) -> bool:
     return package != "leftfold" and package not in sys.stdlib_module_names and not is_installed
 
 
-def _routes_of(app: App) -> list[Route]:
+def _handlers_of(app: App) -> list[Any]:
     tables = (app.commands, app.queries, app.timers, app.results)
-    return [route for by_id in tables for route in by_id.values()]
-
-
-def constants_of(route: Route) -> dict[type, list[Any]]:
-    """By type, the integers and words in a handler and the functions of its module that it calls:
-    literals, and global constants. Integers come with their neighbors."""
-    found: set[Any] = set()
-    function: Any = route.method.function
-    for value in _values_in(function.__code__, function.__globals__, route.actor.cls, set()):
-        if type(value) is int and abs(value) < 1 << 62:
-            found |= {value - 1, value, value + 1}
-        elif type(value) is str and len(value) <= CONSTANT_LENGTH_MAX and " " not in value:
-            found.add(value)
-    return {cls: sorted(value for value in found if type(value) is cls) for cls in (int, str)}
+    return [route.method.function for by_id in tables for route in by_id.values()]
 
 
 def callers_named_by(route: Route) -> list[str]:
@@ -212,7 +253,7 @@ def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -
         parts = [*value.co_consts, *named]
     elif isinstance(value, tuple | frozenset):
         parts = list(cast(tuple[Any, ...], value))
-    elif isinstance(value, list | set):  # Only its words, since a list may hold itself.
+    elif isinstance(value, list | set | dict):  # Only its words, since a list may hold itself.
         parts = [item for item in cast(list[Any], value) if type(item) is str]
     else:
         yield value

@@ -1,140 +1,219 @@
-"""Steers histories toward the parts of an App that they have not reached yet.
+"""What the histories of one simulation have reached, and where the next ones should go.
 
-A history that runs a new line of the App's code is kept up to that step, and later histories
-continue from it. Commands that have never succeeded, or have just reached new code, are sent more
-often. One that is refused again and again also gets the constants of its handler as arguments; others
-do not, since a limit such as 10**12 could keep a handler busy.
+A step is chosen by its situation: the facts about its actor (survey.py), and how its arguments relate
+to them. It is promising if it has seldom been tried with those facts, and none of them has always
+meant a refusal.
+
+A landmark is a line, a path through a handler, a fact, a kind of state or an order of two steps on one
+actor. The shortest way to each is kept, and most histories continue from a rare one.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Sequence
+from enum import Enum
 from random import Random
-from typing import Any
 
-from attrs import define, field
+from attrs import define, evolve
 
 from ..app import App
 from ..protocol.slot_layout import Status
 from ..schema.routes import Route
-from .app_code import Lines, constants_of
-from .run import Run
-from .steps import Ask, Step, Upgrade
+from .prospects import Prospects
+from .run import Address, Run
+from .steps import Advance, Ask, Finish, Restart, Step, Upgrade
+from .survey import ABSENT, Description, Kind
 
-BEGINNINGS_MAX = 256
-REASONS_MAX = 100
-FAVORED_HISTORIES = 10
-"""For this many histories after it has reached new code, a command is favored."""
-HARD_REFUSALS = 20
-QUIET_HISTORIES = 50
-QUIET_WATCHED = 0.25
-"""Watching lines more than halves the speed. So after QUIET_HISTORIES without new code, only this
-share of the histories is watched."""
-CONTINUED = 0.5
+CONTINUED = 0.8
 """The share of histories that continue from an earlier one."""
+GREED = 1.5
+"""With a larger exponent, less promising steps are taken less often."""
+REFUSAL_WEIGHT = 0.3
+"""What a refusal takes from the novelty of a situation, next to a success."""
+RELATED_MAX = 4
+STRICTLY_CHECKED = ("line", "path", "fact")
+LANDMARK_SORTS = (*STRICTLY_CHECKED, "kind", "order")
 
 
 @define(eq=False)
-class Beginning:
-    """The steps that have led to new code."""
+class Tally:
+    """The steps that were taken with some fact."""
+
+    tries: int = 0
+    successes: int = 0
+
+
+@define(eq=False)
+class Candidate:
+    """A step that could come next, with the tallies of its situation and of its arguments' sources."""
+
+    name: str
+    step: Step
+    actor: Description
+    situation: list[Tally]
+    sources: Sequence[Tally] = ()
+
+
+@define(eq=False)
+class Landmark:
+    """The shortest known way to something, and the kinds of the actors at its end."""
 
     steps: list[Step]
-    uses: int = 0
+    kinds: list[Kind]
+    histories: set[int]
 
 
-@define(eq=False)
 class Guide:
     """What the histories of one simulation have reached so far."""
 
-    app: App
-    lines: Lines = field(init=False)
-    constants: dict[type, dict[type, list[Any]]] = field(
-        factory=dict[type, dict[type, list[Any]]], init=False
-    )
-    """For each command that has proved hard to get accepted: the constants of its handler."""
-    _unproven: dict[type, Counter[str]] = field(init=False)
-    """The commands and queries that have not succeeded yet, and why they were refused."""
-    _favored_until: dict[type, int] = field(factory=dict[type, int], init=False)
-    _beginnings: list[Beginning] = field(factory=list[Beginning], init=False)
-    _histories: int = field(default=0, init=False)
-    _effective: list[Step] = field(factory=list[Step], init=False)
-    """The steps of the current history that may have changed the state."""
-    _reached: int = field(default=0, init=False)
-    _discovered: int = field(default=0, init=False)
-    """The last history that has reached new code."""
-
-    def __attrs_post_init__(self) -> None:
-        self.lines = Lines(self.app)
-        routes = (*self.app.commands.values(), *self.app.queries.values())
-        self._unproven = {
-            route.message: Counter() for route in routes if comes_from_outside(self.app, route)
-        }
+    def __init__(self, app: App) -> None:
+        routes = (*app.commands.values(), *app.queries.values())
+        self.outcomes = {route.message: Tally() for route in routes if is_external(app, route)}
+        self.tallies = defaultdict[Hashable, dict[Hashable, Tally]](lambda: defaultdict(Tally))
+        """By the name of a step, or by that and an argument; then by fact. None has all steps."""
+        self.unchecked = 0
+        """So many steps of the current history lead to something that strict mode has not seen."""
+        self._app, self._number, self._prospects = app, 0, Prospects()
+        self._landmarks: dict[str, dict[Hashable, Landmark]] = {sort: {} for sort in LANDMARK_SORTS}
+        self._orders: dict[Address, tuple[str, ...]] = {}
+        self._furthest: dict[type, tuple[int, str]] = {}
+        self._variations = Counter[str]()
 
     def begin(self, rng: Random, upgrades: bool, steps_max: int) -> list[Step]:
-        """The first steps of the next history, which leave room for more; often there are none."""
-        self._histories, self._effective = self._histories + 1, []
+        """The first steps of the next history, which leave room for more. There may be none."""
+        self._number, self._orders, self.unchecked = self._number + 1, {}, 0
+        self._prospects.update()
         candidates = [
-            beginning
-            for beginning in self._beginnings
-            if (Upgrade() in beginning.steps) == upgrades and len(beginning.steps) < steps_max
+            landmark
+            for landmark in self._landmarks[rng.choice(LANDMARK_SORTS)].values()
+            if 0 < len(landmark.steps) < steps_max
+            and any(type(step) is Upgrade for step in landmark.steps) == upgrades
         ]
         if not candidates or rng.random() >= CONTINUED:
             return []
-        # The longer ones go deeper, and contain the shorter ones.
-        weights = [len(beginning.steps) / (1 + beginning.uses) for beginning in candidates]
+        weights = [
+            (steps_max - len(at.steps)) * self._prospects.best(at.kinds) / len(at.histories) ** 2
+            for at in candidates
+        ]
         (chosen,) = rng.choices(candidates, weights)
-        chosen.uses += 1
+        chosen.histories.add(self._number)
         return chosen.steps
 
-    def watches(self, rng: Random) -> bool:
-        """Whether the next history should run under `lines`."""
-        return self._histories - self._discovered < QUIET_HISTORIES or rng.random() < QUIET_WATCHED
+    def candidate(self, name: str, step: Step, run: Run, address: Address) -> Candidate:
+        """A step in the situation of the actor at which it aims."""
+        actor, order = run.described(*address), self._orders.get(address, ())
+        facts = (*actor.facts, actor.kind, order[-1:], order)
+        return Candidate(name, step, actor, [*map(self.tallies[name].__getitem__, facts)])
 
-    def favors(self, route: Route) -> bool:
-        """Whether this history should send the command more often than others."""
-        until = self._favored_until.get(route.message, 0)
-        return route.message in self._unproven or self._histories <= until
+    def promise(self, name: str, actor: Description, situation: Sequence[Tally] = ()) -> float:
+        """How much a step may reveal; without a situation, whatever its arguments are."""
+        tallies = self.tallies[name]
+        situation = situation or [*map(tallies.__getitem__, (*actor.facts, actor.kind))]
+        total, alike = tallies[None], tallies[actor.kind]
+        rate = (total.successes + 1) / (total.tries + 2)
+        novelty, odds = 0.0, 1.0
+        for tally in situation:
+            tries, successes = tally.tries, tally.successes
+            novelty += 1 / (1 + successes + REFUSAL_WEIGHT * (tries - successes))
+            if successes + 1 < odds * (tries * rate + 1):
+                odds = (successes + 1) / (tries * rate + 1)
+        # Or commands with many facts, and those that always succeed, would crowd out the others.
+        novelty /= len(situation) ** 0.5 * (1 + total.successes / 20) ** 0.3
+        odds = odds**1.5 * ((alike.successes + 2) / (alike.tries + 2)) ** 0.3
+        gain, kept = self._prospects.of(name, actor.kind)
+        return (
+            odds * (novelty * kept + gain) / (1 + actor.repeats.get((name, actor.kind), 0)) ** 2
+        ) ** GREED
 
-    def record(self, run: Run) -> None:
-        """Learn from the step that the run has just taken."""
-        step, refusal = run.history[-1], run.scenario.refusal
-        is_new, self._reached = len(self.lines.reached) > self._reached, len(self.lines.reached)
-        if isinstance(step, Ask):
-            message: type = step.message.__class__
-            reasons = self._unproven.get(message)
-            if refusal is None:
-                self._unproven.pop(message, None)
-            elif reasons is not None and (refusal in reasons or len(reasons) < REASONS_MAX):
-                reasons[refusal] += 1
-                if reasons.total() == HARD_REFUSALS:
-                    self.constants[message] = constants_of(self.app.route_for(message))
-            if is_new:
-                self._favored_until[message] = self._histories + FAVORED_HISTORIES
-            is_query = self.app.id_of(message) and self.app.is_query(message)
-            if refusal is None and not is_query:
-                self._effective.append(step)
-        else:
-            self._effective.append(step)
-        if is_new:
-            self._discovered = self._histories
-        if is_new and self._effective and run.scenario.apps[-1] is self.app:
-            self._beginnings.append(Beginning(list(self._effective)))
-            del self._beginnings[:-BEGINNINGS_MAX]
+    def varies(self, rng: Random, name: str) -> bool:
+        """Whether to follow a command with more of its like. Rare commands get their share."""
+        varies = rng.random() < 1 / (4 + 2 * self._variations[name])
+        self._variations[name] += varies
+        return varies
+
+    def learn(self, chosen: Candidate, has_succeeded: bool) -> None:
+        """Count a candidate that has been taken."""
+        name, actor = chosen.name, chosen.actor
+        for tally in (self.tallies[name][None], *chosen.situation, *chosen.sources):
+            tally.tries += 1
+            tally.successes += has_succeeded
+        if actor is not ABSENT:
+            actor.promises.pop(name, None)
+            weight = 1 if has_succeeded else REFUSAL_WEIGHT
+            actor.repeats[name, actor.kind] = actor.repeats.get((name, actor.kind), 0) + weight
+
+    def record(self, run: Run, *, is_kept: bool) -> None:
+        """Note what the run's last step has reached. Unless it `is_kept`, no other history continues
+        from there."""
+        step, refusal, path = run.history[-1], run.scenario.refusal, run.lines.path
+        if isinstance(step, Ask) and (outcomes := self.outcomes.get(cls := step.message.__class__)):
+            outcomes.tries += 1
+            outcomes.successes += refusal is None
+            # Some callers are meant to be refused: what matters is what stopped the others.
+            lines = -1 if str(refusal).startswith(Status.FORBIDDEN.name) else len(path)
+            if refusal and (cls not in self._furthest or lines > self._furthest[cls][0]):
+                self._furthest[cls] = lines, refusal.removeprefix("REJECTED: ")
+        name = name_of(step)
+        reached: list[tuple[str, Hashable]] = [("line", line) for line in sorted(path)]
+        reached += [("path", (name, frozenset(path)))] if refusal is None else []
+        for address in run.touched:
+            of, actor, former = address[0], run.described(*address), run.former[address]
+            self._prospects.add(name, former.kind, actor.kind)
+            order = self._orders[address] = (*self._orders.get(address, ())[-1:], name)
+            facts = [fact for fact in actor.facts if fact not in former.facts]
+            for other in (other for other in run.touched[:RELATED_MAX] if other[0] != of):
+                facts += run.surveyor.compare(actor.sizes, run.described(*other).sizes)
+            reached += [("fact", (of, fact)) for fact in facts]
+            reached += [("kind", (of, actor.kind)), ("order", (of, order))]
+        if is_kept and run.scenario.apps[-1] is self._app:
+            self._reach(run, reached)
+
+    def _reach(self, run: Run, reached: list[tuple[str, Hashable]]) -> None:
+        way: list[Step] = []
+        for sort, key in reached:
+            known = self._landmarks[sort].get(key)
+            if known is None and sort in STRICTLY_CHECKED:
+                self.unchecked = len(run.history)
+            if known is None or self._number not in known.histories:
+                way, histories = way or _way_to(run), known.histories if known else set[int]()
+                histories.add(self._number)
+                if known is None or len(way) <= len(known.steps):
+                    kinds = [run.described(*address).kind for address in run.touched]
+                    self._landmarks[sort][key] = Landmark(way, kinds, histories)
 
     def never_succeeded(self) -> dict[str, str]:
         """The commands and queries that have never succeeded, and what happened instead."""
         return {
-            message.__qualname__: _summary(reasons) for message, reasons in self._unproven.items()
+            cls.__qualname__: f"refused {count:,} time{'s' * (count > 1)}; the attempt that got "
+            f"furthest: {self._furthest[cls][1]}"
+            if (count := outcomes.tries)
+            else "never sent"
+            for cls, outcomes in self.outcomes.items()
+            if not outcomes.successes
         }
 
 
-def _summary(reasons: Counter[str]) -> str:
-    if not reasons:
-        return "never sent"
-    # Some callers are meant to be refused: what matters is what stopped the others.
-    ranked = reasons.most_common()
-    reason, count = min(ranked, key=lambda pair: pair[0].startswith(Status.FORBIDDEN.name))
-    return f"refused {count:,} time{'s' * (count > 1)} with {reason}"
+def name_of(step: Step) -> str:
+    """What steps have in common that differ only in their values."""
+    if isinstance(step, Finish):
+        is_choice = isinstance(step.message, bool | Enum)
+        return f"{step.effect.__qualname__}: {step.message if is_choice else type(step.message)}"
+    return (step.message if isinstance(step, Ask) else step).__class__.__qualname__
 
 
-def comes_from_outside(app: App, route: Route) -> bool:
+def _way_to(run: Run) -> list[Step]:
+    """The last change, and the earlier ones that have touched the same actors, directly or not."""
+    needed: set[Address] = set()
+    way: list[Step] = []
+    for step, touched in reversed(run.changes):
+        if is_needed := not needed or not needed.isdisjoint(touched):
+            needed.update(touched)
+        if isinstance(step, Advance) and way and isinstance(later := way[-1], Advance):
+            way[-1] = evolve(step, seconds=step.seconds + later.seconds, ids=step.ids + later.ids)
+        elif is_needed if isinstance(step, Ask) else not isinstance(step, Restart):
+            way.append(step)
+    return way[::-1]
+
+
+def is_external(app: App, route: Route) -> bool:
     """Whether a client or an import may send this message."""
     return not route.method.internal or route.message in app.imports

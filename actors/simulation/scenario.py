@@ -58,6 +58,7 @@ class Scenario(Folded):
     """
 
     app: App
+    _checks_strictly = True
 
     def __init__(
         self,
@@ -74,7 +75,7 @@ class Scenario(Folded):
         self._invariants: Invariants | None = None
         self._padding = b""
         self._returned = 0
-        super().__init__(app, limits=limits, seed=seed)
+        super().__init__(app, limits=limits, seed=seed, strict=self._checks_strictly)
         self.time_ns = time_ns
         self.machine.state.jumps_ns += time_ns - START_NS  # No session has aged.
         self.machine.state.time_ns = time_ns
@@ -173,8 +174,10 @@ class Scenario(Folded):
 
     def restart(self) -> None:
         """Continue from a snapshot, as a restarted replica does."""
-        old = self.machine
-        self.machine = Machine.restore(self.app, old.limits, old.seed, old.snapshot(), strict=True)
+        old, strict = self.machine, self._checks_strictly
+        self.machine = Machine.restore(
+            self.app, old.limits, old.seed, old.snapshot(), strict=strict
+        )
         self.check_invariants()
 
     def upgrade(self, app: App, *, invariants: Iterable[Invariant] = ()) -> None:

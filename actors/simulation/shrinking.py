@@ -5,8 +5,9 @@ from itertools import pairwise
 
 from attrs import evolve
 
-from .generation import PAUSES_S, Generator
+from .generation import Generator
 from .steps import Advance, Ask, Finish, History, ReturnPost, Step
+from .values import PAUSES_S
 
 RUNS_MAX = 10_000
 PAIRS_STEPS_MAX = 12
@@ -16,6 +17,8 @@ PAIRS_STEPS_MAX = 12
 def shrink(history: History, fails: Callable[[History], bool], generator: Generator) -> History:
     """A history that still fails, and has no step that could be removed or simplified."""
     runs = 0
+    if fails(accepted := generator.with_current_ids(history, skips_refused=True)):
+        history = accepted
     while True:
         for candidate in _candidates(history, generator):
             runs += 1
@@ -57,4 +60,6 @@ def _simpler(step: Step, generator: Generator) -> Iterator[Step]:
     if isinstance(step, Ask) and step.caller != generator.callers[0]:
         yield evolve(step, caller=generator.callers[0])
     if isinstance(step, Ask | Finish):
-        yield from (evolve(step, message=message) for message in generator.simpler(step.message))
+        yield from (
+            evolve(step, message=message) for message in generator.values.simpler(step.message)
+        )

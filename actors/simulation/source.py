@@ -83,7 +83,9 @@ class Source:
             return f'float("{value}")'
         if cls is str:
             return repr(value) if {"'", '"'} & set(value) else f'"{repr(value)[1:-1]}"'
-        if isinstance(value, date | time | timedelta):
+        if isinstance(value, timedelta):
+            return f"{self.name('datetime', 'timedelta')}({_units_of(value)})"
+        if isinstance(value, date | time):
             self.module("datetime")
         elif cls in (Decimal, UUID):
             self.name(cls.__module__, cls.__name__)
@@ -121,3 +123,13 @@ class Source:
             return f"({', '.join(items)}{',' * (len(items) == 1)})"
         text = f"{{{', '.join(sorted(items))}}}" if items else "set()"
         return f"frozenset({text})" if issubclass(cls, frozenset) else text
+
+
+def _units_of(duration: timedelta) -> str:
+    """The arguments of a timedelta as a person would write them."""
+    sign, rest = (-1 if duration < timedelta() else 1), abs(duration)
+    arguments: list[str] = []
+    for unit in ("days", "hours", "minutes", "seconds", "milliseconds", "microseconds"):
+        count, rest = divmod(rest, timedelta(**{unit: 1}))
+        arguments += [f"{unit}={sign * count}"] if count else []
+    return ", ".join(arguments)

@@ -5,8 +5,9 @@ any part of a history is a history, which is what shrinking needs.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from contextlib import nullcontext
+from datetime import timedelta
+from typing import Any, TypeVar
 
 from attrs import field, frozen
 
@@ -14,9 +15,12 @@ from ..app import App
 from ..fields.text_keys import Key
 from ..invariants import Invariant
 from ..limits import Limits
-from .app_code import limited_lines
+from .app_code import Lines
 from .scenario import Scenario
 from .source import Source
+
+CALLERS = ("", "a", "b")
+"""Unless the user lists others. With these, names from the state call too."""
 
 
 @frozen
@@ -42,8 +46,6 @@ class Ask(_Step):
     key: Key
     message: Any
     caller: str = ""
-    has_edges: bool = field(default=False, kw_only=True, eq=False, repr=False)
-    """Whether it may hold extreme values (edges.py)."""
 
 
 @frozen
@@ -88,19 +90,14 @@ class Upgrade(_Step):
 
 Step = Ask | Advance | Finish | ReturnPost | RunJobs | Restart | Upgrade
 History = Sequence[Step]
+S = TypeVar("S", bound=Scenario)
 
 
-def begin(setup: Setup, upgrades: bool) -> Scenario:
+def begin(setup: Setup, upgrades: bool, cls: type[S] = Scenario) -> S:
     """The scenario in which a history begins."""
     if upgrades and setup.previous is not None:
-        return Scenario(setup.previous, limits=setup.limits)
-    return Scenario(setup.app, invariants=setup.invariants, limits=setup.limits)
-
-
-def guarded(history: History, setup: Setup) -> AbstractContextManager[None]:
-    """The block in which to take these steps, so that they end."""
-    has_edges = any(isinstance(step, Ask) and step.has_edges for step in history)
-    return limited_lines(setup.app, setup.previous) if has_edges else nullcontext()
+        return cls(setup.previous, limits=setup.limits)
+    return cls(setup.app, invariants=setup.invariants, limits=setup.limits)
 
 
 def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
@@ -111,7 +108,7 @@ def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
                 if app.id_of(step.message.__class__):
                     return scenario.attempt(step.key, step.message, caller=step.caller)
         case Advance(seconds):
-            scenario.advance(seconds=seconds)
+            scenario.advance(timedelta(seconds=seconds))
         case Finish():
             if (at := _effect_at(step, scenario)) is not None:
                 scenario.finish(scenario.effects[at], step.message)
@@ -128,15 +125,21 @@ def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
 
 
 def replay(
-    history: History, setup: Setup, before: Callable[[Step, Scenario], None] | None = None
+    history: History,
+    setup: Setup,
+    before: Callable[[Step, Scenario], None] | None = None,
+    *,
+    is_limited: bool = True,
 ) -> tuple[Scenario, Exception | None]:
-    """Run a history until it fails; returns the scenario, and what was raised."""
+    """Run a history until it fails; returns the scenario, and what was raised. Unless it
+    `is_limited`, a debugger sees it, and nothing stops a handler that never ends."""
     scenario = begin(setup, Upgrade() in history)
+    limit = Lines(setup.app, setup.previous) if is_limited else nullcontext()
     try:
         for step in history:
             if before is not None:
                 before(step, scenario)
-            with guarded(history, setup):
+            with limit:
                 run(step, scenario, setup)
     except Exception as error:  # noqa: BLE001 - every kind is a finding
         return scenario, error
@@ -164,7 +167,7 @@ def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], 
                 to = "" if is_keyless else f"{source.of(key)}, "
                 call = f"attempt({to}{source.of(message)}{caller_argument})"
             case Advance(seconds):
-                call = f"advance(seconds={seconds})"
+                call = f"advance({source.of(timedelta(seconds=seconds)) if seconds else ''})"
             case Finish():
                 effect = f"scenario.effects[{_effect_at(step, scenario)}]"
                 call = f"finish({effect}, {source.of(step.message)})"

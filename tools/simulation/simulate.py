@@ -1,5 +1,6 @@
 """`simulate`: run random histories against an App, and report the smallest one that fails."""
 
+import linecache
 import os
 import sys
 import tempfile
@@ -17,9 +18,10 @@ from ...actors.fields.text_keys import Key
 from ...actors.invariants import BrokenInvariant, Invariant, Invariants, invariants_for
 from ...actors.limits import Limits
 from ...actors.simulation import steps
+from ...actors.simulation.app_code import Code
 from ...actors.simulation.scenario import Scenario
 from ...actors.simulation.source import Source
-from ...actors.simulation.steps import Ask, History, Setup
+from ...actors.simulation.steps import CALLERS, Ask, History, Setup
 from ..terminal.progress_bar import progress
 from .replay_worker import MARKER
 from .replayers import Nondeterminism, Replayers, name_of
@@ -33,11 +35,11 @@ BATCH = 50
 
 @frozen
 class Simulation:
-    """What a successful simulation covered.
+    """What a successful simulation covered. Print it to see how far it got.
 
     ```python
     simulation = simulate(app, histories=10, determinism=False)
-    print(simulation.commands / simulation.seconds)
+    print(simulation)
     ```
     """
 
@@ -46,7 +48,31 @@ class Simulation:
     """Commands and queries."""
     seconds: float
     never_succeeded: dict[str, str] = field(factory=dict[str, str], hash=False)
-    """The commands and queries that never succeeded, by name, each with its most common refusal."""
+    """The commands and queries that never succeeded, by name, each with the refusal of the attempt
+    that got furthest."""
+    succeeded: dict[str, int] = field(factory=dict[str, int], hash=False)
+    """How often each command and query succeeded, by name."""
+    refused: dict[str, int] = field(factory=dict[str, int], hash=False)
+    """How often each was rejected or refused."""
+    never_ran: list[tuple[str, int]] = field(factory=list[tuple[str, int]], hash=False)
+    """The lines of the handlers and their helpers that never ran, each as a file and a number."""
+
+    def __str__(self) -> str:
+        width = max(map(len, self.succeeded), default=0)
+        lines = [
+            f"{self.histories:,} histories passed in {self.seconds:.1f} s.",
+            f"{'':{width}}  succeeded    refused",
+            *(
+                f"{name:{width}}  {count:9,}  {self.refused[name]:9,}"
+                for name, count in self.succeeded.items()
+            ),
+            "These lines never ran:" if self.never_ran else "Every line of the handlers ran.",
+            *(
+                f"  {Path(file).name}:{number}  {linecache.getline(file, number).strip()}"
+                for file, number in self.never_ran
+            ),
+        ]
+        return "\n".join(lines)
 
 
 class SimulationFailed(ActorsError, AssertionError):
@@ -80,7 +106,7 @@ def simulate(
     seed: int = 0,
     strategies: Mapping[Any, Any] | None = None,
     keys: Mapping[type, Sequence[Key]] | None = None,
-    callers: Sequence[str] = ("", "a", "b"),
+    callers: Sequence[str] = CALLERS,
     invariants: Iterable[Invariant] | None = None,
     previous: App | None = None,
     limits: Limits | None = None,
@@ -92,7 +118,8 @@ def simulate(
         simulate(app, histories=10, keys={Account: ["alice", "bob"]})
 
     A bug is a broken invariant, an exception other than `Rejected`, or nondeterminism. A command
-    that never succeeds is named in a warning, and in the result's `never_succeeded`.
+    that never succeeds is named in a warning, and in the result's `never_succeeded`. The result
+    also counts each command's successes, and lists the lines that never ran.
 
     - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
     - `keys`: the keys to use, by actor class.
@@ -152,7 +179,16 @@ def simulate(
     never_succeeded = generator.guide.never_succeeded()
     if never_succeeded:
         _warn_of(never_succeeded)
-    return Simulation(histories, commands, time.monotonic() - began_s, never_succeeded)
+    outcomes = generator.guide.outcomes.items()
+    return Simulation(
+        histories,
+        commands,
+        time.monotonic() - began_s,
+        never_succeeded,
+        {message.__qualname__: each.successes for message, each in outcomes},
+        {message.__qualname__: each.tries - each.successes for message, each in outcomes},
+        Code.of(app).lines_outside(generator.lines.reached),
+    )
 
 
 def _warn_of(never_succeeded: dict[str, str]) -> None:

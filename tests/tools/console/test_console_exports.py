@@ -117,10 +117,10 @@ def test_events_posts_effects_timers_and_deletions_are_asserted(tmp_path, monkey
     assert "[event.message for event in scenario.events] == [Read(values=[1.5], " in public
     assert '[post.to for post in scenario.posts] == ["far"]' in public
     assert "scenario.effects == [Report(value=1.5)]" in public
-    assert '== [("a", Meter.ring(value=1.5), datetime.timedelta(seconds=60))]' in public
+    assert '== [("a", Meter.ring(value=1.5), timedelta(minutes=1))]' in public
     assert '("ann",))]' in private
     assert "scenario.effects == [Report(value=0.0)]" in result
-    assert "datetime.timedelta(seconds=86399)" in late
+    assert "timedelta(hours=23, minutes=59, seconds=59)" in late
     assert "ask_trusted" in deletion and "raises(KeyError)" in deletion
     assert failure(private) == ""
     assert failure(private.replace('value=float("nan")', "value=1.0")) == "AssertionError"

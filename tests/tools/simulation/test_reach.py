@@ -145,7 +145,7 @@ def test_histories_continue_from_those_that_reached_new_code():
 
 def test_a_command_that_never_succeeds_is_reported():
     """`rent` does succeed, with the constants in its code."""
-    with pytest.warns(UserWarning, match=r"Door\.enter: refused \d+ times with REJECTED: wrong"):
+    with pytest.warns(UserWarning, match=r"Door\.enter: refused \d+ times; .*: wrong password"):
         simulation = simulate(door, histories=20, determinism=False)
 
     assert list(simulation.never_succeeded) == ["Door.enter"]
@@ -211,7 +211,7 @@ class Bike(Actor[str]):
 
 
 def test_guards_hide_neither_a_command_nor_the_reason_for_its_refusal():
-    with pytest.warns(UserWarning, match=r"Bike\.reserve: .* REJECTED: closed"):
+    with pytest.warns(UserWarning, match=r"Bike\.reserve: .* furthest: closed"):
         result = simulate(
             App(actors=[Bike]), histories=20, callers=["", "", "", "a"], determinism=False
         )

@@ -1,0 +1,295 @@
+"""Chooses the next command, with its key, its arguments and its caller.
+
+Each scalar comes from one of several sources: the keys of a class, a field of the actor, a constant
+in the handler and so on. The sources with which a command has succeeded are chosen more often. What
+the user has given as `strategies`, `keys` or `callers` is never replaced.
+"""
+
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import date, datetime, timedelta
+from enum import Enum
+from functools import partial
+from itertools import count
+from random import Random
+from string import ascii_lowercase
+from typing import Any, cast
+from uuid import UUID
+
+from ..access import OWNER
+from ..fields.text_keys import Key, text_key_of, text_of_key
+from ..schema.routes import NO_KEY, ActorType, Route
+from . import edges
+from .app_code import Code, callers_named_by
+from .guidance import Candidate, Guide, Tally
+from .run import Run, is_key
+from .source import fields_of
+from .steps import CALLERS, Ask
+from .survey import ABSENT, ID_TYPES, NUMBERS, Description
+from .values import START, Values, tests_in
+
+NAMED_CALLERS = ("ann", "bob", "cy")
+KEYS_PER_CLASS = 3
+FUTILE = 1e-5
+"""The promise of a command that the machine is sure to refuse."""
+NUMBER_MAX, STORED_LOOP_MAX, LOOP_MAX = 10**15, 100_000, 10_000
+"""No source gives a larger number. The others apply if some handler, or this one, may loop that often."""
+HARD_REFUSALS = 20
+"""A command that is refused so often before its first success may need a larger one."""
+DAY = timedelta(days=1)
+
+Source = tuple[str, float, Sequence[Any] | Callable[[], Any]]
+"""A name, a weight before anything is learned, and some values or a function that gives one."""
+
+
+class Arguments:
+    """Makes the commands of one history. Each history has its own preferences, since rare
+    combinations would stay rare if all had the same odds."""
+
+    def __init__(
+        self, run: Run, guide: Guide, values: Values, code: Code, rng: Random, has_edges: bool
+    ) -> None:
+        self._run, self._guide, self._values, self._app_code = run, guide, values, code
+        self._rng, self._has_edges, self._callers = rng, has_edges, values.callers
+        self._classes = [each for each in run.setup.app.actor_types.values() if not each.is_keyless]
+        self._width = rng.choice((1, 2, 2, 3, 3))  # The keys of each class that it makes up.
+        self._focus = rng.choice((0.3, 0.6, 0.9))  # How often it stays with what it has just used.
+        self._smallness = rng.choice((0.5, 4, 30))  # With 1, 2 and 3, limits are soon reached.
+        self._shares_keys = rng.random() < 0.2
+        self._used: dict[tuple[str, type], list[Any]] = {}
+        self._seen: set[Any] = set()
+        # The command that is being made:
+        self._name, self._code, self._number_max = "", code, 0
+        self._situation, self._sources, self._chosen = list[Tally](), list[Tally](), list[Any]()
+        self._actors = [ABSENT]  # Its own, and those that its arguments name.
+
+    def candidates(self, routes: Mapping[Route, float], count: int) -> list[Candidate]:
+        """Some commands and queries, mostly promising ones for actors that were used recently."""
+        classes = {route.actor.name: route.actor for route in routes}
+        targets = {name: [*self._targets(actor)] for name, actor in classes.items()}
+        options: list[tuple[Route, Key | None]] = []
+        weights: list[float] = []
+        for route, share in routes.items():
+            name = route.message.__qualname__
+            for key, actor, weight in targets[route.actor.name]:
+                if route.actor.is_created_explicitly and route.method.creates == (key is not None):
+                    promise = FUTILE
+                elif actor is ABSENT:
+                    promise = self._guide.promise(name, actor)
+                elif (promise := actor.promises.get(name)) is None:
+                    promise = actor.promises[name] = self._guide.promise(name, actor)
+                options.append((route, key))
+                weights.append(share * weight * promise)
+        return [self._candidate(*option) for option in self._rng.choices(options, weights, k=count)]
+
+    def remember(self, step: Ask) -> None:
+        """Note the values of a command that has succeeded."""
+
+        def note(value: Any, name: str, _: object) -> Any:
+            self._used.setdefault((name, value.__class__), []).append(value)
+            self._seen.add(value)
+            return value
+
+        self._values.replace(step.message.__class__, step.message, note)
+        self._seen.update((step.key, step.caller))
+
+    def unused(self, cls: type) -> Key:
+        """An id that this history has not sent."""
+        ids = (_id(cls, number) for number in count(KEYS_PER_CLASS * len(self._classes)))
+        return next(id for id in ids if id not in self._seen)
+
+    def _targets(self, actor: ActorType) -> Iterator[tuple[Key | None, Description, float]]:
+        """Some actors of a class, with their weights. The key None stands for a new one."""
+        listed = self._values.keys.get(actor.name)
+        keys = [key for key in self._keys_of(actor) if not listed or key in listed]
+        yield None, ABSENT, 1 if not keys else 0.5 if len(keys) < self._width else 0.2 / len(keys)
+        for at, key in enumerate(keys and [*keys[:-3:-1], self._rng.choice(keys)]):
+            yield key, self._run.described(actor.name, key), 1 - self._focus if at else 1
+
+    def _candidate(self, route: Route, key: Key | None) -> Candidate:
+        self._name, self._code = route.message.__qualname__, self._app_code.of_route(route)
+        self._situation, self._sources = list[Tally](), list[Tally]()
+        self._chosen, self._actors = [], [ABSENT]
+        outcomes, self._number_max = self._guide.outcomes.get(route.message, Tally()), NUMBER_MAX
+        if self._app_code.may_loop_in_c and (outcomes.successes or outcomes.tries < HARD_REFUSALS):
+            self._number_max = LOOP_MAX if self._code.may_loop_in_c else STORED_LOOP_MAX
+        key = self._new_key(route.actor) if key is None else key
+        target = self._run.described(route.actor.name, key)
+        self._actors, self._chosen = [target], [key]
+        for actor in self._classes:  # The actors whose keys it holds.
+            if actor.cls.__name__ in self._code.names and actor.name != route.actor.name:
+                for held in [each for each in self._keys_of(actor) if each in target.roles][-2:]:
+                    other = self._run.described(actor.name, held)
+                    compared = self._run.surveyor.compare(target.sizes, other.sizes)
+                    self._note(actor.name, (other.kind, *compared))
+        message = self._values.message(route.message, self._rng)
+        message = self._values.replace(route.message, message, self._argument)
+        for field in fields_of(message.__class__):  # What has no sources, such as an enum.
+            value = getattr(message, field.name)
+            if isinstance(value, None | bool | Enum | str) and value not in self._chosen:
+                self._note(field.name, [(value, target.kind)])
+            elif hasattr(value, "__len__") and not isinstance(value, str | bytes):
+                self._note(field.name, [len(cast(Any, value))])
+        step = Ask(key, message, self._caller(route, key))
+        candidate = self._guide.candidate(self._name, step, self._run, (route.actor.name, key))
+        candidate.situation += self._situation
+        candidate.sources = self._sources
+        return candidate
+
+    def _new_key(self, actor: ActorType) -> Key:
+        if actor.is_keyless:
+            return NO_KEY
+        if listed := self._values.keys.get(actor.name):
+            return self._rng.choice(listed)
+        if text_key := text_key_of(actor.cls):
+            key = self._rng.choice(self._values.pool(text_key.hint)[: self._width])
+            other = text_of_key(self._values.replace(text_key.hint, key, self._argument))
+            return other if is_key(other) and not self._has_edges else text_of_key(key)
+        made_up = self._made_up(actor)
+        sources: list[Source] = [("own", 2, [made_up]), *self._mentions(actor.key, 0.2)]
+        sources.append(("unused", 0.5, partial(self.unused, actor.key)))
+        if actor.key is str and self._callers is not CALLERS:
+            sources.append(("caller", 2, [*filter(None, self._callers)]))
+        return key if is_key(key := self._draw("key", sources)) else made_up
+
+    def _made_up(self, actor: ActorType) -> Key:
+        """Each class usually has keys of its own, so that an argument names only one actor."""
+        names = [each.name for each in self._classes if each.key is actor.key]
+        place = 0 if self._shares_keys or actor.name not in names else names.index(actor.name)
+        return _id(actor.key, place * KEYS_PER_CLASS + self._rng.randrange(self._width))
+
+    def _keys_of(self, actor: ActorType) -> list[Key]:
+        return [key for key in self._run.actors.get(actor.name, ()) if type(key) is actor.key]
+
+    def _argument(self, value: Any, name: str, notes: Sequence[Any]) -> Any:
+        cls, rng = value.__class__, self._rng
+        may_be_extreme = self._has_edges and not (cls is int and self._app_code.may_loop_in_c)
+        if may_be_extreme and cls in edges.EDGES and rng.random() < edges.SHARE:
+            return rng.choice(edges.edges_of(cls, notes, dict(tests_in(notes))))
+        if isinstance(value, date):
+            value += self._run.scenario.now - START
+        siblings = [each for each in self._chosen if type(each) is cls]
+        sources: list[Source] = [("pool", 2, [value]), ("sibling", 0.3, siblings)]
+        sources.append(("again", 2, self._used.get((name, cls), ())))
+        for path, held in self._actors[0].values.get(cls, {}).items():
+            sources.append((path, 2 if path.endswith("[]") else 0.5 if cls in NUMBERS else 1, held))
+        if cls in ID_TYPES:
+            sources += self._ids(cls, name)
+        if cls in NUMBERS:
+            sources += self._numbers(cls)
+        elif cls in (datetime, date):
+            sources.append(("offset", 3, partial(self._moment, cls, siblings[-1:])))
+        elif constants := self._code.constants.get(cls):
+            sources.append(("constant", 0.3, partial(rng.choice, constants)))
+        with suppress(ArithmeticError, ValueError):  # It was derived from an extreme value.
+            drawn = self._draw(name, sources)
+            is_id = drawn in self._run.ids.get(cls, ())
+            value = (
+                value if cls in NUMBERS and abs(drawn) > self._number_max and not is_id else drawn
+            )
+        self._note_argument(name, value)
+        return value
+
+    def _ids(self, cls: type, name: str) -> Iterator[Source]:
+        yield from self._mentions(cls, 0.3 if cls is int else 3 if cls is UUID else 0.7)
+        yield "unused", 0.1 if cls is int else 0.5, partial(self.unused, cls)
+        if cls is str and self._callers is not CALLERS:
+            yield "caller", 1, partial(self._rng.choice, self._callers)
+        for actor in (each for each in self._classes if each.key is cls and not each.has_text_keys):
+            keys, weight = self._keys_of(actor), 1.5 if cls is int else 5
+            is_named = actor.cls.__name__ in self._code.names or actor.name.lower() in name
+            yield actor.name, weight if is_named else 0.3, keys
+            if is_named:
+                others = [key for key in keys if key not in self._actors[0].roles]
+                yield f"other {actor.name}", weight / 2, others
+            if is_named and not actor.is_created_explicitly:
+                yield f"new {actor.name}", 0.5, partial(self._made_up, actor)
+
+    def _mentions(self, cls: type, weight: float) -> Iterator[Source]:
+        """The ids that earlier steps have produced, and the values in the actors that they touched."""
+        rng, run = self._rng, self._run
+        yield "produced", weight, run.ids.get(cls, ())
+        if run.changes and (touched := rng.choice(run.changes[-4:])[1]):
+            name, key = rng.choice(touched)
+            if held := run.described(name, key).values.get(cls):
+                path = rng.choice(list(held))
+                yield name + path, weight, held[path]
+
+    def _numbers(self, cls: type) -> Iterator[Source]:
+        rng, known = self._rng, self._code.constants
+        yield "small", self._smallness, lambda: cls(rng.choice((1, 1, 2, 2, 3)))
+        yield "uneven", 1, lambda: cls(rng.randint(1, 10 ** rng.randint(2, 4)))
+        if constants := known[int] if cls is int else known[int] + known[cls]:
+            yield "constant", 1, lambda: cls(rng.choice(constants)) + rng.randint(-1, 1)
+        paths = (each for actor in self._actors for each in actor.values.get(cls, {}).values())
+        if held := [each[-1] for each in paths if each[-1]]:
+            yield "held", 0.5, partial(rng.choice, held)
+            yield "near", 0.5, lambda: rng.choice(held) + rng.choice((-1, 1))
+            yield "part", 1, lambda: cls(rng.choice(held) * rng.randint(3, 9) // 10)
+            yield "difference", 0.7, lambda: abs(rng.choice(held) - rng.choice(held))
+        yield from self._mentions(cls, 0.5) if cls is not int else ()
+
+    def _moment(self, cls: type, siblings: list[Any]) -> date:
+        """Near the present, or near another moment of this command or its actor."""
+        rng, now = self._rng, self._run.scenario.now
+        held = [each[-1] for each in self._actors[0].values.get(cls, {}).values()]
+        base = rng.choice([*siblings * 4, *held, now if cls is datetime else now.date()])
+        unit = rng.choice([DAY if cls is date else DAY / 24, DAY, *self._code.constants[timedelta]])
+        return base + unit * rng.choice((-1, 1, 1, 1, 2, 2, 3))
+
+    def _caller(self, route: Route, key: Key) -> str:
+        """A guard refuses anonymous clients, so its method would never run."""
+        choice, guard, is_open = self._rng.choice, route.guard, self._callers is CALLERS
+        if guard is None and "caller" not in self._code.names:
+            return choice(self._callers)
+        names = NAMED_CALLERS if guard is not None and not any(self._callers) else self._callers
+        sources: list[Source] = [("pool", 2, partial(choice, names))]
+        sources.append(("owner", 20, [str(key)] if guard and guard.allow == OWNER else ()))
+        sources += ((f"named {name}", 2, [name]) for name in callers_named_by(route))
+        for path, held in self._actors[0].values.get(str, {}).items():
+            sources.append((path, 1, [each for each in held if is_open or each in names]))
+        if is_open:
+            words = self._code.constants[str]
+            sources += [*self._ids(str, "caller"), ("constant", 0.5, words and [choice(words)])]
+        caller = self._draw("caller", sources)
+        caller = caller if is_key(caller) and caller.isprintable() else choice(names)
+        self._note_argument("caller", caller)
+        return caller
+
+    def _draw(self, name: str, sources: Sequence[Source]) -> Any:
+        rng, tallies = self._rng, self._guide.tallies[self._name, name, "sources"]
+        weights = [
+            weight * ((tally := tallies[source]).successes + 0.5) / (tally.tries + 1) if has else 0
+            for source, weight, has in sources
+        ]
+        ((source, _, values),) = rng.choices(sources, weights)
+        self._sources.append(tallies[source])
+        if callable(values):
+            return values()
+        return values[-1] if rng.random() < self._focus else rng.choice(values)
+
+    def _note_argument(self, name: str, value: Any) -> None:
+        """Add to the situation what this value is to the command's actor, and whom it names."""
+        target, compare = self._actors[0], self._run.surveyor.compare
+        roles = target.roles.get(value, ())
+        facts: list[Hashable] = [*roles, (target.kind, *roles), value in self._chosen]
+        for actor in self._actors if type(value) in NUMBERS else ():
+            facts += compare({name: value}, actor.sizes)
+        for actor in self._classes:
+            if actor.key is type(value) and actor.cls.__name__ in self._code.names:
+                self._actors.append(named := self._run.described(actor.name, value))
+                self._note(f"{name} as {actor.name}", (*named.facts, named.kind))
+                facts += compare(target.sizes, named.sizes)
+        self._note(name, facts)
+        self._chosen.append(value)
+
+    def _note(self, about: str, facts: Iterable[Hashable]) -> None:
+        self._situation += map(self._guide.tallies[self._name, about].__getitem__, facts)
+
+
+def _id(cls: type, number: int) -> Key:
+    """The ids of a type in order: "a", "b" and so on, or 1, 2 and so on."""
+    word = ascii_lowercase[number % 26] + str(number // 26 or "")
+    if cls in (str, bytes):
+        return word if cls is str else word.encode()
+    return number + 1 if cls is int else UUID(int=number + 1, version=4)

@@ -1,0 +1,168 @@
+"""What the actors of a history hold, and what kind of state each is in.
+
+A fact is a short string that many states share, such as "loans[].fine: 0" or "timer overdue". The
+search tells states apart only by their facts. Nothing here depends on the hash seed.
+"""
+
+from bisect import bisect
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from itertools import islice
+from typing import Any, cast
+from uuid import UUID
+
+from attrs import define, field
+
+from ..schema.routes import encode_body
+from .app_code import Code
+from .source import fields_of, is_record
+
+ITEMS_MAX = 12
+"""Of one collection."""
+DEPTH_MAX = 6
+COUNT_MAX = 4
+"""Larger collections are alike, unless the code compares their length."""
+DISTANCE_MAX = 12
+"""Up to this limit, each step of a count toward it is a new fact."""
+NUMBERS = (int, float, Decimal)
+ID_TYPES = (str, int, bytes, UUID)
+
+Kind = frozenset[str]
+
+
+@define(eq=False)
+class Description:
+    """One actor at one moment."""
+
+    outline: dict[str, None] = field(factory=dict[str, None])
+    """The coarse facts, whose combination is its kind."""
+    details: dict[str, None] = field(factory=dict[str, None])
+    values: dict[type, dict[str, list[Any]]] = field(factory=dict[type, dict[str, list[Any]]])
+    """Its scalars, by type and by the path to them."""
+    roles: dict[Any, dict[str, None]] = field(factory=dict[Any, dict[str, None]])
+    """For each id or number: the paths to it, and the outline of the item that it identifies."""
+    sizes: dict[str, Any] = field(factory=dict[str, Any])
+    """The numbers and lengths that the code compares, by the name of their field."""
+    kind: Kind = frozenset()
+    facts: tuple[str, ...] = ()
+    promises: dict[str, float] = field(factory=dict[str, float])
+    """What guidance.py has computed for it, by command."""
+    repeats: dict[tuple[str, Kind], float] = field(factory=dict[tuple[str, Kind], float])
+    """How often each command has been sent to the actor, by the kind that it had then."""
+
+
+ABSENT = Description(kind=frozenset(["absent"]), facts=("absent",))
+
+
+class Surveyor:
+    """Describes the actors of one App."""
+
+    def __init__(self, code: Code) -> None:
+        self._words = frozenset(code.constants[str])
+        self._durations = code.constants[timedelta]
+        self._comparisons = code.comparisons()
+        self._fields: dict[type, list[str]] = {}
+        self._now = datetime.min
+
+    def describe(self, actor: object, pending: Iterable[str], now: datetime) -> Description:
+        """`pending` names its timers and effects."""
+        self._now, described = now, Description()
+        for name, count in Counter(pending).items():
+            described.outline[name] = described.details[f"{name}: {min(count, 2)}"] = None
+        self._visit(actor, "", described, described.outline, DEPTH_MAX)
+        described.kind = frozenset((type(actor).__qualname__, *described.outline))
+        described.facts = (*described.outline, *described.details)
+        return described
+
+    def compare(self, sizes: Mapping[str, Any], others: Mapping[str, Any]) -> list[str]:
+        """Facts about the comparisons between two actors, or between an argument and an actor."""
+        return [
+            f"{name} {_distance(size, others[other], other)}"
+            for name, size in sizes.items()
+            for other in self._comparisons.get(name, ())
+            if isinstance(other, str) and others.get(other) and size
+        ]
+
+    def _visit(
+        self, value: Any, path: str, into: Description, outline: dict[str, None], depth: int
+    ) -> None:
+        cls: type = value.__class__
+        if value is None or cls is bool or isinstance(value, Enum):
+            outline[f"{path}: {value}"] = None
+        elif cls in ID_TYPES or cls in NUMBERS or cls in (datetime, date, timedelta):
+            if cls is Decimal and not value.is_finite():
+                return
+            into.values.setdefault(cls, {}).setdefault(path, []).append(value)
+            into.roles.setdefault(value, {})[path] = None
+            outline[f"{path}: {self._class_of(value)}"] = None
+        elif not depth:
+            return
+        elif isinstance(value, Mapping | list | tuple | deque | set | frozenset):
+            items = cast(Any, value)
+            outline[f"{path}: {'some' if items else 'empty'}"] = None
+            into.details[f"{path}: {min(len(items), COUNT_MAX)} items"] = None
+            self._visit_items(items, path, into, outline, depth - 1)
+        elif names := self._fields_of(cls):
+            sizes: dict[str, Any] = {}
+            for name in names:
+                item: Any = getattr(value, name, None)
+                self._visit(item, f"{path}.{name}", into, outline, depth - 1)
+                if name in self._comparisons and (size := _size_of(item)) is not None:
+                    sizes[name] = size
+            into.sizes |= sizes
+            for name, size in sizes.items():
+                for other in self._comparisons[name]:
+                    if (limit := other if type(other) is int else sizes.get(str(other))) and size:
+                        facts = outline if size == limit else into.details
+                        facts[f"{path}.{name} {_distance(size, limit, other)}"] = None
+
+    def _visit_items(
+        self, items: Any, path: str, into: Description, outline: dict[str, None], depth: int
+    ) -> None:
+        is_mapping = hasattr(items, "keys")
+        ordered = sorted(items, key=encode_body) if hasattr(items, "isdisjoint") else items
+        for item in islice(ordered, max(0, len(items) - ITEMS_MAX), None):
+            own: dict[str, None] = {}
+            self._visit(item, f"{path}[]", into, own, depth)
+            if is_mapping:
+                self._visit(items[item], f"{path}[].value", into, own, depth)
+            elif names := self._fields_of(item.__class__):
+                item = getattr(item, names[0], None)
+            outline.update(own)
+            if item.__class__ in ID_TYPES and item in into.roles:
+                into.roles[item].update(own)
+
+    def _class_of(self, value: Any) -> object:
+        """What a scalar has in common with others of its type."""
+        if type(value) is str:
+            return repr(value) if value in self._words else bool(value)
+        if type(value) in NUMBERS:
+            return (value > 0) - (value < 0)
+        if isinstance(value, date):
+            now = cast(date, self._now if isinstance(value, datetime) else self._now.date())
+            return value > now, value < now, bisect(self._durations, abs(value - now))
+        return bool(value)
+
+    def _fields_of(self, cls: type) -> list[str]:
+        if cls not in self._fields:
+            self._fields[cls] = [each.name for each in fields_of(cls)] if is_record(cls) else []
+        return self._fields[cls]
+
+
+def _size_of(value: Any) -> Any:
+    """What a comparison with this value would probably compare."""
+    if type(value) in NUMBERS:
+        return value if Decimal(value).is_finite() else None
+    return len(value) if hasattr(value, "__len__") and type(value) is not str else None
+
+
+def _distance(size: Any, limit: Any, other: str | int) -> str:
+    """How close a comparison is to flipping."""
+    if type(size) is int and type(limit) is int:
+        reach = DISTANCE_MAX if type(other) is int and limit <= DISTANCE_MAX else 1
+        if -reach <= size - limit <= 0:
+            return f"is {limit - size} short of {other}"
+    return f"{'>' if size > limit else '<' if size < limit else '=='} {other}"

@@ -1,0 +1,300 @@
+"""Values of any type that a message may hold, and copies of a value with other scalars in it.
+
+Hypothesis takes longer to draw a message than the machine takes to run fifty. So each type's strategy
+is drawn from once, into a pool, and histories combine the pools' values with a seeded generator.
+Hypothesis is fed seeded bytes: its own generator mixes in constants of whatever modules happen to be
+imported, so a test would get different histories alone and in a suite.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
+from random import Random
+from types import NoneType, UnionType
+from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
+from uuid import UUID
+
+import attrs
+import msgspec
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from ..codec.containers import is_collection, is_named_tuple, is_typed_dict
+from ..codec.unions import is_tagged_union
+from ..effect import GaveUp
+from ..fields.constraints import KEY, note_for
+from ..fields.text_keys import Key
+from ..limits import SECOND_NS
+from ..message import is_boxed, message_class
+from ..schema.routes import encode_body
+from ..table import dict_hint
+from ..testing import START_NS
+from ..transaction.shapes import hint_of
+from .source import fields_of, is_record
+
+Strategy = st.SearchStrategy[Any]
+Replace = Callable[[Any, str, Sequence[Any]], Any]
+"""It gets a scalar, the name of the field that holds it, and the metadata around it."""
+
+KEYS: dict[type, Sequence[Any]] = {
+    str: ("a", "b", "c"),
+    int: (1, 2, 3),
+    bytes: (b"a", b"b", b"c"),
+    UUID: [UUID(int=number, version=4) for number in (1, 2, 3)],
+}
+PAUSES_S = (0, 1, 60, 3_600, 86_400)
+START = datetime.fromtimestamp(START_NS // SECOND_NS, UTC)
+POOL_SIZE = 64
+DRAWS_MAX = 4 * POOL_SIZE
+DRAW_BYTES = 4_096
+ITEMS_MAX = 3
+
+
+class Values:
+    """The pools of one simulation, and the keys and callers that the user has listed."""
+
+    def __init__(
+        self,
+        seed: int,
+        strategies: Mapping[Any, Strategy],
+        keys: Mapping[type, Sequence[Key]],
+        callers: Sequence[str],
+    ) -> None:
+        self.callers = callers
+        self.keys = {cls.__qualname__: values for cls, values in keys.items()}
+        self._seed = seed
+        self._strategies = {
+            message_class(target): strategy for target, strategy in strategies.items()
+        }
+        self._pools: dict[Any, list[Any]] = {}
+        self._fields: dict[type, dict[str, Any]] = {}
+
+    def message(self, cls: type, rng: Random) -> Any:
+        """A message or a result of this class."""
+        if cls is NoneType:
+            return None
+        if is_boxed(cls):
+            return rng.choice(self.pool(self._fields_of(cls)["value"]))
+        if cls not in self._strategies:
+            fields = self._fields_of(cls).items()
+            with suppress(ValueError, TypeError):  # A validator refuses this combination.
+                return cls(**{name: rng.choice(self.pool(hint)) for name, hint in fields})
+        return rng.choice(self.pool(cls))
+
+    def simpler(self, message: Any) -> Iterator[Any]:
+        """Messages that differ from this one by a simpler value, the simplest first."""
+        cls: type = message.__class__
+        if cls in self._strategies:
+            yield from _simpler(message, self.pool(cls))
+        elif attrs.has(cls) and cls is not GaveUp:
+            for name, hint in self._fields_of(cls).items():
+                for value in _simpler(getattr(message, name), self.pool(hint)):
+                    with suppress(ValueError, TypeError):  # A validator refuses it.
+                        yield attrs.evolve(message, **{name: value})
+
+    def replace_ids(self, hint: Any, value: Any, replace: Callable[[Key], Key]) -> Any:
+        """A copy of a value, with `replace` applied to whatever may be an id."""
+        return self.replace(
+            hint, value, lambda one, _name, _notes: replace(one) if type(one) in KEYS else one
+        )
+
+    def replace(
+        self, hint: Any, value: Any, replace: Replace, name: str = "", notes: Sequence[Any] = ()
+    ) -> Any:
+        """A copy of a value, with `replace` applied to each scalar. What the user's strategies
+        have generated stays as it is."""
+        cls: Any = value.__class__
+        if hint in self._strategies or cls in self._strategies:
+            return value
+        if hint in LEAVES:
+            return replace(value, name, notes)
+        origin, arguments = get_origin(hint), get_args(hint)
+        if origin is Annotated:
+            return self.replace(arguments[0], value, replace, name, (*notes, *arguments[1:]))
+        inside = partial(self.replace, replace=replace, name=name, notes=notes)
+        if origin in (Union, UnionType):
+            return inside(next((part for part in arguments if _class_of(part) is cls), None), value)
+        if origin in (list, set, frozenset) or (origin is tuple and Ellipsis in arguments):
+            items = value if origin in (list, tuple) else sorted(value, key=_complexity)
+            return cls(inside(arguments[0], item) for item in items)
+        if origin is tuple:
+            return tuple(map(inside, arguments, value))
+        if origin is dict:
+            pair: Any = tuple[arguments]
+            return dict(inside(pair, item) for item in value.items())
+        if is_record(cls):
+            fields = {
+                field: self.replace(part, getattr(value, field), replace, field)
+                for field, part in self._fields_of(cls).items()
+            }
+            if _is_valid(built := _built(cls, fields)):
+                return built
+        return value
+
+    def _fields_of(self, cls: Any) -> dict[str, Any]:
+        if cls not in self._fields:
+            hints = get_type_hints(cls, include_extras=True)
+            self._fields[cls] = {
+                field.name: hints[field.name] for field in fields_of(cls) if field.init
+            }
+        return self._fields[cls]
+
+    def pool(self, hint: Any) -> list[Any]:
+        """Values of this type."""
+        if hint not in self._pools:
+            self._pools[hint] = _draw(self._strategy(hint, ()), self._seed)
+            if not self._pools[hint]:
+                raise ValueError(
+                    f"no valid value of {hint} was generated: pass one in simulate(strategies=...)"
+                )
+        return self._pools[hint]
+
+    def _strategy(self, hint: Any, outer: tuple[type, ...]) -> Strategy:
+        """A few small values, so that they collide, and occasionally an unusual one."""
+        if hint in self._strategies:
+            return self._strategies[hint]
+        if is_tagged_union(hint):
+            return st.one_of(
+                [self._strategy(alternative, outer) for alternative in hint.alternatives]
+            )
+        if is_collection(hint):
+            return self._strategy(hint.plain, outer).map(hint.build)
+        if is_named_tuple(hint) or is_typed_dict(hint):
+            return self._structure(hint, outer)
+        if (mapping := dict_hint(hint)) is not None:
+            return self._strategy(mapping, outer).map(get_origin(hint))
+        origin, arguments = get_origin(hint), get_args(hint)
+        if origin is Annotated:
+            return self._constrained(hint, outer)
+        if hint in (int, str, bytes):
+            own = [key for values in self.keys.values() for key in values if type(key) is hint]
+            return _mix(st.sampled_from([*own, *KEYS[hint]]), *LEAVES[hint])
+        if hint in LEAVES:
+            return _mix(*LEAVES[hint])
+        if origin in (Union, UnionType, list, set, frozenset, tuple, dict):
+            parts = [self._strategy(part, outer) for part in arguments if part is not Ellipsis]
+            if origin in (Union, UnionType):
+                return st.one_of(parts)
+            if origin is dict:
+                return st.lists(st.tuples(*parts), max_size=ITEMS_MAX).map(dict)
+            if origin is tuple and Ellipsis not in arguments:
+                return st.tuples(*parts)
+            return st.lists(parts[0], max_size=ITEMS_MAX).map(cast(Any, origin))
+        if is_record(hint):
+            if outer.count(hint) > 1:
+                return st.nothing()
+            fields = self._fields_of(hint).items()
+            by_name = {name: self._strategy(part, (*outer, hint)) for name, part in fields}
+            return (
+                st.fixed_dictionaries(by_name)
+                .map(lambda values: _built(hint, values))
+                .filter(_is_valid)
+            )
+        return st.from_type(hint)
+
+    def _structure(self, cls: Any, outer: tuple[type, ...]) -> Strategy:
+        """A NamedTuple or a TypedDict."""
+        if outer.count(cls) > 1:
+            return st.nothing()
+        required: dict[str, Strategy] = {}
+        optional: dict[str, Strategy] = {}
+        for field in cast(Any, msgspec.inspect.type_info(cls)).fields:
+            strategy = self._strategy(hint_of(field.type), (*outer, cls))
+            (required if field.required else optional)[field.name] = strategy
+        return st.fixed_dictionaries(required, optional=optional).map(lambda items: cls(**items))
+
+    def _constrained(self, hint: Any, outer: tuple[type, ...]) -> Strategy:
+        """The machine refuses what violates a constraint, so it is enough to meet bounds often."""
+        base, *notes = get_args(hint)
+        names = ("ge", "gt", "le", "lt")
+        bounds = [at for note in notes for name in names if (at := getattr(note, name, None))]
+        bounds += [at for name, at in tests_in(notes) if name in names and at not in bounds]
+        numbers = bounds if base in (int, float, Decimal) else ()
+        near = [base(bound + offset) for bound in numbers for offset in (-1, 0, 1)]
+        return self._strategy(base, outer) | (st.sampled_from(near) if near else st.nothing())
+
+
+def tests_in(notes: Sequence[Any]) -> Iterator[tuple[str, Any]]:
+    """The constraints in the metadata of a type."""
+    notes = [*notes, note_for(tuple(notes))]
+    extras = (note.extra or {} for note in notes if isinstance(note, msgspec.Meta))
+    return (test for extra in extras if KEY in extra for test in extra[KEY].tests)
+
+
+def _class_of(hint: Any) -> Any:
+    origin = get_origin(hint)
+    return _class_of(get_args(hint)[0]) if origin is Annotated else origin or hint
+
+
+def _mix(*strategies: Strategy) -> Strategy:
+    """Like `one_of`, but a strategy that is listed twice is chosen twice as often."""
+    return st.sampled_from(strategies).flatmap(lambda strategy: strategy)
+
+
+def _hours_later(hours: int) -> datetime:
+    return START + timedelta(hours=hours)
+
+
+_NAMES = st.sampled_from(KEYS[str])
+LEAVES: dict[type, tuple[Strategy, ...]] = {
+    int: (
+        *[st.integers(0, 10)] * 2,
+        st.integers(1, 100),
+        st.sampled_from((-100, -1, 0, 50, 100, 101, 999, 1_000, 10_000)),
+    ),
+    str: (*[_NAMES] * 6, st.sampled_from(("", " ", "0", "A", "é", "😀", "a" * 300))),
+    bytes: (*[st.sampled_from(KEYS[bytes])] * 4, st.sampled_from((b"", b"0", b"1", b"\xff\x00"))),
+    float: (
+        st.integers(-10, 100).map(lambda tenths: tenths / 10),
+        st.sampled_from((0.0, 1.0, 1e6)),
+    ),
+    Decimal: (st.integers(-100, 10_000).map(lambda cents: Decimal(cents).scaleb(-2)),),
+    UUID: (st.sampled_from(KEYS[UUID]),),
+    datetime: (st.integers(-24, 72).map(_hours_later),),
+    date: (st.integers(-48, 240).map(lambda hours: _hours_later(hours).date()),),
+    time: (st.builds(time, st.integers(0, 23), st.sampled_from((0, 30))),),
+    timedelta: (st.sampled_from(PAUSES_S).map(lambda seconds: timedelta(seconds=seconds)),),
+}
+_INVALID = object()
+
+
+def _built(cls: Any, fields: dict[str, Any]) -> Any:
+    try:
+        return cls(**fields)
+    except (ValueError, TypeError):
+        return _INVALID
+
+
+def _is_valid(value: object) -> bool:
+    return value is not _INVALID
+
+
+def _draw(strategy: Strategy, seed: int) -> list[Any]:
+    values: list[Any] = []
+
+    @settings(database=None, deadline=None, suppress_health_check=cast(Any, list(HealthCheck)))
+    @given(strategy)
+    def collect(value: Any) -> None:
+        values.append(value)
+
+    fuzzed: Any = collect
+    rng = Random(seed)
+    for _ in range(DRAWS_MAX):
+        fuzzed.hypothesis.fuzz_one_input(rng.randbytes(DRAW_BYTES))
+        if len(values) == POOL_SIZE:
+            break
+    return values
+
+
+def _simpler(value: Any, pool: list[Any]) -> list[Any]:
+    limit = _complexity(value)
+    by_complexity = {_complexity(candidate): candidate for candidate in pool}
+    return [by_complexity[candidate] for candidate in sorted(by_complexity) if candidate < limit]
+
+
+def _complexity(value: Any) -> tuple[int, bytes]:
+    """In msgpack, small positive numbers and short strings come first."""
+    encoded = encode_body(value)
+    return len(encoded), encoded
