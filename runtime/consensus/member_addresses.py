@@ -7,8 +7,8 @@ it.
 A replica that starts at a new address and finds no leader reports that once: all the members may
 have moved, and be unable to find each other.
 
-Clients get the roster: the leader, and where the members serve them. The gateway keeps the last one,
-and passes on each change (runtime/client/lookout.py).
+Clients get the roster: the leader, and where the members serve them. The gateway passes on each
+change (runtime/client/lookout.py). Each poll repeats it, so the gateway notices if consensus hangs.
 """
 
 from collections.abc import Callable
@@ -35,7 +35,6 @@ class MemberAddresses:
     """Where this replica listens for others."""
     report: Callable[[dict[str, Any]], None]
     election_ms: int
-    _published: Roster | None = field(default=None, init=False)
     _lost_since_ns: int | None = field(default=None, init=False)
     _is_reported: bool = field(default=False, init=False)
 
@@ -56,14 +55,12 @@ class MemberAddresses:
                 self.report({"notice": _advice(raft.id, listed, self.own)})
 
     def publish_roster(self) -> None:
-        """Give the gateway the roster if it has changed. Without room, the next poll does."""
+        """Give the gateway the roster. Without room, the next poll does."""
         raft, serves, send = self.raft, self.peers.serves, self.peers.send
         members = {id: serves.get(id, "") for id in sorted(raft.membership.members)}
         roster = Roster(raft.term, self._leader(), self.election_ms, members)
-        if roster != self._published:
-            frame = roster.encode(min(lib.WIRE_ROSTER_BYTES_MAX, send.slot_bytes_max))
-            if send.write(frame + bytes(-len(frame) % 8)):
-                self._published = roster
+        frame = roster.encode(min(lib.WIRE_ROSTER_BYTES_MAX, send.slot_bytes_max))
+        send.write(frame + bytes(-len(frame) % 8))
 
     def _leader(self) -> int:
         raft, config = self.raft, self.raft.config

@@ -373,6 +373,7 @@ void gateway_expire(struct gateway *gateway, uint64_t now_ns)
                  has_elapsed(now_ns, connection->since_ns, gateway->limits.linger_ns))
             connection_done(gateway, connection);
     }
+    gateway_expire_roster(gateway);
 }
 
 /* --- input */

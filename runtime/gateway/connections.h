@@ -230,6 +230,7 @@ struct gateway {
     struct connection *parts_receiver;  /* of the large answer that is arriving; NULL: it is dropped */
     uint32_t parts_generation;
     uint8_t roster[WIRE_ROSTER_BYTES_MAX];  /* the last ROSTER; zeros until there is one */
+    uint64_t roster_ns;       /* when consensus last sent it */
     int epoll;
 };
 
@@ -273,6 +274,11 @@ int connection_has_unread(struct gateway *gateway, struct connection *connection
 void connection_consume_output(struct gateway *gateway, struct connection *connection,
                                uint64_t bytes);
 void connection_release(struct gateway *gateway, struct connection *connection);
+
+/* delivery.c */
+
+/* If consensus has stopped repeating its roster, tell the clients that there is no leader here. */
+void gateway_expire_roster(struct gateway *gateway);
 
 /* answer_parts.c */
 

@@ -3,6 +3,8 @@
  */
 #include "connections.h"
 
+enum { ROSTER_STALE_NS = 1000000000 }; /* Consensus repeats it five times a second. */
+
 static void sample_end(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
     struct gateway_report *report = &gateway->report;
@@ -99,12 +101,24 @@ static void hang_up_subscribers(struct gateway *gateway)
 
 static void publish_roster(struct gateway *gateway, const uint8_t *slot)
 {
+    if (memcmp(gateway->roster, slot, wire_length(slot)) == 0)
+        return;
     memcpy(gateway->roster, slot, wire_length(slot));
     for (uint32_t number = 0; number < gateway->used; number++) {
         struct connection *connection = &gateway->connections[number];
         if (connection->state == CONNECTION_OPEN && connection->reads_roster)
             connection_send(gateway, connection, slot, wire_length(slot));
     }
+}
+
+void gateway_expire_roster(struct gateway *gateway)
+{
+    if (!wire_length(gateway->roster) || gateway->now_ns < gateway->roster_ns + ROSTER_STALE_NS)
+        return;
+    uint8_t leaderless[sizeof gateway->roster];
+    memcpy(leaderless, gateway->roster, sizeof leaderless);
+    memset(leaderless + WIRE_ROSTER_LEADER_AT, 0, 8);
+    publish_roster(gateway, leaderless);
 }
 
 int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t bytes,
@@ -142,6 +156,7 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
         case WIRE_ROSTER:
             if (wire_length(slot) > sizeof gateway->roster)
                 return -1;
+            gateway->roster_ns = now_ns;
             publish_roster(gateway, slot);
             break;
         case WIRE_DRAIN:

@@ -169,6 +169,7 @@ enum {
     WIRE_READS_DETAILS = 0x8000, /* in the tag of a PING: the client wants them */
     WIRE_READS_PARTS = 0x4000,   /* likewise: it can join the parts of a large answer */
     WIRE_READS_ROSTER = 0x2000,  /* likewise: it wants the ROSTER, now and whenever it changes */
+    WIRE_ROSTER_LEADER_AT = 16,
     WIRE_ROSTER_BYTES_MAX = 2048,
     WIRE_FIRST_PART = 1,         /* in the tag of an ANSWER_PART */
     WIRE_SUBSCRIBE_KEY_LENGTH_AT = 50,

@@ -127,10 +127,10 @@ def test_all_wait_for_little_more_than_the_election(fault):
             cluster.leader(other_than=leader)
             cluster.run(0.02)
             assert all(call.done() for call in calls)
-            # A subscriber goes by pings, which a gateway answers even if consensus is frozen.
-            cluster.run(max(0, began_s + 1.45 * ELECTION_S - cluster.now_s))
-            assert reading.done() or fault == "consensus frozen"
-            reading.cancel()
+            # A gateway that still answers pings gives its consensus a second.
+            limit_s = 1.2 if fault == "consensus frozen" else 1.45 * ELECTION_S
+            cluster.run(max(0, began_s + limit_s - cluster.now_s))
+            assert reading.result()
             cluster.complete(reader.aclose())
             repair(cluster, leader)
         assert cluster.query(0, tallies().Tally.read()) == 2 * rounds

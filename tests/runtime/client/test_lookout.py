@@ -9,8 +9,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from attrs import evolve
 from harnesses.scripted_replicas import ScriptedCluster
 from harnesses.socketless_connections import CLUSTER, WELCOME, SocketlessConnections, ping, run_of
+from processes.cluster_load import cells
 from services.certificates import Authority
 
 from leftfold import BlockingClient, WrongCluster
@@ -61,6 +63,12 @@ def test_the_gateway_sends_rosters_only_to_clients_that_ask():
     assert (gateway.take(old), gateway.take(early)) == (b"", frame)
     assert frames.Decoder().receive(gateway.take(late))[1] == ROSTER
 
+    gateway.deliver(run_of(frame))
+    assert gateway.take(early) == b"", "nothing has changed"
+    for _ in range(2):
+        lib.gateway_expire(gateway.handle, 2 * 10**9)
+    assert frames.Decoder().receive(gateway.take(early)) == [evolve(ROSTER, leader=0)]
+
 
 def test_a_roster_that_is_too_long_keeps_all_ids():
     members = {2**63 + id: "a" * 240 + ":7700" for id in range(64)}
@@ -82,6 +90,19 @@ def test_a_blocking_client_stays_with_a_slow_leader_and_moves_to_its_successor()
             cluster.elect(third, 2)
             assert call.result(30) == 1 and not second.asked
         until(lambda: all(thread.name != "leftfold scout" for thread in threading.enumerate()))
+
+
+def test_a_blocking_subscriber_that_only_waits_moves_too():
+    with ScriptedCluster(cells.app, 2) as cluster:
+        first, second = cluster.replicas
+        cluster.elect(first, 1)
+        with BlockingClient.connect(first.text, patience_s=NEVER_S) as watcher:
+            events = watcher.events(actor=cells.Cell, after=None, silence_s=30)
+            first.answers = False
+            cluster.elect(second, 2)
+            with BlockingClient.connect(second.text) as client:
+                client.ask("a", cells.Write(5))
+            assert next(events).message.value == 5
 
 
 def test_a_blocking_client_finds_the_members_that_it_was_not_given():
