@@ -8,7 +8,7 @@ latency      one client with one command in flight, at the leader; compared with
              PySyncObj's transfers without batching; and the blocking client's commands and queries
 throughput   pipelined transfers; etcd with as many clients and with many more, PySyncObj batched
              and with its journal
-kills        kill -9 of the leader's processes under load: the longest time without an answer
+kills        kill -9 of the leader's processes: a client's wait (failover.py has more)
 restart      kill -9 of all three: the time from their restart to the first reply
 calm         full load without failures, next to --busy loops: the number of elections
 away         a follower that missed commands rejoins while clients send half of the highest
@@ -18,7 +18,6 @@ Clients, replicas and the other systems share the cores and the disk; the load a
 Systems that are not installed are reported as such.
 """
 
-import asyncio
 import multiprocessing
 import os
 import signal
@@ -33,11 +32,10 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
-from attrs import define, field, frozen
+from attrs import define, frozen
 from rich.console import Console
 from rich.table import Table
 
-from ...runtime.client.asyncio_client import Client
 from ...runtime.client.blocking_client import BlockingClient
 from ...runtime.errors import OperatorError
 from ...runtime.replica.shared_memory import remove_leftovers
@@ -45,6 +43,7 @@ from ..metrics.hops import read_trails
 from ..replicas.local_cluster import Layout, Members, consensus_counters, leader_of
 from ..replicas.local_cluster import kill as kill_replica
 from ..terminal.progress_bar import progress
+from . import failover
 from .load import frames_load as load
 from .load.open_loop import OpenLoop
 from .measure.report import Directory, Flag, machine, program
@@ -56,8 +55,6 @@ PARTS = ("latency", "throughput", "kills", "restart", "calm", "away")
 SESSIONS = 8
 MANY_CLIENTS = 64
 SYNCOBJ_WINDOW = SESSIONS * load.WINDOW
-TASKS = 128
-"""Commands in flight while leaders are killed."""
 WARM_UP = 200
 TURN = 100
 """Commands and queries alternate after this many."""
@@ -268,93 +265,10 @@ def etcd_nodes(directory: Path) -> Generator[etcd.Etcd]:
         nodes.stop()
 
 
-@define(eq=False)
-class ClientTasks:
-    """A thread whose tasks share one client and each send commands in a closed loop. Records the
-    time of every reply.
-    """
-
-    addresses: Sequence[tuple[str, int]]
-    answers_ns: list[int] = field(factory=list[int], init=False)
-    failures: list[str] = field(factory=list[str], init=False)
-    thread: threading.Thread = field(init=False)
-    stopping: bool = field(default=False, init=False)
-
-    def start(self) -> None:
-        """Start the thread."""
-        self.thread = threading.Thread(target=lambda: asyncio.run(self._run()), daemon=True)
-        self.thread.start()
-
-    def wait_for(self, more: int) -> None:
-        """Wait until this many more commands were answered."""
-        goal = len(self.answers_ns) + more
-        deadline = time.monotonic() + LEADER_S
-        while len(self.answers_ns) < goal:
-            if time.monotonic() > deadline or not self.thread.is_alive():
-                raise OperatorError(f"Clients get no replies: {self.failures[-3:]}.")
-            time.sleep(POLL_S)
-
-    def stop(self) -> None:
-        """Stop the tasks and wait for the thread."""
-        self.stopping = True
-        self.thread.join()
-
-    def gap_ms(self, since_ns: int) -> float:
-        """The longest gap between replies since `since_ns`, counting from the last reply
-        before it.
-        """
-        answers = [*self.answers_ns]
-        first = max(0, next((at for at, ns in enumerate(answers) if ns >= since_ns), 0) - 1)
-        gaps = (b - a for a, b in zip(answers[first:], answers[first + 1 :], strict=False))
-        return max(gaps, default=0) / 1e6
-
-    async def _run(self) -> None:
-        (host, port), *others = self.addresses
-        async with Client(host, port, tuple(others)) as client:
-            await asyncio.gather(*(self._ask(client, number) for number in range(TASKS)))
-
-    async def _ask(self, client: Client, number: int) -> None:
-        while not self.stopping:
-            source, target = load.account(number), load.account(number + 1)
-            try:
-                await client.ask(load.LEDGER, Ledger.transfer(source, target, 1))
-            except Exception as error:  # noqa: BLE001 - every failure is counted and shown
-                self.failures.append(f"{type(error).__name__}: {error}")
-                await asyncio.sleep(POLL_S)
-                continue
-            self.answers_ns.append(time.monotonic_ns())
-
-
 def kills(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """Kill the leader repeatedly under load."""
-    gaps: list[float] = []
-    with running(directory) as cluster, progress("killing leaders", sizes.kills, "kills") as done:
-        load.prepare(*cluster.address())
-        clients = ClientTasks(cluster.layout.addresses)
-        clients.start()
-        try:
-            for _ in range(sizes.kills):
-                clients.wait_for(TASKS * 4)
-                leader = cluster.leader()
-                killed_ns = time.monotonic_ns()
-                cluster.kill(leader)
-                clients.wait_for(TASKS * 4)
-                gaps.append(clients.gap_ms(killed_ns))
-                cluster.members.start(leader)
-                cluster.catch_up(leader)
-                done(len(gaps))
-                time.sleep(SETTLE_S)
-        finally:
-            clients.stop()
-        term = cluster.term()
-    return {
-        "gaps_ms": [round(gap, 1) for gap in gaps],
-        "median_ms": statistics.median(gaps),
-        "worst_ms": max(gaps),
-        "answers": len(clients.answers_ns),
-        "failures": clients.failures[:10],
-        "term": term,
-    }
+    """Kill the leader repeatedly."""
+    gaps = failover.waits_ms(None, sizes.kills, 0, directory).get("killed", [0.0])
+    return {"gaps_ms": gaps, "median_ms": statistics.median(gaps), "worst_ms": max(gaps)}
 
 
 def keep_loading(layout: Layout, first: bool, until_s: float, counted: Any) -> None:
