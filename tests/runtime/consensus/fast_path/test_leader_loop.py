@@ -373,8 +373,10 @@ def test_an_operator_gets_an_answer_while_the_disk_hangs(processes, size, in_c):
     process.put("ingress", slots.pack_control(request))
     process.time.now_ns += HOUSEKEEPING_NS
     process.settle()
-    answers = [kind for kind, _, _ in process.take("send", 1000) if kind != slots.RAFT_MESSAGE]
-    assert len(answers) == 1
+    kinds = [kind for kind, _, _ in process.take("send", 1000)]
+    assert [kind for kind in kinds if kind not in (slots.RAFT_MESSAGE, lib.WIRE_ROSTER)] == [
+        lib.WIRE_ANSWER
+    ]
 
 
 def test_logic_is_sent_waiting_entries_as_soon_as_its_ring_has_room(processes):
