@@ -337,6 +337,7 @@ class ClusterClient:
 
 
 def inherit_addresses(client: ClusterClient, earlier: ClusterClient | None) -> None:
-    """Let a client that is not open yet use what a closed one has learned of the same cluster."""
-    if earlier is not None:
+    """Let a client that is not open yet use what a closed one has learned of the same cluster,
+    unless it found another cluster everywhere."""
+    if earlier is not None and not earlier._addresses.none_left:  # pyright: ignore[reportPrivateUsage]
         client._addresses = client._lookout.addresses = earlier._addresses  # pyright: ignore[reportPrivateUsage]
