@@ -14,6 +14,8 @@ connection itself:
 - While another replica vouches for this one as its leader, both limits are at least SILENCE_S.
 - With one address, only SILENCE_S of silence ends the connection. The pings before that make a
   machine that has restarted reset it.
+- Neither holds once nothing has arrived for PING_S + SILENCE_S, as after a blocking client's long
+  pause. A NAT may have dropped that connection, and a call may not last long enough to find out.
 """
 
 from math import inf
@@ -41,6 +43,8 @@ class Liveness:
     vouched_s: float = field(default=-inf, init=False)
     """When another replica last named this one as its leader."""
     _heard_s: float = field(default=0.0, init=False)
+    _arrived_s: float = field(default=inf, init=False)
+    """When data last arrived. Unlike `_heard_s`, it stays when the client resumes listening."""
     _pinged_s: float | None = field(default=None, init=False)
     _waiting_s: float | None = field(default=None, init=False)
     _stalled_s: float = field(default=0.0, init=False)
@@ -52,7 +56,7 @@ class Liveness:
 
     def heard(self, now_s: float) -> None:
         """Data has arrived."""
-        self._heard_s = now_s
+        self._heard_s = self._arrived_s = now_s
         self._pinged_s = None
 
     def answered(self) -> None:
@@ -80,7 +84,7 @@ class Liveness:
             self._waiting_s = now_s
         patience_s, is_urgent = self.patience_s, waiting or listening
         is_patient = not (self.several and is_urgent) or now_s - self.vouched_s < patience_s
-        least_s = SILENCE_S if is_patient else 0.0
+        least_s = SILENCE_S if is_patient and now_s - self._arrived_s < PING_S + SILENCE_S else 0.0
         # Measured from the ping, since this process may have been too busy to send it earlier.
         if self._pinged_s is not None and now_s - self._pinged_s >= max(patience_s, least_s):
             return "the gateway is silent", False, 0.0

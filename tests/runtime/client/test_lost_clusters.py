@@ -1,0 +1,45 @@
+"""Clients that have learned the members still give up a dead connection, and a cluster that is gone."""
+
+import asyncio
+
+import pytest
+from harnesses.scripted_replicas import ScriptedCluster
+
+from leftfold.actors.ledger import app
+from leftfold.actors.system_messages.system_requests import ReadIds
+from leftfold.runtime.client.liveness import PING_S, SILENCE_S, Liveness
+from leftfold.runtime.client.service_client import ServiceClient
+from leftfold.runtime.errors import OperatorError
+
+
+def test_a_worker_stops_with_the_reason_when_another_cluster_has_taken_the_addresses():
+    async def run(cluster):
+        async with ServiceClient(cluster.text, lambda *_: None, patience_s=2) as worker:
+            await worker._connect()
+            for replica in cluster.replicas:
+                replica.cluster_id = bytes(reversed(replica.cluster_id))  # As after a restore.
+            cluster.leader.hang_up()
+            with pytest.raises(OperatorError, match=r"^No replica to talk to.*another cluster"):
+                await worker.query(ReadIds([]))
+
+    with ScriptedCluster(app, 2) as cluster:
+        asyncio.run(run(cluster))
+
+
+def gives_up(liveness, began_s, deadline_s):
+    """A call of the blocking client on a dead connection, while others vouch for the replica."""
+    liveness.began(began_s)
+    for step in range(deadline_s * 10):
+        now_s = liveness.vouched_s = began_s + step / 10
+        if liveness.check(now_s, waiting=True)[0]:
+            return True
+    return False
+
+
+@pytest.mark.parametrize("several", [False, True])
+def test_calls_with_short_deadlines_give_up_a_connection_that_was_dropped_silently(several):
+    """A NAT does that to an idle connection. Each call begins its own wait."""
+    liveness = Liveness(several=several)
+    liveness.heard(0.0)
+    assert not gives_up(liveness, 1.0, 5), "it may only be busy"
+    assert gives_up(liveness, PING_S + SILENCE_S, 5)
