@@ -329,7 +329,7 @@ def _run_journal(context: ProcessContext) -> int:
     attachment, counters = _attach(context, JOURNAL)
     packets = socket.socket(fileno=context.snapshot_socket)
     process = start_journal(_wiring(context, attachment, counters), packets, Disk())
-    spin = spin_ns(config.placement, JOURNAL)
+    spin = spin_ns(config.placement, JOURNAL, config.peer_address)
     duty_cycle.run(
         process, attachment.bell, spin, _stop_on_signal(), lambda: process.run_fast_path(spin)
     )
@@ -390,7 +390,7 @@ def _run_logic(context: ProcessContext) -> int:
     signal.signal(signal.SIGCHLD, lambda number, frame: None)
     gc.disable()  # Logic collects between entries, never inside a handler.
     attachment, counters = _attach(context, LOGIC)
-    spin = spin_ns(config.placement, LOGIC)
+    spin = spin_ns(config.placement, LOGIC, config.peer_address)
     replay_output = ReplayOutput()
     process = start_logic(
         _wiring(context, attachment, counters),
