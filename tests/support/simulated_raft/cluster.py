@@ -15,6 +15,7 @@ and checks the properties of figure 3 of the paper, and those that leftfold adds
 * a restored state matches the committed entries
 * reads: an answered read reflects everything that was committed anywhere when it was requested
 * a replica whose disk was damaged does not vote or campaign, and no quorum includes it
+* no other replica believes that it has lost entries
 
 `counts` has the number of events of each kind. disk.py simulates the disk; descriptions.py
 describes events in text.
@@ -424,6 +425,7 @@ class SimulatedCluster:
         for _ in range(1000):
             # Before ready(), which may switch to the next configuration.
             self._check(replica, raft)
+            assert replica.disk.damage or not raft.is_damaged, "an intact replica starts a repair"
             ready = raft.ready()
             self._check_complete(raft, ready)
             if not ready:
