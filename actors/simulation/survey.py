@@ -142,8 +142,12 @@ class Surveyor:
         if type(value) in NUMBERS:
             return (value > 0) - (value < 0)
         if isinstance(value, date):
-            now = cast(date, self._now if isinstance(value, datetime) else self._now.date())
-            return value > now, value < now, bisect(self._durations, abs(value - now))
+            now = cast(Any, self._now if isinstance(value, datetime) else self._now.date())
+            return (
+                value > now,
+                value < now,
+                bisect(self._durations, abs(cast(timedelta, value - now))),
+            )
         return bool(value)
 
     def _fields_of(self, cls: type) -> list[str]:
