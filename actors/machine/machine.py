@@ -490,7 +490,7 @@ class Machine:
         """Turn the checks of handlers' calls and nested values on or off, regardless of the log.
         For tools that try other code."""
         self._checks_calls = checks
-        self._prepare()
+        self._prepare(indexes=self.indexes)
 
     def skip(self, index: int, ordinal: int) -> None:
         """Do not run this command or timer when its entry is applied, or do not change the build if
