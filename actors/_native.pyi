@@ -234,9 +234,7 @@ class ActorBase:
 class Method:
     function: Any
     message: type
-    def __init__(
-        self, function: object, message: type, is_query: bool, bind: object, /
-    ) -> None: ...
+    def __init__(self, function: object, message: type, is_query: bool, bind: type, /) -> None: ...
 
 class Index:
     def __init__(self, *arguments: object) -> None: ...

@@ -37,9 +37,7 @@ def own_annotations(cls: type) -> dict[str, Any]:
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
-    """The same for the parameters and the result of a function. A plain method has its own here,
-    and not those of its message."""
-    function = getattr(getattr(function, "declared", None), "function", function)
+    """The same for the parameters and the result of a function."""
     if sys.version_info >= (3, 14):
         _uncover_types(inspect.unwrap(function))
         return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)

@@ -64,7 +64,7 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
 static PyObject *method_get(PyObject *self, PyObject *instance, PyObject *class)
 {
     (void)class;
-    return instance && instance != Py_None ? PyObject_CallFunctionObjArgs(((struct method *)self)->bind, instance, NULL)
+    return instance && instance != Py_None ? PyObject_CallFunctionObjArgs(((struct method *)self)->bind, self, instance, NULL)
                                            : Py_NewRef(self);
 }
 
@@ -119,7 +119,7 @@ static PyMemberDef members[] = {
 static PyGetSetDef attributes[] = {{"__dict__", PyObject_GenericGetDict, NULL, NULL, NULL}, {NULL, NULL, NULL, NULL, NULL}};
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(function, message class, is_query, what binds it to an instance): a method of a plain actor."},
+    {Py_tp_doc, "(function, message class, is_query, types.MethodType): a method of a plain actor."},
     {Py_tp_new, method_new},
     {Py_tp_dealloc, method_end},
     {Py_tp_traverse, method_traverse},

@@ -11,7 +11,7 @@ import inspect
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import deepcopy
-from functools import partial, update_wrapper, wraps
+from functools import update_wrapper, wraps
 from types import FunctionType, MethodType, SimpleNamespace
 from typing import (
     TYPE_CHECKING,
@@ -294,11 +294,12 @@ def make_method(
         note_key(message, key, where.partition(".")[0])
     if mark.kind != "query":
         check_method(cls or object, function, where)
-    checked = _with_constraints(_with_own_defaults(function, signature), signature, message)
-    # On its class a method makes a message, and has that signature. `inspect` drops the first
-    # parameter of what is bound to an actor, so that is a twin with the function's signature.
-    twin: Any = _native.Method(checked, message, mark.kind == "query", None)
-    method: Any = _native.Method(checked, message, mark.kind == "query", partial(MethodType, twin))
+    method: Any = _native.Method(
+        _with_constraints(_with_own_defaults(function, signature), signature, message),
+        message,
+        mark.kind == "query",
+        MethodType,
+    )
     update_wrapper(method, function, updated=())
     method.__isabstractmethod__ = getattr(function, "__isabstractmethod__", False)
     make_picklable(method, cls, name)
@@ -316,8 +317,6 @@ def make_method(
         mark.frees,
         mark.leaves,
     )
-    twin.__dict__.update(method.__dict__)
-    method.__signature__ = inspect.Signature(parameters)
     return method
 
 

@@ -1,12 +1,10 @@
 """Plain actor classes as an app author writes them: methods, calls, lookups, deletion, events and
 effects."""
 
-import inspect
 from datetime import timedelta
 from decimal import Decimal
 
 import pytest
-from hypothesis import find, strategies
 
 from leftfold import (
     Actor,
@@ -17,7 +15,6 @@ from leftfold import (
     DefinitionError,
     Effect,
     Folded,
-    Forbidden,
     GaveUp,
     NoSuchActor,
     Rejected,
@@ -306,44 +303,3 @@ def test_a_plain_method_needs_the_base_class():
         class Old:
             @command
             def pay(self, cents: int) -> None: ...
-
-
-class Jar(Actor[str]):
-    cents: int = 0
-
-    @command
-    def put(self, cents: int, *, note: str = "") -> None:
-        self.cents += cents
-
-    @query
-    def owners(self) -> list[str]:
-        return [self.key]
-
-
-@command
-def put_anywhere(context: Context, cents: int) -> None:
-    Jar.at("any").put(cents)
-
-
-def test_a_method_has_the_signature_of_its_message_and_a_bound_one_that_of_its_call():
-    assert str(inspect.signature(Jar.put)) == "(cents: int, *, note: str = '')"
-    assert str(inspect.signature(Jar().put)) == "(cents: int, *, note: str = '') -> None"
-    assert str(inspect.signature(Jar().owners)) == "() -> list[str]"
-    for built, expected in [
-        (strategies.builds(Jar.put, strategies.just(3)), Jar.put(3)),
-        (strategies.builds(Jar.owners), Jar.owners()),
-        (strategies.builds(put_anywhere), put_anywhere(0)),
-    ]:
-        assert find(built, lambda _: True) == expected
-
-
-def test_a_query_of_a_base_class_can_still_be_a_guard():
-    class Guarded(Jar):
-        @command(allow=Jar.owners)
-        def empty(self) -> None:
-            self.cents = 0
-
-    fold = Folded(App(actors=[Guarded]))
-    fold.ask("ann", Guarded.empty(), caller="ann")
-    with pytest.raises(Forbidden):
-        fold.ask("ann", Guarded.empty(), caller="bob")
