@@ -63,6 +63,7 @@ from ..replica.duty_cycle import Ends
 from ..replica.reporting import reporting
 from ..replica.running_command import (
     APPLYING,
+    BUILD_ENTRY,
     EVENT_BYTES,
     IDLE,
     MAY_ARCHIVE,
@@ -318,6 +319,7 @@ class Logic:
             first = self.first_record(Build.read(body))
             body = body if first is None else memoryview(first.encode())
         if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
+            words[BUILD_ENTRY] = entry.index
             self.machine.on_migrations = lambda names: self.report({"migrations": names})
         try:
             self.machine.apply(entry.index, entry.time_ns, entry.kind, body, outputs=self.outputs)

@@ -19,10 +19,11 @@ from attrs import define
 
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status, reply_slot
 
-WORDS = 8
-INDEX, ORDINAL, MESSAGE, RUNNING, PID, OVERDUE, EVENT_BYTES, MAY_ARCHIVE = range(WORDS)
-"""The last two are for consensus/memory_room.py: the size of the retained events, and whether the app
-both emits events and has commands that free memory."""
+WORDS = 9
+INDEX, ORDINAL, MESSAGE, RUNNING, PID, OVERDUE, EVENT_BYTES, MAY_ARCHIVE, BUILD_ENTRY = range(WORDS)
+"""EVENT_BYTES and MAY_ARCHIVE are for consensus/memory_room.py: the size of the retained events, and
+whether the app both emits events and has commands that free memory. BUILD_ENTRY is the index of the
+last entry that may change the build."""
 QUERY_BYTES_MAX = 64 * 1024
 SIZE_BYTES = WORDS * 8 + QUERY_BYTES_MAX
 
@@ -68,6 +69,10 @@ class RunningCommand:
     def applying(self) -> bool:
         """Return whether logic is running a command or a timer of the log, and not a query."""
         return self.words[RUNNING] == APPLYING
+
+    def is_changing_build(self) -> bool:
+        """Whether logic is applying an upgrade or a rollback."""
+        return self.applying() and 0 < self.words[INDEX] == self.words[BUILD_ENTRY]
 
     def query_number(self) -> int:
         """A number that identifies the running query; 0 if none is running."""

@@ -50,6 +50,7 @@ SENT_S = 0.2
 """How long the gateway gets to send an answer that it has read."""
 KEY_SHOWN_MAX = 64
 SLICE = "A step of the preparation for the new build"
+BUILD_CHANGE = "the conversion of the state for another build"
 
 
 @define(eq=False)
@@ -106,6 +107,8 @@ class Stalls:
             return details | {"name": None, "is_preparation": True}
         if migration := self.migrations.get(str(details["message"])):
             return details | {"name": migration, "is_migration": True}
+        if self.running.is_changing_build():
+            return details | {"name": None, "is_build_change": True}
         return details | {"name": self.names.get(str(details["message"]))}
 
     def _follow_migration(self, *, served: bool) -> None:
@@ -132,8 +135,9 @@ class Stalls:
         details = self.details()
         remedy = self._remedy(details, served=served)
         what = f"Stuck in {position_name(details)}"
-        if "is_migration" in details:
-            what = f"The migration {details['name']} has run for {self._running_s:.0f} s"
+        if _is_upgrade(details):  # With many actors, it is expected to take a while.
+            name = message_name(details)
+            what = f"{name[0].upper()}{name[1:]} has run for {self._running_s:.0f} s"
         message = f"{what}: no client is served until it ends. If it never will, {remedy}."
         self._warn(message)
         return details | {"sentence": message}
@@ -141,7 +145,7 @@ class Stalls:
     def _remedy(self, details: dict[str, Any], *, served: bool) -> str:
         where, is_migration = f"{details['index']}.{details['ordinal']}", "is_migration" in details
         if served or self.config.peer_address:
-            verb = "aborts" if is_migration else "skips"
+            verb = "aborts" if _is_upgrade(details) else "skips"
             remedy = f"`leftfold skip {where} --dir {self.config.directory}` {verb} it"
         else:  # A replica without peers takes no requests before it is ready.
             remedy = f"stop the replica, and start it with --skip {where}"
@@ -200,10 +204,14 @@ class Stalls:
         self._seen, self.stuck, self.migration, self.migrations = (None, 0), None, None, {}
 
 
+def _is_upgrade(details: dict[str, Any]) -> bool:
+    return "is_migration" in details or "is_build_change" in details
+
+
 def position_name(details: dict[str, Any]) -> str:
-    """A running command or migration, in human-readable form."""
-    if "is_migration" in details:
-        return f"the migration {details['name']}"
+    """A running command, migration or change of build, in human-readable form."""
+    if _is_upgrade(details):
+        return message_name(details)
     return f"the command at {details['index']}.{details['ordinal']} ({message_name(details)})"
 
 
@@ -212,6 +220,8 @@ def message_name(details: dict[str, Any]) -> str:
     name = details.get("name")
     if "is_migration" in details:
         return f"the migration {name}"
+    if "is_build_change" in details:
+        return BUILD_CHANGE
     return f"{name + ', ' if name else ''}message {details['message']}"
 
 

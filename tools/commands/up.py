@@ -55,6 +55,7 @@ from ..terminal.sigterm import sigterm_as_interrupt
 
 REFRESH_S = 0.25
 LINES_SHOWN = 12
+STOPPING = "Stopping all replicas, once each has written a snapshot. A second Ctrl-C skips that."
 LAST_LINE_BYTES_MAX = 2_000
 
 
@@ -188,7 +189,7 @@ class ClusterRunner:
             self._watch(live)
             return 1
         except KeyboardInterrupt:
-            self._announce(0, "Stopping all replicas.")
+            self._announce(0, STOPPING)
             self._draw(live)
             codes = self.members.stop()
             self._announce(0, "Stopped.")
@@ -251,6 +252,8 @@ class ClusterRunner:
                 )
             case {"event": "handler_failed", "handler": handler, "error": error}:
                 self._announce(id, f"{handler} failed: {one_line(error)} (traceback in {output})")
+            case {"event": "overrun", "is_build_change": True}:
+                self._announce(id, f"is converting its state for another build (stack in {output})")
             case {"event": "overrun", "budget_ms": budget_ms}:
                 self._announce(
                     id, f"has been in one handler for {budget_ms} ms (stack in {output})"

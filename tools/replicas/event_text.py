@@ -85,8 +85,10 @@ def _overrun(fields: dict[str, Any]) -> Iterator[tuple[str, int]]:
     if fields.get("is_preparation"):
         yield f"{SLICE} {running}. Its stack:\n{stack}", WARNING
         return
+    if fields.get("is_build_change"):
+        what = f"Entry {fields['index']}"
     yield f"{what} ({message_name(fields)}) {running}. Its stack:\n{stack}", WARNING
-    if fields["replaying"]:
+    if fields["replaying"] and not fields.get("is_build_change"):
         remedy = f"stop the replica and start with --skip {position} to skip the command"
         waiting = "The log is being replayed, and no client is served until that finishes."
         yield f"{waiting} If it never does, {remedy}.", WARNING

@@ -497,6 +497,7 @@ def test_up_shows_the_warnings_that_run_shows_but_not_its_routine_events(tmp_pat
         {"event": "lost", "events": 3},
         {"event": "warning", "sentence": "The disk is nearly full."},
         {"event": "overrun", "budget_ms": 10},
+        {"event": "overrun", "budget_ms": 10, "is_build_change": True},
         {"event": "quarantined", "new": 0, "count": 0, "newest": []},
         {"event": "snapshot", "index": 1, "bytes": 1, "seconds": 1},
         {"event": "replaying", "applied": 1, "last": 2},
@@ -506,6 +507,7 @@ def test_up_shows_the_warnings_that_run_shows_but_not_its_routine_events(tmp_pat
         "3 messages were dropped: nobody was reading the output.",
         "The disk is nearly full.",
         f"has been in one handler for 10 ms (stack in {tmp_path}/cluster/output.txt)",
+        f"is converting its state for another build (stack in {tmp_path}/cluster/output.txt)",
         "Quarantined actors are back in service.",
     ]
 
