@@ -31,12 +31,13 @@ from ..replicas.find_leader import addresses_in, ask, default_directory, find_le
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
 from ..terminal.plurals import counted
+from ..terminal.progress_bar import waiting
 from ..terminal.spellings import Connect
 from .diff import print_fields
 
 UNKNOWN = str(Build())
 """What replicas report for a build whose name they do not know."""
-APPLY_TIMEOUT_S = 30.0
+COMMIT_TIMEOUT_S = 30.0
 POLL_S = 0.1
 SHOWN_MAX = 40
 STAGES = {
@@ -113,7 +114,8 @@ def upgrade(
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
         members = _switch(addresses, leader, members, "back" if back else "now", drop_values)
-    report = _report(members) | {"need_earlier_build": _need_earlier_build(leader, members)}
+    report = _report(members, is_rolled_back=back)
+    report["need_earlier_build"] = _need_earlier_build(leader, members)
     report["refusal"] = ask(leader, CONTROL_STATUS).get("build_refusal") or None
     if json:
         print(json_module.dumps(report))
@@ -134,14 +136,8 @@ def _switch(
 ) -> dict[str, Any]:
     """Activate another build, and return the leader's member list afterwards."""
     index = ask(leader, CONTROL_UPGRADE, operation=operation, drop_values=drop_values)["index"]
-    deadline = time.monotonic() + APPLY_TIMEOUT_S
-    while ask(leader, CONTROL_STATUS)["applied"] < index:
-        if time.monotonic() > deadline:
-            raise OperatorError(
-                f"Entry {index}, which changes the build, is not applied yet: a majority must be "
-                "running."
-            )
-        time.sleep(POLL_S)
+    with waiting("converting the state, while clients wait"):
+        _wait_until_applied(leader, index)
     _, members = find_leader(addresses)
     if members["build"] == before["build"]:
         # A leader of an earlier release does not send the reason.
@@ -161,6 +157,18 @@ def _switch(
             f"{reason.removesuffix('.')}. {advice}"
         )
     return members
+
+
+def _wait_until_applied(leader: Address, index: int) -> None:
+    """Once the entry is committed there is no deadline, since its time grows with the state."""
+    deadline = time.monotonic() + COMMIT_TIMEOUT_S
+    while (status := ask(leader, CONTROL_STATUS))["applied"] < index:
+        if time.monotonic() > deadline and status["log"]["commit"] < index:
+            raise OperatorError(
+                f"Entry {index}, which changes the build, is not applied yet: a majority must be "
+                "running."
+            )
+        time.sleep(POLL_S)
 
 
 def _offers(members: dict[str, Any]) -> dict[int, str]:
@@ -186,7 +194,7 @@ def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
     return [member["id"] for member in members["members"] if member["id"] not in independent]
 
 
-def _report(members: dict[str, Any]) -> dict[str, Any]:
+def _report(members: dict[str, Any], *, is_rolled_back: bool = False) -> dict[str, Any]:
     offers = _offers(members)
     # A leader of an earlier release prepares nothing.
     preparing = [
@@ -194,7 +202,10 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
         for member in members["members"]
         if member.get("preparation")
     ]
-    step = next_step(members["build"], offers, is_switching=members.get("is_switching", False))
+    is_switching = members.get("is_switching", False)
+    step = next_step(
+        members["build"], offers, is_switching=is_switching, is_rolled_back=is_rolled_back
+    )
     if failure := members.get("preparation_failure"):
         step = (
             f"The new build cannot read the state: {failure.removesuffix('.')}. It takes effect once "
@@ -220,7 +231,9 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def next_step(active: str, offers: dict[int, str], *, is_switching: bool = False) -> str:
+def next_step(
+    active: str, offers: dict[int, str], *, is_switching: bool = False, is_rolled_back: bool = False
+) -> str:
     """Describe what has to happen before another build takes effect.
 
     `offers` has the build that each voter offers, empty for an unreachable one. `is_switching` says
@@ -237,6 +250,8 @@ def next_step(active: str, offers: dict[int, str], *, is_switching: bool = False
         ids = " and ".join(filter(None, (", ".join(map(str, missing[:-1])), str(missing[-1]))))
         verb = "is" if len(missing) == 1 else "are"
         return f"Build {new[0]} takes effect once {noun} {ids} {verb} started with it too."
+    if is_rolled_back:
+        return f"Build {new[0]} is rolled back: `leftfold upgrade --now` activates it again."
     if is_switching:
         return f"Build {new[0]} is being activated: `leftfold status` shows a migration that runs."
     return (

@@ -12,7 +12,7 @@ after them.
 
 from collections import deque
 from collections.abc import Iterator
-from itertools import takewhile
+from itertools import chain, islice, takewhile
 from pathlib import Path
 
 import attrs
@@ -30,7 +30,7 @@ from ...runtime.builds.app_build import build_of
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
-from ..terminal.progress_bar import Advance, progress
+from ..terminal.progress_bar import Advance, progress, waiting
 from .answer_difference import Answer, Difference, differences, read_answers
 from .check_worker import CHANNELS
 from .comparison import Side, WorkerOutput, decode, differing_actors
@@ -166,36 +166,41 @@ def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
 
 def _compare(side: Side, result: UpgradeCheck) -> None:
     first, last = result.first, result.last
-    with (
-        side.trace_forks("check_worker", len(CHANNELS), first, last) as outputs,
-        progress("comparing", last - first + 1, "entries") as advance,
-    ):
+    with side.trace_forks("check_worker", len(CHANNELS), first, last) as outputs:
         old, new, activation, replay = outputs
         lines = new.lines(), old.lines()
-        active = decode(next(lines[1], b"{}"))  # First, since the new code may refuse the state.
-        result.active, result.is_known = active["build"], active["has_sources"]
-        result.rules = active["rules"]
-        schema = decode(next(lines[0], b"{}"))
-        result.findings = compare(active["schema"], schema["schema"])
-        now, was = (read_answers(takewhile(b"\n".__ne__, side)) for side in lines)
-        for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):
-            result.answers += 1
-            if result.answers <= SHOWN_MAX:
-                result.shown.append(difference)
-        by_old, by_new = old.changed(), new.changed()
-        for output in old, new:
-            output.narrow_to(None if by_old is None or by_new is None else by_old | by_new)
-        actors = differing_actors(old, new)
-        has_migrations = bool(msgspec.json.decode(b"".join(activation.lines())))
-        for old_line, new_line in actors:
-            result.state.add(old_line, new_line)
-        result.replay = _checked_replay(replay)
+        with waiting("loading the state, and converting it for the new code"):
+            active = decode(
+                next(lines[1], b"{}")
+            )  # First, since the new code may refuse the state.
+            result.active, result.is_known = active["build"], active["has_sources"]
+            result.rules = active["rules"]
+            schema = decode(next(lines[0], b"{}"))
+            result.findings = compare(active["schema"], schema["schema"])
+            now, was = (_begun(read_answers(takewhile(b"\n".__ne__, side))) for side in lines)
+        with progress("comparing", last - first + 1, "entries") as advance:
+            for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):
+                result.answers += 1
+                if result.answers <= SHOWN_MAX:
+                    result.shown.append(difference)
+        with waiting("comparing the states"):
+            by_old, by_new = old.changed(), new.changed()
+            for output in old, new:
+                output.narrow_to(None if by_old is None or by_new is None else by_old | by_new)
+            actors = differing_actors(old, new)
+            has_migrations = bool(msgspec.json.decode(b"".join(activation.lines())))
+            for old_line, new_line in actors:
+                result.state.add(old_line, new_line)
+        with waiting("comparing a replay with what clients received"):
+            result.replay = _checked_replay(replay)
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
     result.added_classes = _added_classes(active["schema"], schema["schema"])
     if result.raises_a_version:
-        _compare_upcast(side, result)
+        with waiting("trying the upcasters"):
+            _compare_upcast(side, result)
     if has_migrations:
-        _try_migrations(side, result)
+        with waiting("trying the migrations"):
+            _try_migrations(side, result)
     if result.migrations:  # The build was not refused, so they have seen to all timers and values.
         messages = active["schema"]["messages"].items()
         timers = {int(id) for id, was in messages if was.get("taken", {}).get("kind") == "on_timer"}
@@ -243,6 +248,11 @@ def _try_migrations(side: Side, result: UpgradeCheck) -> None:
             result.migration_seconds = decode(next(lines, b"{}")).get("seconds", 0.0)
             for old_line, new_line in differing_actors(before, after):
                 result.migrated.add(old_line, new_line)
+
+
+def _begun(answers: Iterator[Answer]) -> Iterator[Answer]:
+    """Wait for the first answer, so that the time to load a state does not count in the rate."""
+    return chain(list(islice(answers, 1)), answers)
 
 
 def _counted(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:

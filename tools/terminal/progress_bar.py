@@ -1,12 +1,14 @@
 """Shows progress on stderr: a bar on a terminal, and otherwise a line every few seconds.
 
 Work that finishes within a second shows nothing. The rate and remaining time are estimated from the
-progress so far. An unknown total is 0, and then no remaining time is shown.
+progress so far. An unknown total is 0, and then no remaining time is shown. Work that cannot be counted
+at all shows how long it has run.
 """
 
 import contextlib
 import json
 import sys
+import threading
 import time
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING
@@ -19,6 +21,7 @@ if TYPE_CHECKING:
 
 DELAY_S = 1.0
 PLAIN_INTERVAL_S = 5.0
+WAITING_INTERVAL_S = 15.0
 UNITS = (("G", 1e9), ("M", 1e6), ("k", 1e3))
 
 Advance = Callable[[int], None]
@@ -33,6 +36,30 @@ def progress(what: str, total: int, unit: str, *, as_json: bool = False) -> Gene
         yield progress_bar.advance
     finally:
         progress_bar.bar.remove()
+
+
+@contextlib.contextmanager
+def waiting(what: str) -> Generator[None]:
+    """Show how long the block has run, while it waits for another process."""
+    started_s, ended, bar = time.monotonic(), threading.Event(), Bar()
+    is_terminal = sys.stderr.isatty()
+
+    def show() -> None:
+        while not ended.wait(DELAY_S if is_terminal else WAITING_INTERVAL_S):
+            text = f"{what}: {time.monotonic() - started_s:.0f} s so far"
+            if is_terminal:
+                bar.show(text, 0, 0)
+            else:
+                print(text, file=sys.stderr, flush=True)
+
+    thread = threading.Thread(target=show, name="waiting", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+        bar.remove()
 
 
 @define

@@ -480,3 +480,20 @@ def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
     assert report["different_answers"] == 0
     assert [row["key"] for row in report["state"]["differences"]] == ["a"]
     assert loads.read_text() == "."
+
+
+def test_a_rollback_says_so() -> None:
+    assert next_step("a", {1: "b"}, is_rolled_back=True).startswith("Build b is rolled back: ")
+    assert "once replica 2 is started" in next_step("a", {1: "b", 2: "a"}, is_rolled_back=True)
+
+
+def test_only_an_uncommitted_switch_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    statuses = [{"applied": at, "log": {"commit": 7}} for at in (6, 6, 7, 7)]
+    monkeypatch.setattr(command, "ask", lambda *_: statuses.pop(0))
+    monkeypatch.setattr(command, "COMMIT_TIMEOUT_S", -1)
+    monkeypatch.setattr(command, "POLL_S", 0)
+
+    command._wait_until_applied(("127.0.0.1", 0), 7)
+    assert len(statuses) == 1
+    with pytest.raises(command.OperatorError, match="a majority must be running"):
+        command._wait_until_applied(("127.0.0.1", 0), 8)
