@@ -62,9 +62,14 @@ def _weighed(
         fields = Losses(old, new, was, now).fields if was and now else []
         lost = [field for field in fields if f".{field.name} is gone" in finding.sentence]
         migrations = [*applied.values(), *starting.values()]
-        return (
-            evolve(finding, breaks=bool(unread(finding.id, lost, migrations))) if lost else finding
-        )
+        if not lost:
+            return finding
+        if unread(finding.id, lost, migrations):
+            sentence = f"{finding.sentence} To move it, read it with `former` in a migration."
+            return evolve(finding, breaks=True, sentence=sentence)
+        gone = finding.sentence.partition(" is gone")[0]
+        sentence = f"{gone} is gone; only what a migration takes from it is kept."
+        return evolve(finding, breaks=False, sentence=sentence)
     is_effect = any(finding.id in actor.get("results", ()) for actor in old["actors"].values())
     return evolve(finding, breaks=True) if drops and is_effect else finding
 

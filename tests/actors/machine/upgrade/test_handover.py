@@ -510,3 +510,16 @@ def test_the_state_does_not_depend_on_whether_a_replica_imports_the_same_code_ag
         fold.upgrade(module.app)
     assert folds[0].machine.state.migrations == folds[1].machine.state.migrations != {}
     assert folds[0].machine.state_digest() == folds[1].machine.state_digest()
+
+
+def test_the_schema_check_of_a_split_speaks_of_the_migration(release):
+    old = release(account(SAVINGS))
+    assert "read it with `former` in a migration" in errors(old, release(account()))
+
+    new = release(account() + migration("move", "each.cents += former(each).savings"))
+    frozen = to_freeze(None, old.app)
+    (finding,) = findings_for(frozen, new.app.numbered(frozen["ids"]))
+    assert not finding.breaks
+    assert finding.sentence.endswith(
+        ".savings is gone; only what a migration takes from it is kept."
+    )
