@@ -66,6 +66,10 @@ REFUSAL_REASONS = {
     MEMORY_FULL: "the replica's memory is full",
     ANSWERS_UNREAD: "earlier large answers have not been read yet",
 }
+NO_LEADER = (
+    "the last replica tried is not the leader, which is busy or absent: see `leftfold status`"
+)
+"""Why a command has no answer after NOT_LEADER. A client also leaves a leader that is silent."""
 
 
 NO_MESSAGE = 0
@@ -598,7 +602,7 @@ class Session(SessionCore):
                 self._queue_for_resend(request, why(frame))
                 return
             self.refusal = frame
-            self._queue_for_resend(request, why(frame))
+            self._queue_for_resend(request, NO_LEADER if frame.reason == NOT_LEADER else why(frame))
         elif kind == SlotType.QUERY and (request := self._keys.waiting.pop(frame.request, None)):
             request.reason = why(frame)
             if frame.reason == DISK_FULL and request.key_type.startswith(NAMED):

@@ -202,6 +202,7 @@ def test_circular_hints_are_followed_with_backoff_until_a_replica_leads(
                 client.call("resolve", unknown.value, deadline_s=0.5)
             message = str(again.value)
             tries = sum(replica.accepted for replica in cluster.replicas) - before
+        assert "which is busy or absent" in message
         rounds = 2 + (time.monotonic() - started) / (PAUSE_S[0] / 2)
         second.refuses = None
         cluster.leader = second
