@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from attrs import evolve
+from imported_modules import imports_undone
 from processes.command import NO_BYTECODE, leftfold
 from processes.replica import replica, shm_leftovers
 from samples.upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
@@ -497,3 +498,21 @@ def test_only_an_uncommitted_switch_times_out(monkeypatch: pytest.MonkeyPatch) -
     assert len(statuses) == 1
     with pytest.raises(command.OperatorError, match="a majority must be running"):
         command._wait_until_applied(("127.0.0.1", 0), 8)
+
+
+@pytest.mark.campaign
+def test_a_check_shows_that_it_waits_for_the_state(
+    log: WrittenLog,
+    sources: dict[str, Path],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setattr("leftfold.tools.terminal.progress_bar.WAITING_INTERVAL_S", 0.001)
+    monkeypatch.chdir(sources["second"])
+
+    with imports_undone():
+        assert command.upgrade(check=NAME, directory=log.directory, json=True) == 1
+
+    output = capsys.readouterr()
+    assert json.loads(output.out)["different_answers"] == 4
+    assert "loading the state, and converting it for the new code: " in output.err
