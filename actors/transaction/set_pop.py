@@ -58,8 +58,11 @@ def _order_of(members: set[Any]) -> _Order:
         owner = ref(members, partial(_native.POP_ORDERS.pop, id(members)))
         order = _Order(owner, set_order.strictly_in_order([*set[Any].__iter__(members)]), {})
     else:
-        for member in added:
-            insort(order.members, member, order.start, key=set_order.sort_key)
-            order.entered[member] = member
+        try:
+            for member in added:
+                insort(order.members, member, order.start, key=set_order.sort_key)
+                order.entered[member] = member
+        except Exception:  # noqa: BLE001 (one that was rolled back may be any value)
+            return _order_of(members)  # Sort it anew, as a replica that has just restored it would.
     _native.POP_ORDERS[id(members)] = [], order
     return order

@@ -4,6 +4,7 @@
 import gc
 from contextlib import suppress
 from dataclasses import dataclass, field
+from decimal import Decimal
 from enum import Enum
 from random import Random
 
@@ -63,6 +64,11 @@ class Pool(Actor[str]):
     @command
     def fail_after_discarding(self, note: int, code: int) -> None:
         self.vouchers.discard(Voucher(note, code))
+        raise Rejected("on purpose")
+
+    @command
+    def fail_after_adding(self, price: Decimal) -> None:
+        self.numbers.add(price)
         raise Rejected("on purpose")
 
     @query
@@ -140,6 +146,18 @@ def test_a_rollback_restores_the_member_itself_and_not_an_equal_one():
         fold.at(Pool, "a").fail_after_discarding(5, 0)
 
     assert [voucher.note for voucher in fold.actor(Pool, "a").vouchers] == [0]
+
+
+def test_wrong_members_that_were_rolled_back_do_not_fail_a_later_pop():
+    pool = Folded(app, strict=False).at(Pool, "a")
+    pool.fill("numbers", 1_000)
+    assert pool.take() == 0
+
+    for price in "0.5", "NaN":  # Comparing these two raises InvalidOperation.
+        with pytest.raises(Rejected):
+            pool.fail_after_adding(Decimal(price))
+
+    assert pool.take() == 1
 
 
 def test_the_order_is_freed_with_its_set():
