@@ -7,14 +7,16 @@ import sys
 from contextlib import suppress
 from functools import cache
 from types import ModuleType
+from typing import Annotated
 
 import pytest
+from msgspec import Meta
 
-from leftfold.actors import Rejected
+from leftfold.actors import Rejected, Table
 from leftfold.actors.errors import ActorsError
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade import preparation
-from leftfold.actors.machine.upgrade.kept_types import plans_for, reads_all_effects
+from leftfold.actors.machine.upgrade.kept_types import _Comparison, plans_for, reads_all_effects
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -399,6 +401,20 @@ def test_a_field_is_decoded_again_if_its_bounds_change(old, new, is_kept, monkey
     plans = plans_for(*apps, apps[1].actor_type(shop(name).Account).id, is_exact=True)
 
     assert (plans is not None) == is_kept
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_kept"),
+    [
+        (Table[int, Annotated[int, Meta(le=9)]], Table[int, Annotated[int, Meta(le=9)]], True),
+        (Table[int, Annotated[int, Meta(le=9)]], Table[int, Annotated[int, Meta(le=8)]], False),
+        (Table[int, int], Table[Annotated[int, Meta(ge=0)], int], False),
+        (Table[int, int], Annotated[Table[int, int], "a note"], True),
+        (Table[int, int], Annotated[Table[int, int], Meta(max_length=8)], False),
+    ],
+)
+def test_a_table_is_decoded_again_if_its_bounds_change(old, new, is_kept):
+    assert _Comparison().keeps(old, new) == is_kept
 
 
 def test_a_failed_migration_gives_the_indexes_back_and_shares_no_container():
