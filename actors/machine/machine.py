@@ -294,11 +294,8 @@ class Machine:
     def _quarantine(self, body: bytes) -> None:
         self._executor.change_log.forget()
         self.stop_preparing()
-        state, rules, record = (
-            self.state,
-            self.active_rules,
-            quarantines.QuarantineRecord.read(body),
-        )
+        state, rules = self.state, self.active_rules
+        record = quarantines.QuarantineRecord.read(body)
         name, actor = (record.actor_type, record.key), self.app.actor_types.get(record.actor_type)
         indexes = self.indexes if rules.quarantined_unindexed and self.indexes else {}
         index_one(indexes, state, name, adds=False)
@@ -306,9 +303,8 @@ class Machine:
         self.unsettled = [] if unsettled is None else [unsettled]
         if rules.transactions and actor and record.key in state.actors[actor.id]:
             adoption.adopt(self.app, state, actor, record.key)
-        index_one(
-            indexes, state, name, adds=True
-        )  # It may have been read back, and stay in service.
+        # An actor that was only read back stays in service.
+        index_one(indexes, state, name, adds=True)
 
     def migrate(
         self, names: list[str], handover: Handover | None = None, indexes: Indexes | None = None

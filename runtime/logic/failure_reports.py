@@ -28,7 +28,6 @@ TRACEBACK_NS = 60 * REPORT_NS
 WARNINGS_NS = REPORT_NS // 10
 NAMED_MAX = 5
 """The most handlers shown with their last failure, and the most tracebacks sent at once."""
-"""Not Python's usual header, so that a search of the output for that finds only real crashes."""
 
 Fields = dict[str, Any]
 
