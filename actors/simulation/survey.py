@@ -83,7 +83,7 @@ class Surveyor:
             f"{name} {_distance(size, others[other], other)}"
             for name, size in sizes.items()
             for other in self._comparisons.get(name, ())
-            if isinstance(other, str) and others.get(other) and size
+            if isinstance(other, str) and others.get(other) and _size_of(size)
         ]
 
     def _visit(

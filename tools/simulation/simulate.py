@@ -123,7 +123,8 @@ def simulate(
 
     - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
     - `keys`: the keys to use, by actor class.
-    - `callers`: who sends the commands; "" is anonymous.
+    - `callers`: who sends the commands; "" is anonymous. Default: "", "a", "b", and names from the
+      state.
     - `invariants`: checked in addition to the App's. Default: those in the calling module.
     - `previous`: an older version of the App. Every other history starts with it, and is upgraded.
     - `determinism`: whether each history is replayed in processes with other hash seeds.

@@ -2,13 +2,16 @@
 which chance alone would seldom overcome in so few histories."""
 
 from datetime import datetime, timedelta
+from decimal import Decimal
 
 import pytest
 
 from leftfold import Actor, App, Effect, GaveUp, Rejected, command, effect, on_result, query, timer
+from leftfold.actors.simulation.app_code import Code
 from leftfold.actors.simulation.generation import Generator
 from leftfold.actors.simulation.source import Source
 from leftfold.actors.simulation.steps import Ask, Setup
+from leftfold.actors.simulation.survey import Surveyor
 from leftfold.testing import CommandFailed, SimulationFailed, simulate
 
 pytestmark = pytest.mark.filterwarnings("ignore:simulate has not tested")
@@ -172,6 +175,15 @@ def test_only_the_listed_keys_and_callers_are_used():
 
     asks = [step for step in steps if isinstance(step, Ask)]
     assert ({at.key for at in asks}, {at.caller for at in asks}) == ({"x", "y"}, {"ann", "bob"})
+
+
+def test_an_argument_that_is_not_a_number_is_compared_with_nothing():
+    """Ordering NaN and a Decimal raises."""
+    surveyor = Surveyor(Code([lambda reading, limit: reading > limit]))
+    limits = {"limit": Decimal(5)}
+
+    assert surveyor.compare({"reading": 6.0}, limits) == ["reading > limit"]
+    assert surveyor.compare({"reading": float("nan")}, limits) == []
 
 
 class Cheat(Actor[str]):
