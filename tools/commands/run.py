@@ -17,7 +17,7 @@ from cyclopts import Group, Parameter
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import ELECTION_MS, MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
 from ...runtime.replica.host_address import address_text
-from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME
+from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME, load_identity
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.sd_notify import Notifier
@@ -269,6 +269,8 @@ def run(
     # A wrong app must not create a replica, or change a cluster. A plain restart does neither, so it
     # leaves the check to logic, and saves importing the app and `actors` twice.
     is_plain = (directory / BEGUN_NAME).exists() and not (joins or skip or retry or accept_build)
+    if is_plain and cluster and (directory / IDENTITY_NAME).exists():
+        is_plain = load_identity(directory).app == app  # Corrected members replace the identity.
     is_checked = not is_plain or (bool(settings) and not strict)
     if is_checked:
         _checked_app(app, config_file, strict)

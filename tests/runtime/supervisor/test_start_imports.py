@@ -18,6 +18,14 @@ from leftfold.actors.system_messages import (
     system_requests,
     web_requests,
 )
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.replica.identity import (
+    BEGUN_NAME,
+    load_identity,
+    member_identity,
+    open_identity,
+)
+from leftfold.tools.commands import run as run_command
 
 APP = """
 import os
@@ -109,6 +117,24 @@ def test_a_restart_refuses_a_wrong_app_or_setting_as_a_first_start_does(shop):
     Path("leftfold.toml").unlink()
     shop.write_text(APP + "missing\n")
     assert refusal().endswith(f"'missing' is not defined ({shop.absolute()}:14).\n")
+
+
+def test_a_mistyped_app_does_not_replace_that_of_a_cluster_that_has_not_formed(
+    tmp_path, monkeypatch
+):
+    address, cluster = "127.0.0.1:1", "ab" * 16
+    first = member_identity("shop:app", 1, bytes.fromhex(cluster), {1: address}, limits={})
+    open_identity(tmp_path, "shop:app", first)
+    (tmp_path / BEGUN_NAME).touch()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(run_command.Supervisor, "run", lambda _: 0)
+    corrected = f"1={address}", "2=127.0.0.1:2"
+
+    with pytest.raises(OperatorError, match="There is no module shpo"):
+        run_command.run(
+            "shpo:app", directory=tmp_path, cluster=cluster, member=corrected, peer_address=address
+        )
+    assert load_identity(tmp_path).app == "shop:app"
 
 
 def test_the_table_of_lazy_names_is_complete():
