@@ -143,9 +143,8 @@ class Effects:
         except Exception as error:
             raise Rejected(f"the result cannot be read: {describe_error(error)}") from error
         if (size := len(outcome.body)) > OUTSIDE_BYTES_MAX // 2:
-            near_limit(
-                "bytes in its result", size, OUTSIDE_BYTES_MAX, RESULT_REMEDY, at=type(message)
-            )
+            cls = self.app.messages[effect.message_id]
+            near_limit("bytes in its result", size, OUTSIDE_BYTES_MAX, RESULT_REMEDY, at=cls)
         if (timer.actor_type, timer.key) in self.state.quarantined:
             self._keep(timer, effect, self.state.time_ns)
         else:
