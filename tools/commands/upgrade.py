@@ -40,6 +40,8 @@ UNKNOWN = str(Build())
 COMMIT_TIMEOUT_S = 30.0
 POLL_S = 0.1
 SHOWN_MAX = 40
+LISTED_MAX = 10
+"""More changes to stored data than these are counted by class and field."""
 STAGES = {
     "preparing": "has prepared {}% of its state",
     "ready": "is prepared",
@@ -347,12 +349,12 @@ def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
         console.print(f"{'error' if finding['breaks'] else 'warning'}: {finding['sentence']}")
     if count := report["upcast"]["different_actors"]:
         console.print(f"The upcasters change {counted(count, 'actor')}:")
-        print_fields(console, report["upcast"], "is now", "after the upgrade")
+        _print_changes(console, report["upcast"], "is now", "after the upgrade")
     if report["migrations"]:
         count = report["migrated"]["different_actors"]
         names, actors = ", ".join(report["migrations"]), counted(count, "actor")
         console.print(f"The upgrade runs {names}, which changes {actors}{':' if count else '.'}")
-        print_fields(console, report["migrated"], "before", "after")
+        _print_changes(console, report["migrated"], "before", "after")
         if (seconds := report["migration_seconds"]) >= LONG_WAIT_S:
             console.print(
                 f"warning: All clients will wait about {seconds:.1f} s for that. If the change need "
@@ -360,6 +362,16 @@ def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
             )
         else:
             console.print(f"Clients will wait about {max(1, round(1e3 * seconds))} ms for that.")
+
+
+def _print_changes(console: Console, changes: dict[str, Any], a: str, b: str) -> None:
+    if len(changes["differences"]) > LISTED_MAX:
+        rows = changes["by_field"]
+        for row in rows:
+            console.print(f"  {row['actor']} {row['field']}: {counted(row['actors'], 'actor')}")
+        console.print("For example:")
+        changes = {"differences": [each for row in rows for each in row["examples"]], "left_out": 0}
+    print_fields(console, changes, a, b)
 
 
 def print_different_actors(console: Console, report: dict[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""The four replays of an upgrade check (upgrade_check.py). Loading a state is most of their work, so
+"""The replays of an upgrade check (upgrade_check.py). Loading a state is most of their work, so
 this process loads each one once, and forks for every replay:
 
     python -P -m leftfold.tools.history.check_worker DIRECTORY APP SOURCES FIRST LAST CHANNEL...
@@ -8,6 +8,9 @@ baseline    a JSON line about the build that is active at LAST; its answers from
 upgraded    the same for APP
 activation  a JSON line with the migrations that APP would run at LAST; fails if it would be refused
 replay      once its stdin is closed, the result of replay_check.py
+migrated    once it is asked, a JSON line with the time that those migrations take and their `Survey`
+            (change_counts.py), and the chosen actors after them
+unmigrated  once it is sent those actors' keys, the actors before them
 
 There is one channel for each, in this order (worker.py).
 """
@@ -26,13 +29,14 @@ from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
 from . import fold_worker, replay_check
+from .actor_digests import Actor
 from .builds import Builds, builds_of
 from .checked_replay import Replay
 from .fold import advance_to, begin
 from .log_reader import History, open_history
 from .worker import Forker, take_stdin, take_stdout
 
-BASELINE, UPGRADED, ACTIVATION, REPLAY = CHANNELS = range(4)
+BASELINE, UPGRADED, ACTIVATION, REPLAY, MIGRATED, UNMIGRATED = CHANNELS = range(6)
 COLLECT_OBJECTS = 10_000_000
 """Converting a state makes millions of objects, and no garbage."""
 
@@ -90,8 +94,11 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
     advance_to(before, history, first - 1)
     has_later_snapshot = starts.snapshot_for(last) >= first
     has_later_build = any(index >= first for index, _ in builds.activations)
+    start = None if has_later_snapshot else before
+    forker.fork(MIGRATED, _migrated(starts, start, last))
+    forker.fork(UNMIGRATED, _unmigrated(starts, start, last))
     reading, writing = os.pipe()
-    start, pipe = None if has_later_snapshot else before, writing if has_later_build else None
+    pipe = writing if has_later_build else None
     forker.fork(ACTIVATION, _activation(starts, start, last, pipe))
     os.close(writing)
     active = before.build
@@ -111,8 +118,7 @@ def _activation(
 ) -> Iterator[bytes]:
     """Activate the local app after this entry, exactly as a replica would. Before that, write the
     active build and its ids to the pipe."""
-    machine, builds = machine or starts.take(last), starts.builds
-    advance_to(machine, starts.history, last)
+    machine, builds = _at(starts, machine, last), starts.builds
     if pipe is not None:
         with open(pipe, "wb") as file:
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
@@ -123,6 +129,24 @@ def _activation(
         if machine.refused_build:
             raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
     yield msgspec.json.encode(pending)
+
+
+def _migrated(starts: _Starts, machine: Machine | None, last: int) -> Iterator[bytes]:
+    if take_stdin().read():
+        yield from fold_worker.migrated(starts.history, starts.builds, _at(starts, machine, last))
+
+
+def _unmigrated(starts: _Starts, machine: Machine | None, last: int) -> Iterator[bytes]:
+    if request := take_stdin().read():
+        actors = msgspec.msgpack.decode(request, type=set[Actor])
+        machine = _at(starts, machine, last)
+        yield from fold_worker.unmigrated(starts.history, starts.builds, machine, actors)
+
+
+def _at(starts: _Starts, machine: Machine | None, last: int) -> Machine:
+    machine = machine or starts.take(last)
+    advance_to(machine, starts.history, last)
+    return machine
 
 
 def _replay(starts: _Starts, first: int, last: int) -> Iterator[bytes]:

@@ -128,8 +128,8 @@ class WorkerOutput:
         line = next(self.lines(), b"")
         return msgspec.msgpack.decode(b64decode(line), type=dict[str, Digests]) if line else {}
 
-    def ask_for(self, keys: Mapping[str, Collection[bytes]]) -> None:
-        """Answer the digests: these are the actors to describe."""
+    def ask_for(self, keys: Mapping[str, Collection[bytes]] | list[actor_digests.Actor]) -> None:
+        """Name the actors to describe: by type name in answer to digests, otherwise as a list."""
         assert self.process.stdin is not None
         with suppress(BrokenPipeError), self.process.stdin as stdin:  # `lines` says why it ended.
             stdin.write(msgspec.msgpack.encode(keys))

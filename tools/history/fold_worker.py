@@ -19,16 +19,11 @@ python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES 
     a line for each entry that could have changed the build, but did not (refused_builds.py)
 python -P -m leftfold.tools.history.fold_worker upcast DIRECTORY APP SOURCES INDEX
     two JSON lines for each actor that APP upcasts: as it is at INDEX, and as APP reads it
-python -P -m leftfold.tools.history.fold_worker migrated DIRECTORY APP SOURCES INDEX
-    a JSON line with the migrations that APP would run at INDEX; if there are any, one with the time
-    that they took, and each actor after them
-python -P -m leftfold.tools.history.fold_worker unmigrated DIRECTORY APP SOURCES INDEX
-    each actor before them
 
 Only the actors that differ between two sides are wanted. So wherever a side's actors are sorted, it
 first writes a line with their digests (actor_digests.py), and reads from stdin which ones to write.
 
-`baseline` and `upgraded` run in forks of check_worker.py.
+`baseline`, `upgraded`, `migrated` and `unmigrated` run in forks of check_worker.py.
 
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
@@ -67,6 +62,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from .actor_digests import Actor, digests_of, type_name
 from .builds import Builds, builds_of
+from .change_counts import encodings_of, survey
 from .checked_replay import Replay
 from .decoding import Line, lines_of
 from .fold import advance_to, apply, begin, check_index, entries_between, fold
@@ -89,7 +85,7 @@ def main() -> int:
 
 def _result(operation: str, directory: str, name: str, sources: str, *rest: str) -> Iterator[bytes]:
     history = open_history(Path(directory))
-    if operation in ("upcast", "migrated", "unmigrated"):
+    if operation == "upcast":
         builds = builds_of(history, None, Path(sources), local_name=name)
     else:
         builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
@@ -104,8 +100,6 @@ def _result(operation: str, directory: str, name: str, sources: str, *rest: str)
         "state_by_id": partial(actors, by_id=True),
         "unchanged": unchanged,
         "upcast": upcast,
-        "migrated": migrated,
-        "unmigrated": unmigrated,
     }
     yield from operations[operation](history, builds, *map(int, rest))
 
@@ -351,27 +345,34 @@ def upcast(history: History, builds: Builds, index: int) -> Iterator[bytes]:
                 yield _line(machine.describe(machine.app.actor_types[type_id].cls, key))
 
 
-def migrated(history: History, builds: Builds, index: int) -> Iterator[bytes]:
+def migrated(history: History, builds: Builds, old: Machine) -> Iterator[bytes]:
     """What the new migrations of the app in `sources` would do. Raises OperatorError if one fails."""
-    old = fold(history, builds.app, index, load=builds.load)
-    pending = builds.local_app.migrations_after(old.state.ids)
-    yield _line({"migrations": pending})
-    if not pending:
-        return
     machine, handover = _hand_over(old, history, builds.local_app)
     gc.disable()  # As on a replica.
+    before = encodings_of(machine)
     began_s = time.process_time()
     machine, failure = _migrate(machine, history, handover)
     if failure:
         raise OperatorError(f"{failure}.")
-    yield _line({"seconds": round(time.process_time() - began_s, 3)})
-    yield from _wanted_actors(machine)
+    seconds = round(time.process_time() - began_s, 3)
+    found = survey(before, machine)
+    yield msgspec.json.encode((seconds, found)) + b"\n"
+    yield b""
+    yield from _described(machine, found.chosen)
 
 
-def unmigrated(history: History, builds: Builds, index: int) -> Iterator[bytes]:
-    """The actors that those migrations would find."""
-    old = fold(history, builds.app, index, load=builds.load)
-    yield from _wanted_actors(_take_over(old, history, builds.local_app))
+def unmigrated(
+    history: History, builds: Builds, old: Machine, actors: set[Actor]
+) -> Iterator[bytes]:
+    """These actors, as those migrations would find them."""
+    yield from _described(_take_over(_with_only(old, actors), history, builds.local_app), actors)
+
+
+def _described(machine: Machine, actors: Iterable[Actor]) -> Iterator[bytes]:
+    keys: dict[str, list[bytes]] = {}
+    for id, key in actors:
+        keys.setdefault(machine.app.actor_types[id].name, []).append(key)
+    return actors_of(machine, keys)
 
 
 def _migrate(machine: Machine, history: History, handover: Handover) -> tuple[Machine, str]:

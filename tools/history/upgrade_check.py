@@ -32,8 +32,9 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from ..terminal.progress_bar import Advance, progress, waiting
 from .answer_difference import Answer, Difference, differences, read_answers
+from .change_counts import CountedDifferences, Survey
 from .check_worker import CHANNELS
-from .comparison import Side, WorkerOutput, decode, differing_actors
+from .comparison import Side, WorkerOutput, decode, differing_actors, pairs
 from .decoding import Line
 from .log_reader import History
 from .replay_check import ReplayCheck
@@ -80,11 +81,11 @@ class UpgradeCheck:
     """Whether the new code has a later version of an actor, which the active build cannot read."""
     added_classes: list[str] = field(factory=list[str])
     """The actor classes that only the new code has. The active build cannot read those either."""
-    upcast: StateDifferences = field(factory=StateDifferences)
+    upcast: CountedDifferences = field(factory=CountedDifferences)
     """What the new code's upcasters make of the current state. That is their job, so it passes."""
     migrations: list[str] = field(factory=list[str])
     """Those that the upgrade would run."""
-    migrated: StateDifferences = field(factory=StateDifferences)
+    migrated: CountedDifferences = field(factory=CountedDifferences)
     """What they make of the current state, after the upcasters. It passes too."""
     migration_seconds: float = 0.0
     """The CPU time that they took here, for which clients would wait."""
@@ -167,7 +168,7 @@ def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
 def _compare(side: Side, result: UpgradeCheck) -> None:
     first, last = result.first, result.last
     with side.trace_forks("check_worker", len(CHANNELS), first, last) as outputs:
-        old, new, activation, replay = outputs
+        old, new, activation, replay, migrated, unmigrated = outputs
         lines = new.lines(), old.lines()
         with waiting("loading the state, and converting it for the new code"):
             active = decode(
@@ -188,19 +189,20 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             for output in old, new:
                 output.narrow_to(None if by_old is None or by_new is None else by_old | by_new)
             actors = differing_actors(old, new)
-            has_migrations = bool(msgspec.json.decode(b"".join(activation.lines())))
+            migrations = msgspec.json.decode(b"".join(activation.lines()), type=list[str])
             for old_line, new_line in actors:
                 result.state.add(old_line, new_line)
         with waiting("comparing a replay with what clients received"):
             result.replay = _checked_replay(replay)
+        if migrations:
+            with waiting("trying the migrations"):
+                _try_migrations(migrated, unmigrated, result)
+            result.migrations = migrations
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
     result.added_classes = _added_classes(active["schema"], schema["schema"])
     if result.raises_a_version:
         with waiting("trying the upcasters"):
             _compare_upcast(side, result)
-    if has_migrations:
-        with waiting("trying the migrations"):
-            _try_migrations(side, result)
     if result.migrations:  # The build was not refused, so they have seen to all timers and values.
         messages = active["schema"]["messages"].items()
         timers = {int(id) for id, was in messages if was.get("taken", {}).get("kind") == "on_timer"}
@@ -238,16 +240,14 @@ def _compare_upcast(side: Side, result: UpgradeCheck) -> None:
                 result.upcast.add(before, after)
 
 
-def _try_migrations(side: Side, result: UpgradeCheck) -> None:
-    with side.trace("migrated", result.last) as after:
-        lines = after.lines()
-        result.migrations = decode(next(lines, b"{}")).get("migrations", [])
-        if not result.migrations:
-            return
-        with side.trace("unmigrated", result.last) as before:
-            result.migration_seconds = decode(next(lines, b"{}")).get("seconds", 0.0)
-            for old_line, new_line in differing_actors(before, after):
-                result.migrated.add(old_line, new_line)
+def _try_migrations(after: WorkerOutput, before: WorkerOutput, result: UpgradeCheck) -> None:
+    after.ask_for({})  # It has waited for its turn.
+    lines = after.lines()
+    result.migration_seconds, survey = msgspec.json.decode(next(lines), type=tuple[float, Survey])
+    before.ask_for(survey.chosen)
+    for old_line, new_line in pairs(before.lines(), lines):
+        result.migrated.add(old_line, new_line)
+    result.migrated.add_others(survey)
 
 
 def _begun(answers: Iterator[Answer]) -> Iterator[Answer]:

@@ -400,6 +400,73 @@ def test_a_split_loses_nothing_and_is_known_to_have_no_way_back(tmp_path: Path) 
     assert "lacks. To undo the release, roll out new code" in refused
 
 
+CROWD = """
+from leftfold import Actor, App, command, migration
+
+class User(Actor[int]):
+    cities: list[str] = ["Oslo", "Rome"]
+    age: int = 0
+
+    @command
+    def join(self) -> None: ...
+
+    @command
+    def leave(self) -> None:
+        self.context.delete()
+
+@command
+def populate() -> None:
+    for key in range(1_500):
+        User.at(key).join()
+
+app = App(actors=[User])
+"""
+CROWD_SPLIT = CROWD.replace(
+    "app = App(actors=[User])",
+    """
+class Visit(Actor[int]):
+    city: str = ""
+
+@migration
+def split() -> None:
+    for user in User.all():
+        if user.key < 1_400:
+            Visit.at(user.key).city = user.cities.pop()
+    User.at(1_499).age = 7
+    User.at(1_498).leave()
+
+app = App(actors=[User, Visit])
+""",
+)
+
+
+@pytest.mark.campaign
+def test_a_large_migration_is_counted_by_class_and_field(tmp_path: Path) -> None:
+    directory = tmp_path / "data"
+    old, new = write_sources(tmp_path / "a", CROWD), write_sources(tmp_path / "b", CROWD_SPLIT)
+    with replica(directory, NAME, app_directory=str(old)) as running:
+        for words in (["populate"], ["User", "1450", "join"]):
+            assert (
+                leftfold("call", *words, "--connect", f"127.0.0.1:{running.port}").returncode == 0
+            )
+    arguments = "--check", NAME, "--dir", directory, "--last", 1
+
+    migrated = json.loads(upgrade(new, *arguments, "--json").stdout)["migrated"]
+    output = upgrade(new, *arguments).stdout
+
+    rows = migrated["by_field"]
+    assert [(row["actor"], row["field"], row["actors"], len(row["examples"])) for row in rows] == [
+        ("User", "(deleted)", 1, 1),
+        ("User", "age", 1, 1),
+        ("User", "cities", 1_400, 2),
+        ("Visit", "(created)", 1_400, 2),
+    ]
+    assert migrated["different_actors"] == 2_802
+    assert (len(migrated["differences"]), migrated["left_out"]) == (1_000, 1_802)
+    assert "  User cities: 1,400 actors\n  Visit (created): 1,400 actors\n" in output
+    assert re.search(r"User +1499 +age +0 +7", output) and output.count("Rome") == 5
+
+
 def test_back_and_now_are_mutually_exclusive(tmp_path: Path) -> None:
     refused = upgrade(tmp_path, "--back", "--now", code=1)
 
