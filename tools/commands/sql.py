@@ -94,12 +94,27 @@ def sql(
         if output is not None:
             raise OperatorError("--output needs --format json, csv or parquet, or such a suffix.")
         result = run_sql(
-            directory, statement, at=at, since=from_, app=app, rows_max=rows, limits=limits
+            directory,
+            statement,
+            at=at,
+            since=from_,
+            app=app,
+            rows_max=rows,
+            limits=limits,
+            shows_progress=True,
         )
         _show(result)
     else:
         export = partial(
-            export_sql, directory, statement, chosen, at=at, since=from_, app=app, limits=limits
+            export_sql,
+            directory,
+            statement,
+            chosen,
+            at=at,
+            since=from_,
+            app=app,
+            limits=limits,
+            shows_progress=True,
         )
         if output is not None:
             result = _write_file(output, export)

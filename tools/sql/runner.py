@@ -11,6 +11,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from contextlib import nullcontext
 from importlib.util import find_spec
 from pathlib import Path
 from typing import IO, Literal
@@ -24,6 +25,7 @@ from ..history.fold import environment_of
 from ..history.log_position import POSITION
 from ..history.moment import parse_moment
 from ..history.worker import command_for
+from ..terminal.progress_bar import waiting
 
 Format = Literal["json", "csv", "parquet"]
 MIB = 1 << 20
@@ -105,6 +107,7 @@ def run_sql(
     app: str | None = None,
     rows_max: int = ROWS_MAX,
     limits: SqlLimits = DEFAULT_LIMITS,
+    shows_progress: bool = False,
 ) -> Result:
     """Return the first rows of a statement's result; without a statement, list the tables.
 
@@ -114,7 +117,7 @@ def run_sql(
     """
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as output:
-        result = _run(evolve(job, rows_max=rows_max), output, limits)
+        result = _run(evolve(job, rows_max=rows_max), output, limits, shows_progress)
         output.seek(0)
         return evolve(result, rows=msgspec.json.decode(output.read()))
 
@@ -129,11 +132,12 @@ def export_sql(
     since: str | None = None,
     app: str | None = None,
     limits: SqlLimits = DEFAULT_LIMITS,
+    shows_progress: bool = False,
 ) -> Result:
     """Like `run_sql`, but write all rows to a binary stream. On failure nothing is written."""
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as written:
-        result = _run(evolve(job, format=format), written, limits)
+        result = _run(evolve(job, format=format), written, limits, shows_progress)
         written.seek(0)
         shutil.copyfileobj(written, output)
     output.flush()
@@ -145,7 +149,7 @@ def _absolute(moment: str | None) -> str | None:
     return moment if moment is None or POSITION.fullmatch(moment) else str(parse_moment(moment))
 
 
-def _run(job: Job, output: IO[bytes], limits: SqlLimits) -> Result:
+def _run(job: Job, output: IO[bytes], limits: SqlLimits, shows_progress: bool) -> Result:
     if not (find_spec("duckdb") and find_spec("pyarrow")):
         raise OperatorError("SQL needs the extra `sql`: pip install duckdb pyarrow.")
     environment = environment_of(load_identity(Path(job.directory)))
@@ -165,7 +169,8 @@ def _run(job: Job, output: IO[bytes], limits: SqlLimits) -> Result:
                 process_group=0,
             )
         try:
-            return _supervise(worker, reader, limits)
+            with waiting("loading and querying the tables") if shows_progress else nullcontext():
+                return _supervise(worker, reader, limits)
         finally:
             worker.kill()
             worker.wait()

@@ -29,10 +29,12 @@ from samples.written_log import START_NS, WrittenLog
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
+from leftfold.tools.commands.sql import sql
 from leftfold.tools.sql import SqlLimits, run_sql, runner
 from leftfold.tools.sql.columns import Converter
 from leftfold.tools.sql.log_tables import LOG_TABLES
 from leftfold.tools.sql.runner import MIB
+from leftfold.tools.terminal import progress_bar
 
 Query = Callable[..., Any]
 
@@ -347,3 +349,16 @@ def test_a_nested_value_in_csv_is_valid_json(query: Query) -> None:
     _, row = csv.reader(io.StringIO(query(statement, format="csv").decode()))
 
     assert row == ['["NaN","-Infinity",1.5]', '["NaN","x\\" NaN"]']
+
+
+@pytest.mark.campaign
+def test_the_command_shows_progress_beside_its_result(
+    directory: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(progress_bar, "WAITING_INTERVAL_S", 0.01)
+
+    sql("select 1 as one", directory=directory, json=True)
+
+    output, errors = capfd.readouterr()
+    assert json.loads(output) == [{"one": 1}]
+    assert "loading and querying the tables: " in errors
