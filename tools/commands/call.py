@@ -64,7 +64,7 @@ def call(
             print(
                 json_module.dumps({"job": id})
                 if json
-                else f"Started job {id}: see `leftfold jobs`."
+                else f"Started job {id}: `leftfold jobs --wait {id}` follows it."
             )
         elif prepared.is_query:
             print_json(client.query_encoded(prepared.command, caller), is_compact=json)

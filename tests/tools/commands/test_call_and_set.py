@@ -106,7 +106,10 @@ def test_an_operator_starts_a_job_over_a_class(clinic):
         run(clinic, "set", "Patient", key, "bills.b={}", "--reason", "a bill", "--yes")
     words = "call", "Patient", "waive", "--each", "--reason", "amnesty"
     assert "has the role client" in run(clinic, *words, role="client").stderr
-    assert run(clinic, *words).stdout.startswith("Started job ")
+    started = run(clinic, *words).stdout
+    id = started.removeprefix("Started job ").partition(":")[0]
+    assert started == f"Started job {id}: `leftfold jobs --wait {id}` follows it.\n"
+    assert run(clinic, "jobs", "--wait", id).returncode == 0
     bills = lambda: json.loads(run(clinic, "state", "Patient", "fi").stdout)["state"]["bills"]
     wait_until(lambda: bills() == {}, "the job has run")
     audit = clinic.directory / "audit.jsonl"
