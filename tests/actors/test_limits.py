@@ -184,6 +184,12 @@ def test_the_warning_about_changes():
         Folded(app, strict=False).at(Customer, 1).churn(_native.CHANGES_MAX // 2 + 10)
 
 
+@pytest.mark.parametrize(("size", "share"), [(1_023, "over half of"), (1_024, "which is")])
+def test_the_warning_says_when_the_limit_itself_is_reached(size, share):
+    with pytest.warns(AppWarning, match=f"{size:,} bytes in a key, {share} the limit of 1,024"):
+        Folded(app).at(Page, "x" * size).write("")
+
+
 def test_the_warning_about_a_result_names_its_effect(fold):
     for _ in range(2):
         fold.at(Customer, 1).fetch()
