@@ -111,6 +111,11 @@ class Shapes:
             try:
                 declared.check(value)
             except Exception as error:
+                if _has_declared_type(actor, name, value):
+                    raise DefinitionError(
+                        f"{actor.__qualname__}.{name}: the default is out of bounds "
+                        f"({error.__context__ or error}); change the default or the bounds"
+                    ) from error
                 kind = type(value).__name__
                 if type(value) in self.classes:  # The mistake may be inside of it.
                     kind += f" ({error})"
@@ -318,6 +323,15 @@ def _container(info: inspect.Type) -> tuple[Kind, type, tuple[inspect.Type, ...]
             return Kind.DICT, dict, (info.key_type, info.value_type)
         case _:
             raise AssertionError(f"a field of type {info!r} passed the checks")
+
+
+def _has_declared_type(cls: type, field: str, value: object) -> bool:
+    """Whether the value would fit the field if that had no constraints."""
+    try:
+        converter(get_type_hints(cls)[field], is_state=False)(value)
+    except TypeError:
+        return False
+    return True
 
 
 def _limits(info: inspect.Type) -> dict[str, Any]:

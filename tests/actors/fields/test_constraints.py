@@ -15,6 +15,7 @@ from annotated_types import Ge, Gt, MaxLen
 from pydantic import Field, PositiveInt
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, Table, command, event, index, query
+from leftfold.actors.errors import DefinitionError
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -171,6 +172,26 @@ def test_metadata_that_is_not_enforced_gets_a_warning():
 @pydantic.dataclasses.dataclass
 class Parcel:
     grams: PositiveInt
+
+
+@pytest.mark.parametrize(
+    ("hint", "default", "problem"),
+    [
+        (Annotated[int, msgspec.Meta(ge=1)], 0, r"is out of bounds \(Expected `int` >= 1\)"),
+        (Annotated[list[int], msgspec.Meta(min_length=1)], [], "is out of bounds .*0 items"),
+        (Annotated[int, msgspec.Meta(ge=1)], "1", "is of type str; give it a default of its"),
+    ],
+)
+def test_a_default_out_of_bounds_is_told_from_one_of_another_type(hint, default, problem):
+    with pytest.raises(DefinitionError, match=rf"Box\.size: the default {problem}"):
+
+        class Box(Actor[str]):
+            size: hint = default
+
+            @command
+            def touch(self) -> None: ...
+
+        Folded(App(actors=[Box]))
 
 
 def test_a_pydantic_dataclass_is_an_argument_and_a_field_as_a_default_gets_a_warning():
