@@ -6,7 +6,7 @@
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
 
-static PyObject *utc, *name_tzinfo, *name_value;
+static PyObject *utc, *name_tzinfo, *name_fold, *name_value;
 
 /* The last datetime that was written, and its bytes. It is usually `context.now`, which all commands of an entry share. */
 static PyObject *last_moment, *last_timestamp;
@@ -24,7 +24,8 @@ int prepare_typed_values(void)
     PyObject *new_module = PyImport_ImportModule("datetime");
     utc = new_module ? PyObject_GetAttrString(new_module, "UTC") : NULL;
     Py_XDECREF(new_module);
-    return utc && (name_tzinfo = PyUnicode_InternFromString("tzinfo")) && (name_value = PyUnicode_InternFromString("_value_"));
+    return utc && (name_tzinfo = PyUnicode_InternFromString("tzinfo")) && (name_fold = PyUnicode_InternFromString("fold")) &&
+           (name_value = PyUnicode_InternFromString("_value_"));
 }
 
 int is_in_utc(PyObject *moment)
@@ -37,6 +38,16 @@ int is_in_utc(PyObject *moment)
     int is_utc = new_zone == utc;
     Py_XDECREF(new_zone);
     return is_utc;
+}
+
+int has_fold(PyObject *moment)
+{
+    PyObject *new_fold = PyObject_GetAttr(moment, name_fold);
+    if (!new_fold)
+        PyErr_Clear();
+    int is_set = !new_fold || PyObject_IsTrue(new_fold);
+    Py_XDECREF(new_fold);
+    return is_set;
 }
 
 /* Decimals */

@@ -194,6 +194,9 @@ class Rules:
     limits_adjustable = Rule(8)
     """A build may raise limits, a timer may be replaced at their limit, and the error of a limit names
     a remedy (limit_warnings.py). Before, limits were fixed with the cluster."""
+    datetime_folds_dropped = Rule(8)
+    """A datetime in UTC is stored with `fold=0`, as a snapshot restores it. Before, it kept `fold=1`
+    until a replica restored it."""
 
 
 def __getattr__(name: str) -> int:

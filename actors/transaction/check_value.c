@@ -7,7 +7,7 @@
 
 static int is_settled_moment(const struct shape *declared, PyObject *value)
 {
-    return Py_TYPE(value) == declared->type && is_in_utc(value);
+    return Py_TYPE(value) == declared->type && is_in_utc(value) && !has_fold(value);
 }
 
 int fits_exactly(const struct shape *declared, PyObject *value)

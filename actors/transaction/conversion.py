@@ -39,7 +39,7 @@ creation = Creation()
 
 
 def takes_moments(hint: Any) -> bool:
-    """Whether a place of this type keeps any datetime in UTC as it is."""
+    """Whether a place of this type keeps a datetime in UTC as it is, unless it has `fold=1`."""
     return hint is MOMENT or (get_origin(hint) is Union and MOMENT in get_args(hint))
 
 
@@ -48,8 +48,13 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
     decode = cache(lambda: decoder(hint))  # Most types never need one.
     moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
 
+    def is_settled(value: Any) -> bool:
+        if type(value) is not moment or value.tzinfo is not UTC:
+            return False
+        return not (value.fold and RUNNING_ENTRY.rules.datetime_folds_dropped)
+
     def convert(value: Any) -> Any:
-        if is_for_moments and type(value) is moment and value.tzinfo is UTC:
+        if is_for_moments and is_settled(value):
             return value
         try:
             decoded = decode()(encode(value))
@@ -61,9 +66,7 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
         if type(decoded) is moment:
             if decoded.tzinfo is None:
                 raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
-            return (
-                value if type(value) is moment and value.tzinfo is UTC else decoded.astimezone(UTC)
-            )
+            return value if is_settled(value) else decoded.astimezone(UTC)
         if type(value) in KINDS and not _is_float_as_decimal(value, decoded):
             return value if type(decoded) is type(value) else decoded
         if is_state and (creation.actor or running_handler()):  # Else no command is to blame.

@@ -83,6 +83,34 @@ def test_a_stored_datetime_is_in_utc() -> None:
     assert fold.actor(Order, KEY).paid.isoformat() == "2026-03-01T11:00:00.000250+00:00"
 
 
+class Diary(Actor[str]):
+    last: datetime | None = None
+    listed: list[datetime] = []  # noqa: RUF012
+    keyed: dict[datetime, datetime] = {}  # noqa: RUF012
+    distinct: set[datetime] = set()  # noqa: RUF012
+    pair: tuple[datetime, int] | None = None
+
+    @command
+    def note(self) -> None:
+        self.last = now = self.context.now.replace(fold=1)
+        self.listed.append(now)
+        self.keyed[now] = now
+        self.distinct.add(now)
+        self.pair = now, 0
+
+    @command
+    def folds(self) -> set[int]:
+        inside = *self.listed, *self.keyed, *self.keyed.values(), *self.distinct, self.pair[0]
+        return {each.fold for each in (self.last, *inside)}
+
+
+@pytest.mark.parametrize(("rules", "expected"), [(7, 1), (8, 0)])
+def test_a_stored_datetime_has_the_fold_that_a_snapshot_restores(rules: int, expected: int) -> None:
+    diary = Folded(App(actors=[Diary]), rules=rules, strict=False).at(Diary, "a")
+    diary.note()
+    assert diary.folds() == {expected}
+
+
 def test_a_naive_datetime_is_refused() -> None:
     naive = NOON.replace(tzinfo=None)
     with pytest.raises(BadRequest, match=r"timezone.*\$\.at"):
