@@ -318,10 +318,10 @@ class Machine:
         """The indexes of the actors; None under rules without them."""
         return self._executor.indexes
 
-    def begin_preparing(self, build: bytes) -> Preparation | None:
+    def begin_preparing(self, build: bytes, *, may_drop: bool = False) -> Preparation | None:
         """Expect an entry with this build record, unless the state needs no preparation for it."""
         transaction = self._executor.transaction
-        if transaction is None or (begun := activation.preparation_for(self, build)) is None:
+        if transaction is None or not (begun := activation.preparation_for(self, build, may_drop)):
             return None
         self.preparation = begun
         transaction.mark_changes(begun.marks)

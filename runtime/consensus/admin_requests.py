@@ -16,6 +16,7 @@ from ...raft import Change, Progress, Raft, Refused, Role
 from ..errors import OperatorError
 from ..protocol import slots
 from ..protocol.build_names import Build
+from ..protocol.preparation import Goal
 from ..protocol.release import Release
 from ..replica.config import ELECTION_MS
 from ..replica.host_address import host_and_port
@@ -65,12 +66,14 @@ class AdminRequests:
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
-    def execute(self, control: slots.Control, digest: int) -> bytes | None:
+    def execute(self, control: slots.Control, digest: int, now_ns: int) -> bytes | None:
         """Execute a request and answer it, or refuse it with the reason.
 
         Returns the body of an UPGRADE entry that the leader must propose, or None.
         """
         match control.operation:
+            case slots.CONTROL_UPGRADE if "prepare" in self._body(control):
+                self.prepare(control, now_ns)
             case slots.CONTROL_UPGRADE:
                 return self.upgrade(control)
             case slots.CONTROL_SNAPSHOT:
@@ -128,6 +131,20 @@ class AdminRequests:
         fields = {"index": self.raft.log.last + 1}
         self.admin_replies.answer(control, self.feed.fed, fields)
         return body
+
+    def prepare(self, control: slots.Control, now_ns: int) -> None:
+        """Have the replicas prepare for `back` or `now`, and say how far they are. The request has no
+        `operation`, so a leader of an earlier release refuses it."""
+        goal = Goal.BACK if self._body(control)["prepare"] == "back" else Goal.NOW
+        if self.raft.role is not Role.LEADER:
+            self._refuse(control, self._not_leader())
+        elif reason := self.upgrades.refusal(back=goal is Goal.BACK):
+            self._refuse(control, reason)
+        else:
+            rules = self.upgrades.common_version() or self.upgrades.offered.rules
+            is_over, refusal = self.peers.preparations.for_operator(rules, now_ns, goal)
+            fields = self.list() | {"is_over": is_over, "refusal": refusal}
+            self.admin_replies.answer(control, self.feed.fed, fields)
 
     def snapshot(self, control: slots.Control) -> None:
         """Request a snapshot now."""

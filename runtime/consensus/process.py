@@ -444,10 +444,11 @@ class Consensus:
         if split.controls:
             for _, _, slot in slots.slots_of(memoryview(split.controls)):
                 control = slots.unpack_control(slot)
-                body = self.admin_requests.execute(control, self.digest)
+                body = self.admin_requests.execute(control, self.digest, now_ns)
                 if body is not None:
                     self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
                     self._propose_entropy(now_ns)
+                    self.peers.preparations.forget()
         self.draining = split.drain
         return split.consumed
 
@@ -531,6 +532,8 @@ class Consensus:
         """Activate the build that all voters offer, once the state is prepared for it."""
         preparations = self.peers.preparations
         preparations.poll(now_ns)
+        if preparations.serves_operator(now_ns):
+            return
         may_propose = not self._is_alone and self._may_propose_time()
         body = self.upgrades.due(now_ns) if may_propose else None
         if body is None:

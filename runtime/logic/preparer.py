@@ -1,4 +1,4 @@
-"""Prepares the state for the offered build between entries, when consensus asks for that, and frees
+"""Prepares the state for another build between entries, when consensus asks for that, and frees
 what a switch leaves behind (actors/machine/upgrade/preparation.py).
 
 A slice takes a few milliseconds, and one runs after each run of entries. If commands change actors
@@ -17,7 +17,8 @@ from ...actors.machine.upgrade.build_change import Indexes
 from ...actors.machine.upgrade.preparation import Leftovers, Preparation
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
-from ..protocol.preparation import Progress, Stage
+from ..errors import OperatorError
+from ..protocol.preparation import Goal, Progress, Stage
 from ..replica.running_command import IDLE, ORDINAL, PREPARING, RUNNING
 from .query_guard import QueryInterrupted
 
@@ -35,6 +36,7 @@ class Preparer:
     """Those of the running command."""
     is_stopped: bool = False
     """Whether a slice was interrupted, or has ended an earlier logic process."""
+    _goal: Goal = field(default=Goal.ROLLOUT, init=False)
     _slices: int = field(default=0, init=False)
     _preparation: Preparation | None = field(default=None, init=False)
     _leftovers: Leftovers = field(factory=Leftovers, init=False)
@@ -44,26 +46,40 @@ class Preparer:
     _is_ready: bool = field(default=False, init=False)
     _may_retry: bool = field(default=False, init=False)
 
-    def answer(self, machine: Machine, rules: int) -> Progress:
+    def answer(self, machine: Machine, rules: int, goal: Goal) -> Progress:
         """Begin to prepare for this cluster version, or go on; with 0, stop."""
-        build = evolve(self.offered, rules=rules).encode()
-        if machine.preparation is not None and machine.preparation.build != build:
+        build = machine.state.previous_build
+        if goal is not Goal.BACK:
+            build = evolve(self.offered, rules=rules).encode()
+        if machine.preparation and (machine.preparation.build, self._goal) != (build, goal):
             machine.stop_preparing()
+        self._goal = goal
         self._drop_if_ended(machine)
         if self.is_stopped:
             return Progress(Stage.STOPPED)
-        if rules and self._preparation is None and (begun := machine.begin_preparing(build)):
+        if rules and self._preparation is None and (begun := self._begin(machine, build)):
             self._preparation, self._backlog, self._is_ready = begun, begun.backlog, False
             self._allowance = PASSES_MAX * max(begun.backlog, SLICE_ACTORS_MAX)
         preparation, self._may_retry = self._preparation, True
         if preparation is None:
             return Progress(Stage.READY, 100)
         if preparation.failure:
+            if goal is not Goal.ROLLOUT:  # The next request must not get this old verdict.
+                machine.stop_preparing()
+                self._drop_if_ended(machine)
             return Progress(Stage.FAILED, failure=preparation.failure)
         if self._is_ready:
             return Progress(Stage.READY, 100)
         count = max(1, machine.state.actors_count)
         return Progress(Stage.PREPARING, max(0, min(99, 100 - 100 * preparation.backlog // count)))
+
+    def _begin(self, machine: Machine, build: bytes) -> Preparation | None:
+        """An operator's entry gets its verdict on lost values at the switch, from the copy's counts,
+        so that it names lost timers too."""
+        try:
+            return machine.begin_preparing(build, may_drop=self._goal is not Goal.ROLLOUT)
+        except OperatorError:  # The previous build cannot be imported here; the entry reports that.
+            return None
 
     def retire(self, state: State, indexes: Indexes | None) -> None:
         """Another build has taken over from this state."""

@@ -244,7 +244,7 @@ class Logic:
                 asked_ns = monotonic_ns()
                 self._write(self.applied, pack_memory(reusable_bytes(), monotonic_ns() - asked_ns))
             elif kind == slots.BUILD:
-                progress = self._preparer.answer(self.machine, unpack_request(slot))
+                progress = self._preparer.answer(self.machine, *unpack_request(slot))
                 self._write(self.applied, pack_progress(progress))
             elif kind == slots.ASK_CULPRIT:
                 self._identify_culprit(unpack_ask_culprit(slot))

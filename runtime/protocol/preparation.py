@@ -1,7 +1,7 @@
 """The messages by which a leader has the replicas prepare their state for a new build.
 
     links      Preparation    leader ⇄ each    a request, or its reply
-    apply      BUILD          the cluster version of the new build; 0 abandons the preparation
+    apply      BUILD          the new build's cluster version (0 abandons it), and a `Goal`
     applied    BUILD          logic's reply: a `Progress`
 
 The leader repeats its request until it proposes the build, so any of these may be lost. Replicas
@@ -33,6 +33,17 @@ class Stage(IntEnum):
     """The new build's code hung or crashed while it converted the state."""
 
 
+class Goal(IntEnum):
+    """What the state is prepared for."""
+
+    ROLLOUT = 0
+    """The offered build, which the leader activates by itself."""
+    NOW = 1
+    """The offered build, at an operator's request."""
+    BACK = 2
+    """The previous build, at an operator's request. It has its own cluster version."""
+
+
 @frozen
 class Progress:
     """A replica's reply."""
@@ -44,7 +55,7 @@ class Progress:
 
 @frozen
 class Preparation:
-    """A request to prepare for the offered build, or the reply to one."""
+    """A request to prepare for a build, or the reply to one."""
 
     source: int
     target: int
@@ -53,16 +64,18 @@ class Preparation:
     """The cluster version that comes with the build; 0 in a reply."""
     stage: int = 0
     percent: int = 0
+    goal: int = Goal.ROLLOUT
 
 
-def pack_request(rules: int) -> bytes:
+def pack_request(rules: int, goal: Goal = Goal.ROLLOUT) -> bytes:
     """Consensus asks logic."""
-    return pack_build(str(rules), BUILD_PREPARATION)
+    return pack_build(f"{rules} {goal:d}", BUILD_PREPARATION)
 
 
-def unpack_request(slot: memoryview) -> int:
-    """The cluster version in a request."""
-    return int(bytes(slot[HEADER_BYTES:]))
+def unpack_request(slot: memoryview) -> tuple[int, Goal]:
+    """The cluster version and the goal in a request."""
+    rules, goal = map(int, bytes(slot[HEADER_BYTES:]).split())
+    return rules, Goal(goal)
 
 
 def pack_progress(progress: Progress) -> bytes:

@@ -102,7 +102,7 @@ LAYOUTS = (
     _layout(16, AskSnapshot, "through offset"),
     _layout(17, SnapshotPart, "index size offset", tail="chunk"),
     _layout(18, ReadIndex, "token index"),
-    _layout(19, Preparation, "rules stage percent"),
+    _layout(19, Preparation, "rules stage percent goal"),
 )
 _BY_KIND = {layout.kind: layout for layout in LAYOUTS}
 _BY_TAG = {layout.tag: layout for layout in LAYOUTS}

@@ -43,6 +43,7 @@ STEPS = {
     "effects": "a tenth of the accounts start an effect, which stays pending",
     "snapshot": "a snapshot",
     "code": "a release that changes one line",
+    "rollback": "a rollback of a release that adds a field, and its return",
     "index": "a release that adds an index",
     "upcaster": "a release with an upcaster",
     "migration": "a release with a migration that sets one field",

@@ -31,7 +31,7 @@ from ..replicas.find_leader import addresses_in, ask, default_directory, find_le
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
 from ..terminal.plurals import counted
-from ..terminal.progress_bar import waiting
+from ..terminal.progress_bar import progress, waiting
 from ..terminal.spellings import Connect
 from .diff import print_fields
 
@@ -39,6 +39,10 @@ UNKNOWN = str(Build())
 """What replicas report for a build whose name they do not know."""
 COMMIT_TIMEOUT_S = 30.0
 POLL_S = 0.1
+PREPARE_POLL_MIN_S, PREPARE_POLL_MAX_S = 0.005, 0.5
+"""A small state is ready at once, and each request is a line in the audit log."""
+STALLED_S = 30.0
+"""After this long without progress in a preparation, the state is converted while clients wait."""
 SHOWN_MAX = 40
 LISTED_MAX = 10
 """More changes to stored data than these are counted by class and field."""
@@ -115,7 +119,8 @@ def upgrade(
     leader, members = find_leader(addresses)
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
-        members = _switch(addresses, leader, members, "back" if back else "now", drop_values)
+        operation = "back" if back else "now"
+        leader, members = _switch(addresses, leader, members, operation, drop_values)
     report = _report(members, is_rolled_back=back)
     report["need_earlier_build"] = _need_earlier_build(leader, members)
     report["refusal"] = ask(leader, CONTROL_STATUS).get("build_refusal") or None
@@ -135,15 +140,24 @@ def _switch(
     before: dict[str, Any],
     operation: str,
     drop_values: bool,
-) -> dict[str, Any]:
-    """Activate another build, and return the leader's member list afterwards."""
-    index = ask(leader, CONTROL_UPGRADE, operation=operation, drop_values=drop_values)["index"]
-    with waiting("converting the state, while clients wait"):
-        _wait_until_applied(leader, index)
-    _, members = find_leader(addresses)
+) -> tuple[Address, dict[str, Any]]:
+    """Activate another build, and return the leader and its member list afterwards."""
+    leader, members = _prepare(addresses, leader, before, operation)
+    if _has_other_build(members, before):
+        if operation == "now" and set(_offers(members).values()) == {members["build"]}:
+            return find_leader(addresses)
+        raise OperatorError(
+            f"Build {members['build']} has replaced {before['build']} meanwhile, so this command has "
+            "changed nothing. `leftfold upgrade` shows the builds."
+        )
+    if not (reason := members.get("refusal", "")):
+        index = ask(leader, CONTROL_UPGRADE, operation=operation, drop_values=drop_values)["index"]
+        with waiting("converting the state, while clients wait"):
+            _wait_until_applied(leader, index)
+        _, members = find_leader(addresses)
     if members["build"] == before["build"]:
-        # A leader of an earlier release does not send the reason.
-        reason = ask(leader, CONTROL_STATUS).get("build_refusal") or "the replicas' output says why"
+        reason = reason or ask(leader, CONTROL_STATUS).get("build_refusal")
+        reason = reason or "the replicas' output says why"  # A leader of an earlier release.
         if reason.startswith(DROPS):
             raise OperatorError(
                 f"Build {before['build']} stays active, since the other one would lose data: "
@@ -158,7 +172,48 @@ def _switch(
             f"Build {before['build']} stays active, since the other one cannot load the state: "
             f"{reason.removesuffix('.')}. {advice}"
         )
-    return members
+    return leader, members
+
+
+def _prepare(
+    addresses: list[Address], leader: Address, before: dict[str, Any], operation: str
+) -> tuple[Address, dict[str, Any]]:
+    """Wait while the replicas prepare their state. Returns the leader and its member list, with a
+    `refusal` if the switch would fail. These requests change nothing, so they are safe to repeat."""
+    members, seen = before, set[tuple[int, int]]()
+    deadline, poll_s = time.monotonic() + STALLED_S, PREPARE_POLL_MIN_S
+    with progress("preparing the state, while clients are served", 100, "percent") as advance:
+        while not _has_other_build(members, before) and time.monotonic() < deadline:
+            try:
+                members = ask(leader, CONTROL_UPGRADE, prepare=operation)
+            except OperatorError:
+                leader, members = find_leader(addresses)
+                if members["term"] == before["term"]:
+                    break  # It is of an earlier release, or will refuse the switch too and say why.
+            if members.get("is_over"):
+                break
+            percents = {each["id"]: each["percent"] for each in _preparing(members)}
+            if not seen.issuperset(percents.items()):
+                seen.update(percents.items())
+                deadline = time.monotonic() + STALLED_S
+            advance(percents.get(members["id"], 0))
+            time.sleep(poll_s)
+            poll_s = min(2 * poll_s, PREPARE_POLL_MAX_S)
+    return leader, members
+
+
+def _has_other_build(members: dict[str, Any], before: dict[str, Any]) -> bool:
+    """A new leader that is still applying the log may name an earlier build."""
+    return members["build"] != before["build"] and not members.get("is_switching")
+
+
+def _preparing(members: dict[str, Any]) -> list[dict[str, Any]]:
+    """How far each replica is. A leader of an earlier release prepares nothing."""
+    return [
+        {"id": member["id"], **member["preparation"]}
+        for member in members["members"]
+        if member.get("preparation")
+    ]
 
 
 def _wait_until_applied(leader: Address, index: int) -> None:
@@ -197,13 +252,7 @@ def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
 
 
 def _report(members: dict[str, Any], *, is_rolled_back: bool = False) -> dict[str, Any]:
-    offers = _offers(members)
-    # A leader of an earlier release prepares nothing.
-    preparing = [
-        {"id": member["id"], **member["preparation"]}
-        for member in members["members"]
-        if member.get("preparation")
-    ]
+    offers, preparing = _offers(members), _preparing(members)
     is_switching = members.get("is_switching", False)
     step = next_step(
         members["build"], offers, is_switching=is_switching, is_rolled_back=is_rolled_back

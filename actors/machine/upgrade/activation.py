@@ -219,8 +219,9 @@ def _refuse(
     machine._load(active or BuildRecord("", FIRST))
 
 
-def preparation_for(machine: "Machine", build: bytes) -> Preparation | None:
-    """None if the state needs no preparation for an entry with this build record."""
+def preparation_for(machine: "Machine", build: bytes, may_drop: bool) -> Preparation | None:
+    """None if the state needs no preparation for an entry with this build record. With `may_drop`,
+    lost values are counted but are no failure; the entry still decides about them."""
     record, state = BuildRecord.read(build), machine.state
     if not (machine._load and record and machine.build and machine.indexes):
         return None
@@ -230,7 +231,7 @@ def preparation_for(machine: "Machine", build: bytes) -> Preparation | None:
             return None
         new = app.numbered(build_change.ids_with(app, machine.app, state))
         # Timers are judged at the switch, since that may take a look at each of them.
-        handover = _handover(machine, new, record, evolve(state, timers=Timers()))
+        handover = _handover(machine, new, record, evolve(state, timers=Timers()), may_drop)
         return Preparation(
             machine.app, new, state, build, machine.limits, machine.indexes, handover, machine._load
         )

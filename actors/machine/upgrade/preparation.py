@@ -276,8 +276,10 @@ class Preparation:
         handover = self.handover
         if not self._is_checked:
             upgrade_checks.try_upcasters(self.old, self.new, self._rules)
-            # A migration may take over the timers that the new build cannot read.
-            state = handover.state if handover and handover.pending else self.state
+            # A migration may take over the timers that the new build cannot read, and an operator
+            # may drop them.
+            spares_timers = handover and (handover.pending or handover.may_drop)
+            state = handover.state if handover and spares_timers else self.state
             build_change.check_fits(self.old, self.new, state)
             if handover is not None:
                 handover.judge(self._losses)

@@ -212,7 +212,7 @@ def test_an_operators_upgrade_is_refused_while_its_entry_has_no_room() -> None:
     requests = AdminRequests(*parts, leader.upgrades, replies, cast("Any", None))
     control = Control(CONTROL_UPGRADE, bytes(16), 1, b'{"operation": "now"}')
 
-    assert requests.execute(control, 0) is None
+    assert requests.execute(control, 0, 0) is None
     assert sizes == [len(leader.upgrades.now())] and refused == [full.sentence]
 
 

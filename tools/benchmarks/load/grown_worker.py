@@ -6,6 +6,7 @@ are the number of accounts, and the steps.
 
 import importlib
 import json
+import subprocess
 import sys
 import threading
 import time
@@ -178,6 +179,8 @@ class Run:
         yield "snapshot", self.snapshot
         for name, changes in RELEASES.items():
             yield name, lambda changes=changes: self.release(changes)
+            if name == "code":
+                yield "rollback", self.roll_back
 
     def churn(self) -> None:
         """Delete half of the accounts and create them again, which leaves holes in every table."""
@@ -199,6 +202,16 @@ class Run:
         except Exception as error:
             if "already being written" not in str(error):
                 raise
+
+    def roll_back(self) -> None:
+        """`leftfold upgrade --back`, and then `--now`, so that later releases can build on it."""
+        command = [sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "--dir", "cluster"]
+        for flag, build in ("--back", self.build - 1), ("--now", self.build):
+            with subprocess.Popen([*command, flag], stdout=subprocess.DEVNULL) as process:
+                self.until(lambda process=process: process.poll() is not None)
+            if process.returncode:
+                sys.exit(f"`leftfold upgrade {flag}` has failed.")
+            self.until(lambda build=build: self.build == build)
 
     def release(self, changes: list[tuple[str, str]]) -> None:
         """A rolling restart, in which the leader comes last and hands over first."""
@@ -239,6 +252,8 @@ def main(accounts: int, names: list[str]) -> None:
         run.until(lambda: run.answers)
         for name, action in run.steps():
             if name in names:
+                if name == "rollback":
+                    run.release([("idle: int = 0", 'idle: int = 0\n    note: str = ""')])
                 run.measure(name, action)
                 print(f"{name}: {run.waits_ms[name]:,} ms", file=sys.stderr)
         print(json.dumps(run.waits_ms))

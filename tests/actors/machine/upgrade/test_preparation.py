@@ -206,7 +206,15 @@ def test_more_prepared_switches(change):
         check_switch(change, seed)
 
 
-def check_switch(change, seed):
+@pytest.mark.campaign
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("rules", [7, NEWEST])
+def test_a_switch_that_an_operator_has_had_prepared_equals_a_direct_one(change, rules):
+    """The build before the first release on this leftfold has an older cluster version."""
+    check_switch(change, rules, BuildRecord("1", rules).encode(), may_drop=True)
+
+
+def check_switch(change, seed, build=BUILD, may_drop=False):
     prepared, direct = folds = folded(change), folded(change)
     rng = random.Random(seed)
 
@@ -217,7 +225,7 @@ def check_switch(change, seed):
 
     for _ in range(40):
         act_on_both(shop(""))
-    assert prepared.machine.begin_preparing(BUILD)
+    assert prepared.machine.begin_preparing(build, may_drop=may_drop)
     for _ in range(rng.randrange(80)):
         act_on_both(shop(""))
         if rng.random() < 0.6:
@@ -227,7 +235,7 @@ def check_switch(change, seed):
     chunks, before = list(direct.machine.snapshot()), actors_and_timers(direct.machine)
 
     for fold in folds:
-        fold.apply(EntryKind.UPGRADE, BUILD)
+        fold.apply(EntryKind.UPGRADE, build)
 
     refusal = direct.machine.refused_build
     assert prepared.machine.refused_build == refusal
