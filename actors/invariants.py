@@ -174,7 +174,7 @@ class Invariants:
             yield from _checked(read, function.__name__, partial(_holds, function, *arguments))
         for actor, method in self._methods:
             name = f"{actor.name}.{method.__name__}"
-            yield from _checked(read, name, partial(_all_hold, method, Actors(actor, state)))
+            yield from _checked(read, name, partial(_all_hold, method, actor, state))
 
 
 def _checked(
@@ -199,10 +199,10 @@ def _holds(function: Invariant, *arguments: object) -> str | None:
     return None if result is None or result else ""
 
 
-def _all_hold(method: Invariant, actors: Actors) -> str | None:
-    for key, instance in actors.items():
-        if _holds(method, instance) is not None:
-            return f" for {key!r}"
+def _all_hold(method: Invariant, actor: ActorType, state: "State") -> str | None:
+    for key, instance in state.actors[actor.id].items():
+        if _holds(method, _with_key(instance, key)) is not None:
+            return f" for {actor.decode_key(key)!r}"
     return None
 
 

@@ -49,6 +49,8 @@ class Lines:
         functions = [function for app in apps if app for function in _handlers_of(app)]
         handlers = {id(function.__code__) for function in functions}
         modules = {function.__module__ for function in functions}
+        homes = {function.__globals__.get("__name__") for function in functions}  # Of wrappers too.
+        libraries: set[str | None] = set()
 
         def tracer(*sets: set[Line]) -> TraceFunction:
             def on_line(frame: FrameType, event: str, argument: object) -> TraceFunction:
@@ -68,12 +70,19 @@ class Lines:
         guiding, other = tracer(self.reached, self.path), tracer(self.reached)
 
         def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
+            # Most calls end here. `id` and `f_code` are slow, since they run the audit hooks.
+            if (module := frame.f_globals.get("__name__")) in libraries:
+                return None
             names, caller = frame.f_globals, frame.f_back
             if id(frame.f_code) in handlers:
                 self._outermost = self._outermost or frame
                 return guiding
-            if names.get("__name__") not in modules:
-                return other if self._outermost and _is_app_module(names) else None
+            if module not in modules:
+                if _is_app_module(names):
+                    return other if self._outermost else None
+                if module not in homes:
+                    libraries.add(module)
+                return None
             self._outermost = self._outermost or frame
             is_cached = hasattr(names.get(frame.f_code.co_name), "cache_info")
             return guiding if caller and caller.f_trace is guiding and not is_cached else other
