@@ -129,12 +129,14 @@ class Lookup:
                 id == self.actor.id and key in self.state.actors[id]
                 for id, key in self.state.quarantined
             )
+        paths = list[Path]()
         for path in self._paths(conditions):
             if path.is_exact:
                 return path.count(len(self.state.actors[self.actor.id]))
+            paths.append(path)
         search = Search(conditions, self._by_key, None, None)
         try:
-            return len(self._planned(search))
+            return len(self._planned(search, paths))
         except Exhausted:
             raise self._too_many(search) from None
 
@@ -245,14 +247,15 @@ class Lookup:
                     )
         return None
 
-    def _planned(self, search: Search) -> list[Any]:
-        """Read an index that has the order, or else sort the smallest set of candidates."""
+    def _planned(self, search: Search, paths: list[Path] | None = None) -> list[Any]:
+        """Read an index that has the order, or else sort the smallest set of candidates. `paths`
+        are those of the search, if the caller has them already."""
         for test in search.conditions:
             if test.operator == AMONG and test.value.listed is not None:
                 return self._by_listed_keys(test.value.listed, search)
         ordered = list[Path]()
         narrowed = list[Path]()
-        for path in self._paths(search.conditions, search.order):
+        for path in paths or self._paths(search.conditions, search.order):
             if path.is_exact and self._is_total(path, search):
                 return self._in_order(path, search, self.scan_max)
             if path.sorted_fields(search.order):
