@@ -43,7 +43,9 @@ RINGS = (
     ),
     RingRow("egress", LOGIC, GATEWAY, True, "replies, answers, events, drain"),
     RingRow("receive", GATEWAY, CONSENSUS, False, "Raft messages from peers"),
-    RingRow("send", CONSENSUS, GATEWAY, False, "Raft messages, rejections, control replies"),
+    RingRow(
+        "send", CONSENSUS, GATEWAY, False, "Raft messages, rejections, control replies, the roster"
+    ),
     RingRow("bulk_receive", GATEWAY, CONSENSUS, False, "snapshot chunks, catch-up entries"),
     RingRow("bulk_send", CONSENSUS, GATEWAY, False, "snapshot chunks, catch-up entries"),
     RingRow("persist", CONSENSUS, JOURNAL, False, "entries, hard state, truncation, requests"),

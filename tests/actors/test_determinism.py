@@ -65,11 +65,16 @@ ALLOWED = {  # Random is seeded from the position.
         for name in ("datetime", "os", "random", "threading", "time", "weakref")
     ),
     # They generate and print values, from a seed.
-    ("simulation/edges.py", "datetime"),
-    ("simulation/generation.py", "datetime"),
-    ("simulation/generation.py", "random"),
-    ("simulation/guidance.py", "random"),
-    ("simulation/source.py", "datetime"),
+    *(
+        (f"simulation/{name}.py", "datetime")
+        for name in ("arguments", "edges", "generation", "source", "values")
+    ),
+    *(
+        (f"simulation/{name}.py", "random")
+        for name in ("arguments", "generation", "guidance", "values")
+    ),
+    # They find times and durations in the state and in the app's code, and wait for them.
+    *((f"simulation/{name}.py", "datetime") for name in ("app_code", "run", "steps", "survey")),
     # A timer's delay is a timedelta.
     ("simulation/scenario.py", "datetime"),
 }

@@ -99,7 +99,7 @@ def test_a_run_that_passes_says_how_far_it_got():
     assert result.never_succeeded["Bill.dispute"].endswith("furthest: no such reason")
     ((file, line),) = result.never_ran[-1:]
     assert file == __file__
-    assert f"test_search.py:{line}  self.cents = 0" in str(result)
+    assert f"test_guided_search.py:{line}  self.cents = 0" in str(result)
     assert "exact amount" not in str(result)
     rows = [row.split() for row in str(result).splitlines()]
     assert ["Bill.dispute", "0", str(result.refused["Bill.dispute"])] in rows
