@@ -164,7 +164,7 @@ def test_consensus_refuses_a_status_that_it_cannot_make():
     replies = AdminReplies(SimpleNamespace(slot_bytes_max=128))
     feed = SimpleNamespace(fed=0)
     requests = AdminRequests(None, None, None, feed, None, None, None, replies, None)
-    requests.execute(slots.Control(slots.CONTROL_STATUS, bytes(16), 1, b""), 0)
+    requests.execute(slots.Control(slots.CONTROL_STATUS, bytes(16), 1, b""), digest=0, now_ns=0)
 
     (answer,) = replies.waiting
     assert REPLY.unpack_from(answer)[7] == Status.REJECTED
