@@ -52,11 +52,11 @@ def test_a_query_for_another_caller_gets_one(client_and_server):
     assert len(client.query("launch", Board.show(), caller="ann")) == SIZE
 
 
-def test_call_fails_if_it_cannot_show_one(client_and_server):
+def test_call_shows_one(client_and_server):
     client, _ = client_and_server
     done = leftfold("call", "Board", "launch", "show", "--connect", f"127.0.0.1:{client.port}")
-    assert done.returncode == 1
-    assert "The answer cannot be shown" in done.stderr
+    assert done.returncode == 0
+    assert len(json.loads(done.stdout)) == SIZE
 
 
 def test_http_gets_one_and_pays_for_it(client_and_server):
