@@ -61,6 +61,7 @@ enum { EVENT_FIELDS = 8 }; /* of both EventFrame and Event */
 struct event_frame_class {
     PyTypeObject *type;
     size_t offsets[EVENT_FIELDS];
+    PyObject *position_class; /* a ClusterPosition, so that the Event can share the frame's position */
 };
 
 int find_event_frame_class(struct event_frame_class *class, PyObject *type);

@@ -62,8 +62,9 @@ ATTEMPT_S = 1.0
 """The handshake timeout for one address, when there are others to try."""
 
 ROUTES_MAX = 4096
-EVENTS_CHUNK = 128
-"""Events that are decoded at a time: few enough to be freed before the garbage collector runs."""
+EVENTS_CHUNK = 64
+"""Events that are decoded at a time: few enough to be freed before the garbage collector runs,
+although a chunk lives until the next one is complete, and a message may hold several objects."""
 
 Reader: TypeAlias = "_native.MessageCodec | Callable[[bytes], Any]"
 ReaderEntry: TypeAlias = "tuple[int, Reader] | tuple[int, Reader, str]"

@@ -344,12 +344,12 @@ static int take_event(PyObject *events, struct event_frame_class *class, PyObjec
 static PyObject *core_take(struct core *self, PyObject *const *arguments, Py_ssize_t count)
 {
     Py_buffer data;
-    if (!has_arguments(count, 4) || !has_identity(self))
+    if (!has_arguments(count, 5) || !has_identity(self))
         return NULL;
     size_t at = PyLong_AsSize_t(arguments[1]);
     if (PyErr_Occurred() || PyObject_GetBuffer(arguments[0], &data, PyBUF_SIMPLE) < 0)
         return NULL;
-    struct event_frame_class class = {0};
+    struct event_frame_class class = {.position_class = arguments[4]};
     size_t end = (size_t)data.len;
     while (self->connected_now && at <= end && end - at >= EVENT_BYTES) {
         const uint8_t *frame = (const uint8_t *)data.buf + at;
@@ -404,8 +404,8 @@ static PyMethodDef methods[] = {
     {"_frame", FASTCALL(core_frame),
      "(is_query, accepted key types): the frames of the unsent requests, up to one that needs a key check."},
     {"_take", FASTCALL(core_take),
-     "(data, offset, events, EventFrame): take replies, and append events to the list. Returns the offset of the first "
-     "frame that is incomplete or left to Python."},
+     "(data, offset, events, EventFrame, class of the positions): take replies, and append events to the list. Returns "
+     "the offset of the first frame that is incomplete or left to Python."},
     {0},
 };
 

@@ -51,6 +51,7 @@ from .errors import (
     failure_of,
 )
 from .key_checks import NAMED, KeyChecks, ids_in, unknown_name
+from .positions import position_class
 from .request import Request, Settle
 from .session_resume import PROBE, Resumption
 from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
@@ -101,6 +102,7 @@ class Session(SessionCore):
         self.dead = None
         self.cluster_id = cluster_id
         """Known from the first WELCOME on; other clusters are refused."""
+        self._position_class = position_class(cluster_id)
         self.resumption = resumption
         """Set if an earlier process opened the session."""
         self.refusal: frames.Refused | None = None
@@ -251,6 +253,7 @@ class Session(SessionCore):
         if self.cluster_id not in (frames.ANY_CLUSTER, welcome.cluster_id):
             raise WrongCluster("it belongs to another cluster")
         self.cluster_id = self.subscriptions.cluster_id = welcome.cluster_id
+        self._position_class = position_class(welcome.cluster_id)
         self.connected_now = True
         self.window = welcome.window
         self.frame_bytes_max = welcome.frame_bytes_max
@@ -328,7 +331,7 @@ class Session(SessionCore):
     def take(self, data: bytearray, at: int) -> int:
         """Take events and in-order replies straight from the received bytes (a `frames.Take`)."""
         events: list[frames.EventFrame] = []
-        at = self._take(data, at, events, frames.EventFrame)
+        at = self._take(data, at, events, frames.EventFrame, self._position_class)
         if events:
             self.subscriptions.take_events(events)
         return at

@@ -49,13 +49,15 @@ static PyObject *new_filled(PyTypeObject *type, const size_t *offsets, PyObject 
     return object;
 }
 
-static PyObject *new_position(const struct event *head)
+/* `class(numbers)`, for a subclass of tuple without slots; it steals the three references. Calling the class would take
+ * a tenth of an event's time. */
+static PyObject *new_position(PyObject *class, PyObject *const *new_numbers)
 {
-    uint64_t numbers[] = {head->index, head->ordinal, head->number};
-    PyObject *position = PyTuple_New(3);
-    for (int at = 0; position && at < 3; at++) {
-        PyObject *number = PyLong_FromUnsignedLongLong(numbers[at]);
-        if (!number || PyTuple_SetItem(position, at, number) < 0)
+    PyObject *position = PyErr_Occurred() ? NULL : PyType_GenericAlloc((PyTypeObject *)class, 3);
+    for (int at = 0; at < 3; at++) {
+        if (!position)
+            Py_XDECREF(new_numbers[at]);
+        else if (PyTuple_SetItem(position, at, new_numbers[at]) < 0)
             Py_CLEAR(position);
     }
     if (position)
@@ -66,9 +68,12 @@ static PyObject *new_position(const struct event *head)
 PyObject *new_event_frame(const struct event_frame_class *class, const struct event *head, const uint8_t *frame)
 {
     size_t body_at = EVENT_BYTES + (size_t)head->key_length, audience_at = head->length - head->audience_length;
+    PyObject *numbers[] = {PyLong_FromUnsignedLongLong(head->index), PyLong_FromUnsignedLong(head->ordinal),
+                           PyLong_FromUnsignedLong(head->number)};
+    PyObject *position = new_position(class->position_class, numbers);
     PyObject *values[] = {
         [MESSAGE_ID] = PyLong_FromLong(head->tag),
-        [POSITION] = new_position(head),
+        [POSITION] = position,
         [ACTOR_TYPE] = PyLong_FromLong(head->actor_type),
         [TIME_NS] = PyLong_FromLongLong(head->time_ns),
         [KEY] = bytes_from(frame + EVENT_BYTES, head->key_length),
@@ -116,18 +121,14 @@ struct event_reader {
     PyObject *key_class, *readers, *position_class;
 };
 
-/* `class(numbers)`, for a subclass of tuple without slots. Calling the class would take a tenth of an event's time. */
-static PyObject *as_position_of(PyObject *class, PyObject *numbers)
+/* Steals the reference. Only a frame that Python has decoded has a plain tuple. */
+static PyObject *as_position_of(PyObject *class, PyObject *position)
 {
-    PyObject *position = PyType_GenericAlloc((PyTypeObject *)class, 3);
-    for (int at = 0; position && at < 3; at++) {
-        PyObject *number = PyTuple_GetItem(numbers, at);
-        if (!number || PyTuple_SetItem(position, at, Py_NewRef(number)) < 0)
-            Py_CLEAR(position);
-    }
-    if (position)
-        PyObject_GC_UnTrack(position);
-    return position;
+    if (Py_IS_TYPE(position, (PyTypeObject *)class))
+        return position;
+    PyObject *converted = PyObject_CallFunctionObjArgs(class, position, NULL);
+    Py_DECREF(position);
+    return converted;
 }
 
 /* NULL without an exception leaves the frame to Python. */
@@ -146,9 +147,7 @@ static PyObject *new_event(const struct event_reader *reader, PyObject *frame)
     if (key) {
         Py_DECREF(values[KEY]);
         values[KEY] = key;
-        PyObject *position = as_position_of(reader->position_class, values[POSITION]);
-        Py_DECREF(values[POSITION]);
-        values[POSITION] = position;
+        values[POSITION] = as_position_of(reader->position_class, values[POSITION]);
         return new_filled(reader->type, reader->offsets, values);
     }
     for (int field = 0; field < EVENT_FIELDS; field++)

@@ -277,6 +277,24 @@ def test_events_match_the_python_implementation(
         assert frame == frames.decode(data)
         expected = attempt(lambda f: [wanted.event(f)] if wanted.wants(f) else [], frame)
         assert attempt(list, wanted.events([frame])) == expected
+        assert attempt(list, wanted.events([frames.decode(data)])) == expected
+
+
+def test_reading_events_leaves_nothing_for_the_garbage_collector() -> None:
+    session, wanted = opened(), EventFilter.of(None, None, Flat)
+    subscription = session.subscribe(0, b"", frames.BEFORE_ALL, lambda: None)
+    session.receive(frames.Subscribed(session.id, subscription.number, 0, 0, 0, False))
+    body = encode_body(Flat(1))
+    for index in range(1, 4_000):
+        head = EVENT.pack(EVENT.size + len(body), SlotType.EVENT, 9001, index, 0, 0, 1, 0, 0, 0)
+        session.take(bytearray(head + body), 0)
+    received = session.subscriptions.next_events(subscription)
+    gc.collect()
+    collections = gc.get_stats()[0]["collections"]
+    events = wanted.events(received, session.cluster_id)
+    pairs = zip(events, received, strict=True)
+    assert sum(event.position is frame.position for event, frame in pairs) == 3_999
+    assert gc.get_stats()[0]["collections"] == collections
 
 
 def test_frames_that_are_too_short_are_protocol_errors() -> None:
