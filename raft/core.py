@@ -171,6 +171,9 @@ class Raft:
         self.leader_id = 0
         self.commit = max(min(hard_state.commit, log.last), applied)
         self._repair = None if damage is None else Repair(damage)
+        # While the log has no entry of this term: how far an AppendEntries of this term has shown,
+        # since this start, that it agrees with the leader's.
+        self._matched = 0
         self._observer: Observer | None = None  # Recovery emits no events.
         self._random = random.Random(config.seed * 1_000_003 + config.id)
 
@@ -220,6 +223,8 @@ class Raft:
         self._submitted_last = log.last
         self._truncate_from: int | None = None
         self._restart: Restart | None = None
+        self._new_damage: Damage | None = None
+        self._damage_sequence = 0  # The write that records it.
         self._chunks: list[SnapshotChunk] = []
         self._undurable_chunk_bytes = 0
         self._sequence = 0
@@ -886,6 +891,7 @@ class Raft:
             and self._truncate_from is None
             and not self._hard_state_changed()
             and self._restart is None
+            and self._new_damage is None
             and not self._chunks
         ):
             return None  # A higher commit index alone is no reason to write.
@@ -905,11 +911,11 @@ class Raft:
             entries,
             self._restart,
             tuple(self._chunks) if self._chunks else (),
+            self._new_damage,
         )
         self._submitted_hard_state = hard_state
         self._submitted_last = last
-        self._truncate_from = None
-        self._restart = None
+        self._truncate_from = self._restart = self._new_damage = None
         chunk_bytes = 0
         if self._chunks:
             chunk_bytes = sum(len(chunk.chunk) for chunk in self._chunks)
@@ -956,6 +962,7 @@ class Raft:
             or self._truncate_from is not None
             or self._submitted_last < self.log.last
             or self._restart is not None
+            or self._new_damage is not None
             or bool(self._chunks)
         )
         self._send_waiting.append((self._sequence + unwritten, message))
@@ -1010,7 +1017,7 @@ class Raft:
         changed = term > self.term or self.role is not FOLLOWER
         if term > self.term:
             self.term = term
-            self.voted_for = 0
+            self.voted_for = self._matched = 0
             if self._repair is not None:
                 self._repair.forget_leader()
         self.role = FOLLOWER
@@ -1186,6 +1193,8 @@ class Raft:
             return  # I10: the leader sends again after a heartbeat.
         self._accept_entries(message)
         last = message.prev_index + len(message.entries)
+        if self.log.last_term < self.term:
+            self._matched = max(self._matched, last)
         self._commit_to(min(message.commit, last))
         self._reply_append(message, success=True, index=last)
         if self._repair is not None:
@@ -1282,27 +1291,34 @@ class Raft:
         reply = AppendEntriesReply(
             self.id, message.source, self.term, success, index, hint, hint_term, repairing
         )
-        self._send(reply, promises=success)
+        self._send(reply, promises=success or self._is_recording_damage())
+
+    def _is_recording_damage(self) -> bool:
+        """If so, refusals wait: they make the leader forget what this replica had acknowledged, and
+        after a restart nothing else would show the loss."""
+        return self._persisted < self._damage_sequence
 
     def _on_heartbeat(self, message: Heartbeat) -> None:
         self._follow(message)
         last = self.log.last
         if self._repair is None and message.commit > last:
             # A heartbeat commits only what this replica has acknowledged, so it has lost entries.
-            self._repair = Repair(Damage(last + 1, message.commit, self.term))
+            self._new_damage = Damage(last + 1, message.commit, self.term)
+            self._damage_sequence = self._sequence + 1
+            self._repair = Repair(self._new_damage)
             self._adopt_membership()
-        if self._repair is None:
+        last_term = self.log.last_term
+        agreed_up_to = last if last_term == self.term else max(self.commit, self._matched)
+        if self._repair is None and message.commit <= agreed_up_to:
             self._commit_to(message.commit)
-        elif not self._repair.compared:
-            # The leader still relies on entries that this replica acknowledged and then lost. The
-            # surviving log may end in entries that the lost ones had overwritten, and only an
+        elif self._repair is None or not self._repair.compared:
+            # The leader relies on entries that this replica acknowledged, and may have lost since.
+            # The surviving log may end in entries that the lost ones had overwritten, and only an
             # AppendEntries can show which of them match the leader's.
-            last_term = self.log.last_term
-            self._send(
-                AppendEntriesReply(
-                    self.id, message.source, self.term, False, last + 1, last, last_term, True
-                )
+            reply = AppendEntriesReply(
+                self.id, message.source, self.term, False, last + 1, last, last_term, True
             )
+            self._send(reply, promises=self._is_recording_damage())
         confirmed = message.round
         if self._repair is not None and self._repair.may_be_emptied:
             confirmed = 0  # It may have voted for a newer leader, and not know it.
@@ -1686,7 +1702,7 @@ class Raft:
             return
         retry = self.log.last_index_of_term_at_most(message.hint_term, message.hint_index)
         retry = min(retry, message.hint_index)
-        if message.repairing:
+        if message.repairing or progress.probes_match(message.index):
             # The peer's log may end in entries that its lost ones had overwritten. `retry` never
             # goes back past the start of this log, where the peer's entry may differ.
             progress.lost_down_to(min(retry, message.index - 1))

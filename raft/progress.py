@@ -153,8 +153,13 @@ class Progress:
             activity.silent_ticks,
         )
 
+    def probes_match(self, index: int) -> bool:
+        """Is `index` both what the peer has acknowledged and what it is being asked about? If it
+        refuses that, it has lost entries without noticing."""
+        return self.state is ProgressState.PROBE and index == self.match == self.next - 1
+
     def lost_down_to(self, index: int) -> None:
-        """The peer is under repair, and retains its accepted entries only up to `index` at most."""
+        """The peer has lost entries, and retains its accepted entries only up to `index` at most."""
         self.match = min(self.match, index)
 
     def heard(self) -> None:

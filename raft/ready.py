@@ -50,13 +50,14 @@ longer in `membership` once the commit index reaches `membership_index`.
 
 **Damage.** If the log has unreadable entries in the middle, pass in the part before the first of
 them, along with `Damage`. The journal records the damage durably, and reports it at every start
-until `Ready.repaired`.
+until `Ready.repaired`. It does the same for `Persist.damage`, a loss that the core has found.
 """
 
 from attrs import define, frozen
 
 from .membership import Membership
 from .messages import Entry, HardState, Message
+from .repair import Damage
 
 
 @frozen
@@ -86,7 +87,7 @@ class Restart:
 
 @define
 class Persist:
-    """One write for the journal: chunks, hard state, truncation, restart, entries, then a sync.
+    """One write for the journal: damage, chunks, hard state, truncation, restart, entries, a sync.
 
     It need not be atomic: a crash may keep any prefix of it, in this order or with the hard state
     last, since `hard_state.commit` only names what an earlier write made durable (I6).
@@ -102,6 +103,7 @@ class Persist:
     entries: tuple[Entry, ...]
     restart: Restart | None = None
     chunks: tuple[SnapshotChunk, ...] = ()
+    damage: Damage | None = None
 
 
 @frozen

@@ -11,7 +11,9 @@ completeness, §5.4.3).
 
 **An unnoticed loss.** A journal cannot tell a damaged last batch from a torn one, and drops it. If it
 was acknowledged, the leader's next heartbeat commits entries that the replica lacks, and the same rule
-applies from then on. Until then the replica may vote, as if it had never had them.
+applies from then on. Until then the replica may vote, as if it had never had them. If the batch had
+overwritten entries, these are back, and the log may seem long enough. So a heartbeat commits only what
+is known to match the leader's log; for more, the replica asks the leader to compare the logs again.
 
 **A wiped disk.** Nothing is known, so the replica starts like an initial member of a new cluster.
 The rule is:

@@ -57,6 +57,8 @@ class JournalWrites:
     def persist(self, persist: Persist) -> None:
         """Hand over one write of Raft; its parts have the order that raft/ready.py promises."""
         parts: list[bytes] = []
+        if persist.damage is not None:
+            parts.append(slots.pack_damaged(persist.damage.last, persist.damage.last_term))
         for chunk in persist.chunks:
             stored = StoreChunk(
                 chunk.index, chunk.term, chunk.size, chunk.offset, chunk.chunk, chunk.done

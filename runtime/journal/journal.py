@@ -41,7 +41,7 @@ from typing import Protocol
 
 from attrs import define, evolve, field, frozen
 
-from ..errors import CorruptJournal, LostJournal, OperatorError
+from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal, OperatorError
 from ..protocol import slots
 from ..protocol.snapshot_file import SnapshotHeader
 from ..replica.durable_files import create_directory
@@ -70,6 +70,7 @@ from .segments import (
     Disk,
     Segment,
     Spare,
+    failed,
     filled_until,
     list_segments,
     read_header,
@@ -548,6 +549,17 @@ class Journal:
             self.sync()
         if covered is not None and note.last_term and covered.index >= note.last:
             self.repaired()  # The snapshot has all that was lost.
+
+    def damaged(self, last: int, last_term: int) -> None:
+        """Note that the log once reached this entry, which Raft has learned from the leader."""
+        current, log = self.current, self.log_index
+        self.note = Note(
+            str(current.path), current.offset, last, last_term, log.term, log.voted_for
+        )
+        try:
+            self.note.write(self.directory)
+        except OSError as error:
+            raise failed(self.directory / NOTE_NAME, OTHER_FAILURE, "write to", error) from error
 
     def repaired(self) -> None:
         """Remove the note of the damage, because the replica has all its entries again."""

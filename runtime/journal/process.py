@@ -67,6 +67,7 @@ _REQUESTS = (
     slots.READ_CHUNK,
     slots.RESTORE,
     slots.DISCARD,
+    slots.DAMAGED,
     slots.REPAIRED,
     slots.NEW_SEGMENT,
 )
@@ -426,6 +427,8 @@ class JournalProcess:
                 self.restore.capacity // 8 - slots.HEADER_BYTES,
             )
             self._restores.append(restoring)
+        elif kind == slots.DAMAGED:
+            self.journal.damaged(*slots.unpack_damaged(slot))
         elif kind == slots.REPAIRED:
             self.journal.repaired()
         elif kind == slots.NEW_SEGMENT:

@@ -14,7 +14,8 @@ join the cluster again under a new id.
 The result is the file `damaged.json` next to the segments, which is durable before any segment is
 changed. If there is more damage later, the file is updated. Until Raft has repaired the replica, it
 neither votes nor acknowledges entries (raft/repair.py); then the file is removed. A replica without
-peers does not start with a damaged journal, and reports file and offset.
+peers does not start with a damaged journal, and reports file and offset. The file is also written
+when the leader reveals that a dropped batch had been acknowledged.
 
 Every initial member of a new multi-replica cluster starts with such a file, all zeros, because its
 directory could also be empty as a result of someone deleting the journal.

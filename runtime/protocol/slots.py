@@ -58,6 +58,7 @@ RECEIVED = lib.WIRE_RECEIVED
 RESTART = lib.WIRE_RESTART
 DIGESTS = lib.WIRE_DIGESTS
 STATE_DIGEST = lib.WIRE_STATE_DIGEST
+DAMAGED = lib.WIRE_DAMAGED
 REPAIRED = lib.WIRE_REPAIRED
 ASK_ORDINALS = lib.WIRE_ASK_ORDINALS
 ORDINALS = lib.WIRE_ORDINALS
@@ -121,6 +122,7 @@ DISTANCE_MAX = 0xFFFF
 """The farthest earlier entry that `outputs_note` can name."""
 ENTRY_OVERHEAD_BYTES = lib.ENTRY_OVERHEAD_BYTES
 _APPLIED = struct.Struct("<IHHQQq")
+_DAMAGED = struct.Struct("<IHHQQ")
 _PERSISTED = struct.Struct("<IHHQQQ")
 HARD_STATE_FIELDS = struct.Struct("<IHHQQQ")
 _READ = struct.Struct("<IHHQQQ")
@@ -254,6 +256,16 @@ def unpack_applied(slot: memoryview) -> tuple[int, int, int | None]:
     """Return (index, digest, next deadline in log time or None)."""
     _, _, _, index, digest, deadline_ns = _APPLIED.unpack_from(slot)
     return index, digest, None if deadline_ns == NO_DEADLINE else deadline_ns
+
+
+def pack_damaged(last: int, last_term: int) -> bytes:
+    """Consensus tells the journal that the log once reached this index and term."""
+    return _DAMAGED.pack(_DAMAGED.size, DAMAGED, 0, last, last_term)
+
+
+def unpack_damaged(slot: memoryview) -> tuple[int, int]:
+    """Return (index, term)."""
+    return _DAMAGED.unpack_from(slot)[3:]
 
 
 def pack_repaired() -> bytes:

@@ -200,12 +200,54 @@ def test_a_heartbeat_reveals_that_acknowledged_entries_were_lost() -> None:
     raft = raft_with([1, 1], term=1)
     raft.step(Heartbeat(2, 1, 1, 3))
 
-    assert take(raft)[0] == AppendEntriesReply(1, 2, 1, False, 3, 2, 1, repairing=True)
+    assert take(raft)[-1] == AppendEntriesReply(1, 2, 1, False, 3, 2, 1, repairing=True)
     assert raft.is_damaged and raft.commit == 0
 
     raft.step(append(1, 2, 1, entry(3, 1), commit=3))
     assert take(raft)[-1] == AppendEntriesReply(1, 2, 1, True, 3)
     assert not raft.is_damaged and raft.commit == 3
+
+
+def test_the_leader_hears_of_such_a_loss_only_when_it_is_on_record() -> None:
+    """It will not remind the replica again."""
+    raft = raft_with([1, 1], term=1)
+    raft.step(Heartbeat(2, 1, 1, 3))
+    raft.step(append(1, 3, 1))
+
+    ready = raft.ready()
+    assert ready.persist is not None and ready.persist.damage == Damage(3, 3, 1)
+    assert ready.send_now + ready.send_after_persist == (HeartbeatReply(1, 2, 1),)
+    raft.persisted(ready.persist.sequence)
+    assert take(raft) == [AppendEntriesReply(1, 2, 1, False, 3, 2, 1, repairing=True)] * 2
+
+
+def test_after_a_restart_a_heartbeat_commits_old_entries_only_once_they_are_compared() -> None:
+    """A dropped batch may have overwritten them. If it has not, the replica loses no vote."""
+    raft = raft_with([1, 1, 1], term=2, commit=1)
+    raft.step(Heartbeat(2, 1, 2, 2))
+
+    assert AppendEntriesReply(1, 2, 2, False, 4, 3, 1, repairing=True) in take(raft)
+    assert raft.commit == 1 and not raft.is_damaged
+
+    raft.step(append(2, 2, 1))
+    raft.step(Heartbeat(2, 1, 2, 2))
+    assert raft.commit == 2
+    raft.step(Heartbeat(2, 1, 2, 3))
+    assert raft.commit == 2
+
+
+def test_a_leader_resends_lost_entries_that_no_heartbeat_commits() -> None:
+    """It cannot commit before this follower has the first entry of its term."""
+    raft = raft_with([1, 1, 1])
+    lead(raft, 2)
+    take(raft)
+    raft.step(AppendEntriesReply(2, 1, 2, True, 3))
+    take(raft)
+
+    for refused in (4, 3):
+        raft.step(AppendEntriesReply(2, 1, 2, False, refused, 1, 1))
+        ready = raft.ready()
+    assert [fetch.first for fetch in ready.fetch] == [2]
 
 
 def test_a_heartbeat_does_not_commit_the_rest_of_a_damaged_log() -> None:

@@ -4,29 +4,13 @@ that a crash interrupted, and is dropped."""
 
 import pytest
 from counting import Add, Read
-from simulated_cluster import Cluster
-
-from leftfold.runtime.journal.records import BLOCK_BYTES, Scan, SegmentHeader
-from leftfold.runtime.journal.segments import list_segments
-
-
-def last_records(replica):
-    """Its newest segment, the last batch in it, and whether a mark follows."""
-    _, path = list_segments(replica.directory / "journal")[-1]
-    content = path.read_bytes()
-    records = [*Scan(memoryview(content), SegmentHeader.decode(content[:BLOCK_BYTES]).seed, None)]
-    return path, [record for record in records if record.body][-1], not records[-1].body
+from simulated_cluster import CLIENTS, Cluster
 
 
 def damage_last_batch(replica):
-    """Kill it, and flip a bit. Returns whether the batch was marked as synced."""
-    replica.kill()
-    path, batch, is_marked = last_records(replica)
-    content = bytearray(path.read_bytes())
-    content[batch.end - 16] ^= 1
-    path.write_bytes(content)
-    replica.cluster.checks.emptied(replica)
-    replica.cluster.checks._owed.pop(replica.id)  # It may vote before it learns of the loss.
+    """Returns whether the batch was marked as synced."""
+    is_marked = not replica.may_drop_last_batch
+    replica.damage_last_batch()
     return is_marked
 
 
@@ -77,7 +61,27 @@ def test_an_unmarked_batch_that_was_acknowledged_comes_back_from_the_others(
         assert cluster.ask("a", Add(1)).value == total + 1
 
 
-def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry():
+def test_entries_that_the_dropped_batch_had_overwritten_are_not_applied():
+    with Cluster("counting:app", fast_path=False, idle_digest_ms=0) as cluster:
+        client = cluster.open_client(deposed := cluster.leader())
+        cluster.partition(deposed)
+        for _ in range(10):
+            cluster.spawn(client.ask("never committed", Add(1)))
+            cluster.run(0.005)
+        cluster.network.cuts |= (no_clients := {(CLIENTS, replica.id) for replica in cluster})
+        leader = cluster.leader(other_than=deposed).consensus.raft
+        cluster.network.cuts = no_clients
+        cluster.network.release()
+        cluster.run_until(lambda: leader.progress[deposed.id].match)
+        assert not damage_last_batch(deposed)
+        deposed.start()
+        cluster.run_until(lambda: deposed.consensus)
+        assert deposed.consensus.raft.log.last > leader.log.last
+        cluster.converge()
+
+
+@pytest.mark.parametrize("restarts", [0, 2])
+def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry(restarts):
     """Only the leader has it then."""
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
         leader, (damaged, behind) = cluster.leader(), cluster.followers()
@@ -88,6 +92,10 @@ def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry():
         damaged.start()
         cluster.run_until(lambda: damaged.consensus and damaged.consensus.raft.is_damaged)
         leader.kill()
+        for _ in range(restarts):
+            cluster.run(0.1)
+            damaged.cut_power()
+            damaged.start()
         behind.start()
         cluster.run(3)
         assert cluster.current_leader() is None

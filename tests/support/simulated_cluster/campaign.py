@@ -42,6 +42,7 @@ REPORTED_PATHS = {
     "upgrade": "of the app is active",
     "wrong clock": "clock disagrees",
     "damaged journal": "The journal was damaged",
+    "damaged last batch": "has a damaged last batch",
     "emptied disk": "loses its disk",
 }
 """The rare paths that show in the timeline. The others count themselves, in `Cluster.reached`."""

@@ -34,6 +34,7 @@ class Durable(NamedTuple):
     term: int = 0
     voted_for: int = 0
     last: int = 0
+    last_term: int = 0
 
 
 def require(condition, text):
@@ -77,6 +78,18 @@ class Checks:
     def emptied(self, replica):
         self._durable.pop(replica.id, None)
 
+    def lost_unnoticed(self, replica):
+        """It may vote before it learns what it has lost."""
+        self.emptied(replica)
+        self._owed.pop(replica.id, None)
+
+    def is_dispensable(self, replica, voters):
+        """Whether a majority without it has its whole log, which ends in its current term. Then
+        nothing depends on its vote or on its acknowledgements."""
+        own, others = self._durable[replica.id], (self._durable[id] for id in voters - {replica.id})
+        holders = sum(other.last_term == own.term and other.last >= own.last for other in others)
+        return own.last_term == own.term and 2 * holders > len(voters)
+
     def ready(self, replica, index):
         committed, consensus = self._committed_at_start[replica.id], replica.generation.consensus
         offer = consensus.consensus.peers.offers.get(consensus.consensus.raft.leader_id)
@@ -88,7 +101,7 @@ class Checks:
         )
 
     def log_synced(self, replica, log):
-        self._durable[replica.id] = Durable(log.term, log.voted_for, log.last)
+        self._durable[replica.id] = Durable(log.term, log.voted_for, log.last, log.last_term)
         self._longest[replica.id] = max(self._longest[replica.id], log.last)
         if log.commit > log.last and replica.generation.journal.process.journal.note is None:
             raise Violation(f"I6: replica {replica.id} stores commit {log.commit} > {log.last}")

@@ -240,6 +240,25 @@ async def damaged_journal(chaos):
         await chaos.start_later(replica)
 
 
+@fault
+async def damaged_last_batch(chaos):
+    """The journal drops it, so the others must be able to do without it."""
+    replica, checks = chaos.victim(), chaos.cluster.checks
+    synced_ns = replica.disk.synced_ns
+    for _ in range(1000):
+        await asyncio.sleep(0.002)  # A mark follows a batch within 5 ms.
+        if replica.disk.synced_ns > synced_ns:
+            break
+    if not replica.is_ready:
+        return
+    replica.kill()
+    await chaos.a_while()
+    is_safe = chaos.may_lose_a_disk() and checks.is_dispensable(replica, chaos.voters)
+    if is_safe and not replica.is_up and replica.may_drop_last_batch:
+        replica.damage_last_batch()
+    await chaos.start_later(replica)
+
+
 # The operator
 
 

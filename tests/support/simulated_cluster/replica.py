@@ -14,6 +14,7 @@ from attrs import evolve
 from leftfold.runtime.errors import JournalFailed, OperatorError
 from leftfold.runtime.journal.records import BLOCK_BYTES, Scan, SegmentHeader
 from leftfold.runtime.journal.segments import list_segments
+from leftfold.runtime.journal.snapshot_store import list_snapshots
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.replica import acknowledged
 from leftfold.runtime.replica.identity import FRESH_NAME, IDENTITY_NAME
@@ -179,20 +180,44 @@ class Replica:
         """Kill it, and flip a bit in the first half of its newest segment. Returns the file and the
         offset, or None if there are too few records."""
         self.kill()
-        _, path = list_segments(self.directory / "journal")[-1]
-        content = bytearray(path.read_bytes())
-        seed = SegmentHeader.decode(content[:BLOCK_BYTES]).seed
-        records = [record for record in Scan(memoryview(bytes(content)), seed, None) if record.body]
+        path, records = self._newest_segment()
+        records = [record for record in records if record.body]
         if len(records) < 6:  # Term and vote must be readable after the damage.
             return None
         record = self.rng.choice(records[1 : len(records) // 2])
         offset = self.rng.randrange(record.offset, record.end - 8)
-        content[offset] ^= 1 << self.rng.randrange(8)
-        path.write_bytes(content)
+        self._flip_bit(path, offset)
         self.note("has a damaged journal")
-        self.has_served, self.is_damaged_on_purpose = False, True
         self.cluster.checks.emptied(self)
         return path, offset
+
+    def damage_last_batch(self):
+        """Kill it, and flip a bit in the last batch of its journal."""
+        self.kill()
+        path, records = self._newest_segment()
+        self._flip_bit(path, [record for record in records if record.body][-1].end - 16)
+        self.note("has a damaged last batch")
+        self.cluster.checks.lost_unnoticed(self)
+
+    @property
+    def may_drop_last_batch(self):
+        """Whether damage to it would look like a torn write: no mark or snapshot shows its sync."""
+        _, records = self._newest_segment()
+        if len(records) < 2 or not records[-1].body:
+            return False
+        snapshots = list_snapshots(self.directory / "snapshots")
+        return all(index < records[-1].first for index, _ in snapshots)
+
+    def _newest_segment(self):
+        _, path = list_segments(self.directory / "journal")[-1]
+        content = memoryview(path.read_bytes())
+        return path, [*Scan(content, SegmentHeader.decode(content[:BLOCK_BYTES]).seed, None)]
+
+    def _flip_bit(self, path, offset):
+        content = bytearray(path.read_bytes())
+        content[offset] ^= 1 << self.rng.randrange(8)
+        path.write_bytes(content)
+        self.has_served, self.is_damaged_on_purpose = False, True
 
     def pause(self, *names):
         """Freeze these processes, or all four, until `resume`."""

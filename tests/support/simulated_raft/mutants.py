@@ -86,7 +86,7 @@ MUTANTS = (
     Mutant(
         "an acknowledgement is sent before the entries are durable",
         "core.py",
-        "self._send(reply, promises=success)",
+        "self._send(reply, promises=success or self._is_recording_damage())",
         "self._send(reply)",
     ),
     Mutant(
