@@ -25,7 +25,7 @@ failover.py             what to do after a rejection or a disconnect; no I/O
 reconnect.py            which address to try next, and after what pause
 liveness.py             whether the replica still responds
 lookout.py              asks the other replicas whether to leave it; no I/O
-asyncio_lookout.py      its sockets and its timer under asyncio
+asyncio_lookout.py      the connections that it chooses, and its timer, under asyncio
 outage_log.py           warns a subscriber that no replica serves it
 log_ids.py              an App with the ids that a cluster has assigned
 window_queue.py         `WindowQueue`, kept only for compatibility

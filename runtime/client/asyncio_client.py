@@ -20,6 +20,7 @@ what is sent, reconnect.py where the client connects, and lookout.py when it mov
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterable, Iterable
+from functools import partial
 from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast, overload
@@ -37,11 +38,10 @@ from .asyncio_connection import Connection, set_done
 from .asyncio_lookout import Watcher
 from .batch import Item
 from .cluster_client import ClusterClient
-from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
+from .codec import Event, EventFilter, M, position_of
 from .deadlines import Deadlines
 from .errors import ClientClosed, NotApplied, Unknown
 from .positions import ClusterPosition
-from .reconnect import Address
 from .request import Request
 from .subscriptions import Subscription
 
@@ -446,17 +446,12 @@ class Client(ClusterClient):
         now_s = asyncio.get_running_loop().time
         try:
             while self.session.dead is None and not self._closing:
-                address, pause_s = self._lookout.next(now_s())
-                if pause_s:
-                    await asyncio.sleep(pause_s)
                 link = Connection(self)
                 try:
-                    await self._use_connection(link, address)
-                except (OSError, UnicodeError) as error:
-                    link.leave(failover.on_exception(error))
+                    adopt = partial(self._adopt, link)
+                    await self._watcher.use(link, self._lookout, self._check, self.connect_s, adopt)
                 finally:
                     self._link = None
-                    link.close()
                     if self.session.connected_now:
                         self.session.disconnected()
                 self._depart(link.departure or failover.CLOSED, now_s())
@@ -464,18 +459,9 @@ class Client(ClusterClient):
             self._watcher.close(self._lookout)
         self._opened.set()
 
-    async def _use_connection(self, link: Connection, address: Address) -> None:
-        """Use one connection until it ends."""
-        loop = asyncio.get_running_loop()
-        async with asyncio.timeout(ATTEMPT_S if self._addresses.several else self.connect_s):
-            host = None if self._tls is None else address[0]
-            await loop.create_connection(
-                lambda: link, *address, ssl=self._tls, server_hostname=host
-            )
-            self._link = link
-            self._flush_soon()
-            await link.greeted
-        await self._watcher.watch(link, self._check)
+    def _adopt(self, link: Connection) -> None:
+        self._link = link
+        self._flush_soon()
 
     def _received(self, connection: Connection, count: int) -> None:
         self._begin_step()

@@ -1,4 +1,5 @@
-"""The sockets and the timer of a Lookout under asyncio, for `Client` and the web server."""
+"""Makes and watches the connections that a Lookout chooses, and runs its scouts, under asyncio. For
+`Client` and the web server."""
 
 import asyncio
 import ssl
@@ -9,13 +10,19 @@ from attrs import define, field
 
 from ..protocol import client_frames as frames
 from .asyncio_connection import set_done
-from .failover import Departure, on_exception
+from .codec import ATTEMPT_S
+from .failover import CLOSED, Departure, on_exception
 from .lookout import SCOUT_S, Lookout, Scout
+from .reconnect import Address
+
+Check = Callable[[float], tuple[Departure | None, bool, float]]
+"""Takes the time, and calls `Lookout.check`."""
 
 
 class Watched(Protocol):
-    """A client's connection to its replica."""
+    """A client's connection to its replica, which is also an asyncio protocol."""
 
+    greeted: "asyncio.Future[None]"
     lost: "asyncio.Future[None]"
 
     def ping(self) -> None: ...
@@ -31,10 +38,37 @@ class Watcher:
     _alarm: "asyncio.Future[None] | None" = field(default=None, init=False)
     _tasks: "set[asyncio.Task[None]]" = field(factory=set["asyncio.Task[None]"], init=False)
 
-    async def watch(
-        self, connection: Watched, check: Callable[[float], tuple[Departure | None, bool, float]]
+    async def use(
+        self,
+        connection: Watched,
+        lookout: Lookout,
+        check: Check,
+        connect_s: float,
+        on_connected: Callable[[], None] = lambda: None,
     ) -> None:
-        """Until the connection ends. `check` takes the time, and calls `Lookout.check`."""
+        """Connect to the next address, and watch the connection until it ends. It then has a
+        departure. `connect_s` applies if there is no other address to try."""
+        address, pause_s = lookout.next(asyncio.get_running_loop().time())
+        if pause_s:
+            await asyncio.sleep(pause_s)
+        try:
+            async with asyncio.timeout(ATTEMPT_S if lookout.addresses.several else connect_s):
+                await self._connect(cast(asyncio.BaseProtocol, connection), address)
+                on_connected()
+                await connection.greeted
+            await self._watch(connection, check)
+        except (OSError, UnicodeError) as error:
+            connection.leave(on_exception(error))
+        finally:
+            connection.leave(CLOSED)
+
+    async def _connect(self, protocol: asyncio.BaseProtocol, address: Address) -> None:
+        host = None if self.tls is None else address[0]
+        await asyncio.get_running_loop().create_connection(
+            lambda: protocol, *address, ssl=self.tls, server_hostname=host
+        )
+
+    async def _watch(self, connection: Watched, check: Check) -> None:
         loop = asyncio.get_running_loop()
         connection.lost.add_done_callback(self.wake)
         while not connection.lost.done():
@@ -72,10 +106,7 @@ class Watcher:
         connection = _ScoutConnection(scout, self)
         try:
             async with asyncio.timeout(SCOUT_S):
-                host = None if self.tls is None else scout.address[0]
-                await asyncio.get_running_loop().create_connection(
-                    lambda: connection, *scout.address, ssl=self.tls, server_hostname=host
-                )
+                await self._connect(connection, scout.address)
                 await connection.lost
         except (OSError, UnicodeError) as error:
             scout.end(on_exception(error).reason)

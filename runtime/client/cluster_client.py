@@ -93,18 +93,17 @@ class ClusterClient:
     _codec: Codec = field(factory=Codec, init=False, repr=False)
     _unresolved: dict[int, Request] = field(factory=dict[int, Request], init=False, repr=False)
     """Commands whose callers stopped waiting, by number."""
-    _addresses: Addresses = field(init=False)
     _liveness: Liveness = field(init=False)
     _lookout: Lookout = field(init=False, repr=False)
     _outage: OutageLog = field(factory=OutageLog, init=False, repr=False)
     _tls: ssl.SSLContext | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._addresses = Addresses([(self.host, self.port), *self.others])
+        addresses = Addresses([(self.host, self.port), *self.others])
         self._liveness = Liveness(self.patience_s)
         self._tls = Credentials(self.authority, self.token).context()
         scouts = ScoutThreads(self._tls, self.token)
-        self._lookout = Lookout(self._addresses, self._liveness, scouts)
+        self._lookout = Lookout(addresses, self._liveness, scouts)
         self._codec.ids = self.session.ids
         self.session.on_new_ids = self._codec.drop_routes_without_ids
         self.session.caller = encoded_caller(self.caller)
@@ -151,6 +150,10 @@ class ClusterClient:
         return self.session.resumption.applied if self.session.resumption else 0
 
     # The connection
+
+    @property
+    def _addresses(self) -> Addresses:
+        return self._lookout.addresses
 
     def _check(self, now_s: float) -> tuple[Departure | None, bool, float]:
         """Whether to leave the replica, whether to ping it, and the time until the next check."""
@@ -340,4 +343,4 @@ def inherit_addresses(client: ClusterClient, earlier: ClusterClient | None) -> N
     """Let a client that is not open yet use what a closed one has learned of the same cluster,
     unless it found another cluster everywhere."""
     if earlier is not None and not earlier._addresses.none_left:  # pyright: ignore[reportPrivateUsage]
-        client._addresses = client._lookout.addresses = earlier._addresses  # pyright: ignore[reportPrivateUsage]
+        client._lookout.addresses = earlier._addresses  # pyright: ignore[reportPrivateUsage]

@@ -15,11 +15,11 @@ from ...actors.protocol.slot_layout import HEADER, SlotType
 from ..client import failover
 from ..client.asyncio_connection import set_done
 from ..client.asyncio_lookout import Watcher
-from ..client.codec import ATTEMPT_S, CONNECT_S
+from ..client.codec import CONNECT_S
 from ..client.credentials import Credentials
 from ..client.liveness import Liveness
 from ..client.lookout import Lookout
-from ..client.reconnect import Address, Addresses
+from ..client.reconnect import Addresses
 from ..client.session import why
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
@@ -158,38 +158,19 @@ class ClusterLink:
     async def run(self) -> None:
         """Connect, and reconnect whenever the connection ends, until cancelled. Raises OperatorError if
         no replica speaks this version of the protocol."""
-        loop = asyncio.get_running_loop()
         try:
             while not self.addresses.none_left:
-                address, pause_s = self._lookout.next(loop.time())
-                await asyncio.sleep(pause_s)
                 connection = _Connection(self)
                 try:
-                    await self._use(connection, address)
-                except (OSError, UnicodeError) as error:
-                    connection.leave(failover.on_exception(error))
+                    await self._watcher.use(connection, self._lookout, self._check, CONNECT_S)
                 finally:
-                    connection.leave(failover.CLOSED)
                     self._left(connection)
         finally:
             self._watcher.close(self._lookout)
         raise OperatorError(f"No replica to talk to: {self.disconnect_reason}.")
 
-    async def _use(self, connection: _Connection, address: Address) -> None:
-        """Use one connection until it ends."""
-        loop = asyncio.get_running_loop()
-        several = self.addresses.several
-        async with asyncio.timeout(ATTEMPT_S if several else CONNECT_S):
-            host = None if self._tls is None else address[0]
-            await loop.create_connection(
-                lambda: connection, *address, ssl=self._tls, server_hostname=host
-            )
-            await connection.greeted
-        self._waiting = False
-        await self._watcher.watch(
-            connection,
-            lambda now_s: self._lookout.check(now_s, waiting=self._waiting, listening=True),
-        )
+    def _check(self, now_s: float) -> tuple[failover.Departure | None, bool, float]:
+        return self._lookout.check(now_s, waiting=self._waiting, listening=True)
 
     def _left(self, connection: _Connection) -> None:
         """Record why the connection ended, which determines the next address."""
@@ -217,6 +198,7 @@ class ClusterLink:
                         set_done(connection.greeted)
                         self._lookout.greeted(decoded, now_s)
                         self.listener.cluster_connected(decoded)
+                        self._waiting = False
                     elif isinstance(decoded, frames.Roster) and self._connection is connection:
                         self._lookout.take(decoded, now_s)
                 case SlotType.REFUSED:
