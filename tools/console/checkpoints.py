@@ -7,11 +7,13 @@ it. All of them die with the indexer.
 
 import gc
 import os
+import resource
 import signal
 import socket
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -22,6 +24,8 @@ from ...runtime.errors import OperatorError
 from ...shm import die_with_parent
 
 CHECKPOINTS_MAX = 48
+PAGES_PER_TABLE = 512
+"""Each fork has its own page tables."""
 REQUEST_TIMEOUT_S = 120
 RequestHandler = Callable[[dict[str, Any]], dict[str, Any]]
 
@@ -39,13 +43,16 @@ class Checkpoints:
     """Commands and entries between two checkpoints. It doubles when there are too many."""
     pids: dict[int, int] = field(factory=dict[int, int], init=False)
     """By the last step before each."""
+    _faults: dict[int, int] = field(factory=dict[int, int], init=False)
+    """The indexer's page faults when it forked each."""
 
     def add(self, step: int, answer: RequestHandler) -> None:
         """Fork a checkpoint that answers requests with this function."""
-        if len(self.pids) >= _checkpoints_that_fit():
+        while len(self.pids) >= 2 and not self._has_room():
             self.interval *= 2
             for dropped in list(self.pids)[1::2]:
                 pid = self.pids.pop(dropped)
+                del self._faults[dropped]
                 os.kill(pid, signal.SIGKILL)
                 os.waitpid(pid, 0)
         with socket.socket(socket.AF_UNIX) as listener:
@@ -55,7 +62,13 @@ class Checkpoints:
             pid = os.fork()
             if not pid:
                 _serve(listener, answer, parent)
-        self.pids[step] = pid
+        self.pids[step], self._faults[step] = pid, _page_faults()
+
+    def _has_room(self) -> bool:
+        """Whether all fit in half the memory, with one more."""
+        resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
+        pages = _pages_at_most([*self._faults.values(), _page_faults()], resident_pages)
+        return len(self.pids) < CHECKPOINTS_MAX and pages <= os.sysconf("SC_PHYS_PAGES") // 2
 
 
 def ask(work: Path, step: int, request: dict[str, Any]) -> dict[str, Any]:
@@ -85,10 +98,16 @@ def _with_address(work: Path, step: int, use: Callable[[str], None]) -> None:
         os.close(directory)
 
 
-def _checkpoints_that_fit() -> int:
-    """How many checkpoints fit in half the memory, if each ends up copying everything."""
-    resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
-    return max(2, min(CHECKPOINTS_MAX, os.sysconf("SC_PHYS_PAGES") // 2 // resident_pages))
+def _page_faults() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+
+
+def _pages_at_most(faults: list[int], resident_pages: int) -> int:
+    """The memory of the checkpoints that were forked at these counts of page faults, by the time of
+    the next. Each keeps the pages that the indexer writes to before it forks again, which takes a
+    fault for each; the last may have to keep them all."""
+    copied = sum(min(resident_pages, after - before) for before, after in pairwise(faults))
+    return copied + resident_pages + len(faults) * resident_pages // PAGES_PER_TABLE
 
 
 def _serve(listener: socket.socket, answer: RequestHandler, parent: int) -> NoReturn:

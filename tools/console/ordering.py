@@ -4,10 +4,10 @@ The index holds no types, and keys and Decimals are text there. So text that is 
 one: 9 comes before 10. Missing values come first, and containers sort by their size.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from decimal import Decimal, InvalidOperation
 from heapq import nlargest, nsmallest
-from itertools import islice
+from typing import NamedTuple
 
 from ...actors.indexes.keys import rank_of_parts
 from .values import ABSENT, decoded, is_container, size_of, text_of
@@ -16,7 +16,15 @@ SortKey = tuple[int, Decimal | int | float | str]
 MISSING, NUMBER, TEXT, CONTAINER, LARGE = range(5)
 TOO_LARGE: SortKey = LARGE, 0
 """Of a field that is too large for the index."""
-KNOWN_MAX = FIRST_SORTED = 1_024
+KNOWN_MAX = 1_024
+
+
+class Sorted(NamedTuple):
+    """The first actors in the order of a column, after a step."""
+
+    step: int
+    ids: list[int]
+    is_whole: bool
 
 
 def sort_key(value: object) -> SortKey:
@@ -36,24 +44,22 @@ def sort_key(value: object) -> SortKey:
     return TEXT, (value if isinstance(value, str) else str(text_of(value))).casefold()
 
 
-def by_value(column: Iterable[tuple[int, bytes | int]], *, descending: bool) -> Iterator[int]:
-    """The ids in the order of their encoded values; ties keep their order. An integer stands for a
-    value that is too large. Only as much is sorted as the caller takes."""
-    ids: list[int] = []
-    keys: list[SortKey] = []
-    known: dict[bytes | int, SortKey] = {}
-    for id, body in column:
-        if (key := known.get(body)) is None:
+def by_value(
+    column: Iterable[tuple[int, bytes | int | None]], count: int, *, descending: bool
+) -> list[int]:
+    """The first ids in the order of their encoded values; ties keep their order. An integer stands
+    for a value that is too large, and None for an actor that does not exist."""
+    known: dict[bytes | int | None, SortKey] = {}
+
+    def key_of(row: tuple[int, bytes | int | None]) -> SortKey:
+        if (key := known.get(body := row[1])) is None:
             key = sort_key(decoded(body)) if isinstance(body, bytes) else TOO_LARGE
             if len(known) < KNOWN_MAX:
                 known[body] = key
-        ids.append(id)
-        keys.append(key)
-    choose, taken = nlargest if descending else nsmallest, 0
-    while taken < len(ids):
-        places = choose(max(FIRST_SORTED, 64 * taken), range(len(ids)), keys.__getitem__)
-        yield from map(ids.__getitem__, islice(places, taken, None))
-        taken = len(places)
+        return key
+
+    existing = (row for row in column if row[1] is not None)
+    return [id for id, _ in (nlargest if descending else nsmallest)(count, existing, key_of)]
 
 
 def rank_of_key(key: object, label: str, may_be_tuple: bool) -> int | float | str | bytearray:

@@ -2,21 +2,22 @@
 for it. One `Queries` serves one request, and sees the index as it was at one moment.
 """
 
+import json
 import sqlite3
 import time
 from bisect import bisect_right
 from collections.abc import Callable
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from attrs import define
+from attrs import Factory, define
 
 from ...runtime.errors import OperatorError
 from ..history.log_position import parse_position
 from . import checkpoints, values
 from .index_files import EXISTS, TOUCHED
-from .ordering import by_value
+from .ordering import Sorted, by_value
 from .values import ABSENT, Row
 
 PAGE_ROWS = 100
@@ -30,8 +31,22 @@ STEP_COLUMNS = """
 OF_THE_APP = "kind != 'internal'"
 IS_ALIVE = """length((select value from changes where actor = listed.id and field = :exists
     and step <= :at order by step desc limit 1))"""
-VALUE = """coalesce((select coalesce(value, 0) from changes where actor = listed.id and field = :order
-    and step <= :at order by step desc limit 1), x'')"""
+VALUE = f"""coalesce(nullif((select coalesce(value, 0) from changes where actor = listed.id
+    and field = :order and step <= :at order by step desc limit 1), x''), iif({IS_ALIVE}, x'', null))"""
+FIRST_SORTED, SORTED_GROWTH = 4_096, 16
+"""A column is sorted this far at first, and this many times as far as the page that lies beyond."""
+TOUCHES_MAX = 20_000
+"""An order that was kept is corrected for this many changed actors."""
+GRIDS_MAX = 16
+
+
+class Grid(NamedTuple):
+    """Which actors the page lists, and in which order."""
+
+    actor: str
+    search: str
+    order: str
+    descending: bool
 
 
 @define
@@ -40,6 +55,8 @@ class Queries:
 
     database: sqlite3.Connection
     work: Path
+    orders: dict[Grid, Sorted] = Factory(dict[Grid, Sorted])
+    """All requests to one index share it."""
 
     def overview(self) -> Row:
         """The indexer's progress, and the actor types."""
@@ -86,20 +103,14 @@ class Queries:
     ) -> Row:
         """The actors that exist after a step, by key or by the field `order`, with a preview of
         their state. For one type, each row also has a cell for each of `fields`."""
-        direction, wanted = "desc" if descending else "asc", skip + PAGE_ROWS + 1
-        named = {"actor": actor, "search": search, "at": at, "order": order, "exists": EXISTS}
-        source = f"""from actors as listed where {"actor = :actor" if actor else "true"}
-            and {"instr(lower(key), lower(:search))" if search else "true"}"""
-        by_key = f"order by actor {direction}, rank {direction}, key {direction}"
-        if order:  # Only this reads them all. Ties stay in the order of their keys.
-            column = self.database.execute(f"select id, {VALUE} {source} {by_key}", named)
-            one = f"select id, actor, key from actors as listed where id = :id and {IS_ALIVE}"
-            ids = by_value(column, descending=descending)
-            matches = (row for id in ids for row in self.database.execute(one, named | {"id": id}))
+        grid, wanted = Grid(actor, search, order, descending), max(0, skip + PAGE_ROWS + 1)
+        if order:
+            ids = self._sorted(grid, min(at, self._last_step()), wanted)[max(0, skip) : wanted]
+            one = "select id, actor, key from actors where id = ?"
+            first = [self.database.execute(one, (id,)).fetchone() for id in ids]
         else:
-            statement = f"select id, actor, key {source} and {IS_ALIVE} {by_key}"
-            matches = self.database.execute(statement, named)
-        first = [*islice(matches, max(0, skip), max(0, wanted))]
+            matches = self._listed(grid, at, "id, actor, key", f"where {IS_ALIVE}")
+            first = [*islice(matches, max(0, skip), wanted)]
         names = self._field_names(actor)
         rows: list[Row] = []
         for id, name, key in first[:PAGE_ROWS]:
@@ -249,6 +260,46 @@ class Queries:
     def pytest(self, step: int) -> Row:
         """A test that reproduces a step."""
         return self._ask(step, {"ask": "pytest"} | self._ask(step, {"ask": "used_actors"}))
+
+    def _listed(self, grid: Grid, at: int, columns: str, where: str, **more: str) -> sqlite3.Cursor:
+        """The grid's actors in the order of their keys."""
+        direction = "desc" if grid.descending else "asc"
+        return self.database.execute(
+            f"""select {columns} from actors as listed {where}
+            and {"actor = :actor" if grid.actor else "true"}
+            and {"instr(lower(key), lower(:search))" if grid.search else "true"}
+            order by actor {direction}, rank {direction}, key {direction}""",
+            grid._asdict() | {"at": at, "exists": EXISTS} | more,
+        )
+
+    def _sorted(self, grid: Grid, at: int, wanted: int) -> list[int]:
+        """At least so many ids, if there are, by the grid's column and then by key. It reads all
+        actors only if the order that it has kept is of no use."""
+        count, kept = max(FIRST_SORTED, SORTED_GROWTH * wanted), self.orders.get(grid)
+        if kept is not None and kept.step != at:
+            kept = self._corrected(grid, kept, at, count)
+        if kept is None or (len(kept.ids) < wanted and not kept.is_whole):
+            column = self._listed(grid, at, f"id, {VALUE}", "where true")
+            ids = by_value(column, count, descending=grid.descending)
+            kept = Sorted(at, ids, len(ids) < count)
+        if len(self.orders) >= GRIDS_MAX:
+            self.orders.clear()
+        self.orders[grid] = kept
+        return kept.ids
+
+    def _corrected(self, grid: Grid, kept: Sorted, at: int, count: int) -> Sorted | None:
+        """The order after another step, from the actors that the steps in between have touched."""
+        statement = f"select actor from touches where step > ? and step <= ? limit {TOUCHES_MAX}"
+        if len(touches := self._column(statement, *sorted((kept.step, at)))) == TOUCHES_MAX:
+            return None
+        touched, among = set(touches), "not indexed where id in (select value from json_each(:ids))"
+        column = self._listed(grid, at, f"id, {VALUE}", among, ids=json.dumps(kept.ids + touches))
+        ids = by_value(column, count, descending=grid.descending)
+        if kept.is_whole:
+            return Sorted(at, ids, len(ids) < count)
+        while ids and ids[-1] in touched:  # Actors that were not kept may come before it.
+            ids.pop()
+        return Sorted(at, ids, False)
 
     def _large_change(
         self, since: int, at: int, actor: list[str], path: list[str], deadline_s: float

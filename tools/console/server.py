@@ -31,7 +31,8 @@ from ..sql import run_sql
 from .index_files import DATABASE, create_index
 from .indexer import EXIT_LOG_REWRITTEN
 from .live import Live
-from .queries import Queries
+from .ordering import Sorted
+from .queries import Grid, Queries
 from .values import Row
 
 HOST = "127.0.0.1"
@@ -106,9 +107,10 @@ class ConsoleServer(ThreadingHTTPServer):
         with self._lock:
             work, generation, code = self._work, self.generation, self._indexer.poll()
             database = sqlite3.connect(work / DATABASE, timeout=60)
+            queries = Queries(database, work, self._orders)
         with closing(database):
             database.execute("begin")
-            response = _call(getattr(Queries(database, work), name), arguments)
+            response = _call(getattr(queries, name), arguments)
         if name == "overview":
             if code not in (None, EXIT_LOG_REWRITTEN):
                 response.setdefault(
@@ -141,6 +143,7 @@ class ConsoleServer(ThreadingHTTPServer):
     def _start_indexer(self) -> None:
         self._work = self._files.enter_context(temporary_directory("leftfold-console"))
         create_index(self._work)
+        self._orders: dict[Grid, Sorted] = {}
         self.generation += 1
         arguments = (
             self.directory,

@@ -1,17 +1,23 @@
 """The queries behind the three clicks use indexes, so their cost does not grow with the log."""
 
+import os
 import sqlite3
 from contextlib import closing
+from itertools import accumulate
+from operator import or_
 from pathlib import Path
+from random import Random
+from types import SimpleNamespace
 
 import pytest
 from processes.console_server import console, save_log
 from shelves import Shelf, app
 
 from leftfold import Folded
+from leftfold.tools.console import checkpoints
+from leftfold.tools.console import queries as queries_module
 from leftfold.tools.console.index_files import DATABASE, EXISTS, create_index
 from leftfold.tools.console.index_writer import sort_changes
-from leftfold.tools.console.ordering import FIRST_SORTED, by_value
 from leftfold.tools.console.queries import Queries
 from leftfold.tools.console.values import fingerprint
 
@@ -63,13 +69,91 @@ def test_the_grid_and_its_counts_do_not_read_all_actors(tmp_path: Path):
         assert 1_000 * len(thousands) < STEPS
 
 
-@pytest.mark.parametrize("descending", [False, True])
-def test_a_column_is_sorted_whole_however_much_of_it_is_taken(descending):
-    numbers = [id * 7 % 1_000 for id in range(3 * FIRST_SORTED)]
-    column = [(id, fingerprint(str(n) if id % 2 else n)) for id, n in enumerate(numbers)]
+def write_steps(database, steps):
+    """Each step maps ids to their `cents`, or to None if it deletes them."""
+    ids = {id for step in steps for id in step}
+    database.executemany("insert into actors values (?1, 'Account', ?1 || '', ?1)", zip(ids))
+    database.execute("insert into fields values ('Account', 'cents')")
+    database.execute("insert into metadata values ('steps', ?)", (len(steps),))
+    rows = [(id, step, cents) for step, each in enumerate(steps, 1) for id, cents in each.items()]
+    database.executemany("insert into touches values (?, ?)", ((step, id) for id, step, _ in rows))
+    database.executemany(
+        "insert into changes values (?, ?, ?, ?)",
+        (
+            (id, name, step, b"" if cents is None else fingerprint(value))
+            for id, step, cents in rows
+            for name, value in ((EXISTS, True), ("cents", str(cents) if id % 2 else cents))
+        ),
+    )
 
-    expected = sorted(range(len(numbers)), key=numbers.__getitem__, reverse=descending)
-    assert [*by_value(column, descending=descending)] == expected
+
+def keys_by_cents(queries, at, **options):
+    return [
+        int(row["key"]) for row in queries.actors(at, "Account", order="cents", **options)["rows"]
+    ]
+
+
+def test_only_the_first_page_of_a_sorted_grid_reads_all_actors(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(queries_module, "SORTED_GROWTH", 4)
+    monkeypatch.setattr(queries_module, "FIRST_SORTED", 400)
+    create_index(tmp_path)
+    with closing(sqlite3.connect(tmp_path / DATABASE)) as database:
+        write_steps(database, [{id: STEPS - id for id in range(STEPS)}, {7: -1}])
+        queries = Queries(database, tmp_path)
+        assert keys_by_cents(queries, 1)[0] == STEPS - 1
+        thousands: list[None] = []
+        database.set_progress_handler(lambda: thousands.append(None), 1_000)
+
+        assert keys_by_cents(queries, 1, skip=200)[0] == STEPS - 201
+        assert keys_by_cents(queries, 2)[:2] == [7, STEPS - 1]
+        assert 1_000 * len(thousands) < STEPS
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.parametrize("actors", [30, 150])
+def test_a_kept_order_is_right_at_any_step_and_page(tmp_path, monkeypatch, actors, descending):
+    limits = {"PAGE_ROWS": 10, "FIRST_SORTED": 28, "SORTED_GROWTH": 1, "TOUCHES_MAX": 60}
+    for name, value in limits.items():
+        monkeypatch.setattr(queries_module, name, value)
+    rng = Random(actors)
+    steps = [
+        {id: rng.choice([None, *range(8, 12)]) for id in rng.sample(range(actors), 8)}
+        for _ in range(60)
+    ]
+    states = [*accumulate(steps, or_, initial={})]
+    create_index(tmp_path)
+    with closing(sqlite3.connect(tmp_path / DATABASE)) as database:
+        write_steps(database, steps)
+        queries, at = Queries(database, tmp_path), 30
+        for _ in range(300):
+            at, skip = (
+                (at + rng.choice([-9, -2, 0, 1, 3])) % len(states),
+                rng.choice([0, 0, 20, 70]),
+            )
+            rows = [(cents, id) for id, cents in states[at].items() if cents is not None]
+            expected = [id for _, id in sorted(rows, reverse=descending)][skip : skip + 10]
+            assert keys_by_cents(queries, at, skip=skip, descending=descending) == expected
+
+
+@pytest.mark.parametrize(("written_pages", "kept"), [(10, 30), (10**6, 2)])
+def test_checkpoints_of_a_large_state_are_thinned_only_if_much_of_it_changes(
+    tmp_path, monkeypatch, written_pages, kept
+):
+    """The state takes a fifth of the memory."""
+    resident_pages, faults = int(Path("/proc/self/statm").read_text().split()[1]), 0
+    pretended = SimpleNamespace(
+        **vars(os)
+        | dict.fromkeys(["fork", "kill", "waitpid"], lambda *_: 1)
+        | {"sysconf": lambda _: 5 * resident_pages}
+    )
+    monkeypatch.setattr(checkpoints, "os", pretended)
+    monkeypatch.setattr(checkpoints, "_page_faults", lambda: faults)
+    forks = checkpoints.Checkpoints(tmp_path)
+    for step in range(30):
+        forks.add(step, dict)
+        faults += written_pages
+
+    assert len(forks.pids) == kept
 
 
 def test_the_grid_orders_tuples_by_part_and_counts_follow_deletions(tmp_path: Path):
