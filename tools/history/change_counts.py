@@ -1,18 +1,19 @@
 """What an upgrade does to the stored actors: counts by class and field, and a few examples.
 
-A migration may change millions of actors, and describing one costs far more than encoding it. So only
+Upcasters and migrations may change millions of actors, and describing one costs far more than encoding it. So only
 the first actors and the examples are described. The others are counted by their encodings.
 """
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 from attrs import define, field
 
+from ...actors import App
 from ...actors.codec.integers import encode
-from ...actors.machine.machine import Machine
+from ...actors.machine_state.state import State
 from .actor_digests import Actor
 from .decoding import Line
 from .state_difference import DIFFERENCES_MAX, Difference, StateDifferences, actor_differences
@@ -29,6 +30,8 @@ Encodings = dict[int, dict[bytes, bytes]]
 """By type id and key."""
 Place = tuple[str, str]
 """The names of a class and of one of its own fields."""
+Change = tuple[str, tuple[str, ...]]
+"""The names of a class and of all the fields that have changed in an actor."""
 
 
 @define
@@ -36,18 +39,27 @@ class Survey:
     """The actors to describe, and the counts of all other changed ones."""
 
     chosen: list[Actor] = field(factory=list[Actor])
-    others: int = 0
-    counts: list[tuple[Place, int]] = field(factory=list[tuple[Place, int]])
+    counts: list[tuple[Change, int]] = field(factory=list[tuple[Change, int]])
 
 
-def encodings_of(machine: Machine) -> Encodings:
-    """Every actor that has a key."""
+@define
+class Conversion:
+    """What the activation of a build has done to the actors."""
+
+    upcast: Survey = field(factory=Survey)
+    migrations: list[str] = field(factory=list[str])
+    migrated: Survey = field(factory=Survey)
+    migration_seconds: float = 0.0
+
+
+def encodings_of(state: State, types: Iterable[int]) -> Encodings:
+    """Every actor of these types."""
+    tables = {id: state.actors.get(id) or dict[bytes, object]() for id in types}
     result = {
         id: dict(zip(instances, map(_encoding, instances.values()), strict=True))
-        for id, instances in machine.state.actors.items()
-        if not machine.app.actor_types[id].is_keyless
+        for id, instances in tables.items()
     }
-    for id, key in machine.state.quarantined:
+    for id, key in state.quarantined:
         if key in result.get(id, ()):
             result[id][key] = UNKNOWN
     return result
@@ -60,39 +72,40 @@ def _encoding(instance: object) -> bytes:
         return UNKNOWN
 
 
-def survey(before: Encodings, machine: Machine) -> Survey:
-    """Compare a machine's actors with what they were."""
-    result, counts, seen = Survey(), Counter[Place](), Counter[Place]()
-    for id, now in sorted(encodings_of(machine).items()):
-        name = machine.app.actor_types[id].name
+def survey(before: Encodings, after: Encodings, app: App) -> Survey:
+    """Compare the actors of the types in `after` with what they were."""
+    chosen, counts, seen = list[Actor](), dict[Change, int](), Counter[Place]()
+    for id, now in sorted(after.items()):
+        name = app.actor_types[id].name
         for key, fields in _changed_fields(before.get(id, {}), now):
+            if (change := (name, fields)) in counts:
+                counts[change] += 1
+                continue
             places = [(name, each) for each in fields]
             is_example = any(seen[place] < EXAMPLES_MAX for place in places)
-            if is_example or not places or len(result.chosen) < DIFFERENCES_MAX:
-                result.chosen.append((id, key))
+            if is_example or not places or len(chosen) < DIFFERENCES_MAX:
+                chosen.append((id, key))
                 seen.update(places)
             else:
-                result.others += 1
-                for place in places:
-                    counts[place] += 1
-    result.counts = [*counts.items()]
-    return result
+                counts[change] = 1
+    return Survey(chosen, [*counts.items()])
 
 
 def _changed_fields(
     was: dict[bytes, bytes], now: dict[bytes, bytes]
-) -> Iterator[tuple[bytes, list[str]]]:
+) -> Iterator[tuple[bytes, tuple[str, ...]]]:
     """The key of each actor that may have changed, with the fields, if the encodings show them."""
     decode = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
     for key, new in now.items():
         if (old := was.get(key)) is None:
-            yield key, [CREATED]
+            yield key, (CREATED,)
         elif UNKNOWN in (old, new):
-            yield key, []
+            yield key, ()
         elif old != new:
             a, b = decode(old), decode(new)
-            yield key, [name for name in a | b if a.get(name) != b.get(name)]
-    yield from ((key, [DELETED]) for key in was if key not in now)
+            if names := [name for name in a | b if a.get(name) != b.get(name)]:
+                yield key, tuple(names)
+    yield from ((key, (DELETED,)) for key in was if key not in now)
 
 
 @define
@@ -116,10 +129,10 @@ class CountedDifferences(StateDifferences):
 
     def add_others(self, survey: Survey) -> None:
         """Add the actors that were not described. Each of their fields is one difference."""
-        self.actors += survey.others
-        for place, count in survey.counts:
-            self.counts[place] += count
-            self.left_out += count
+        for (name, fields), count in survey.counts:
+            self.actors += count
+            self.left_out += count * len(fields)
+            self.counts.update({(name, each): count for each in fields})
 
     def to_dict(self) -> Line:
         """As plain values."""

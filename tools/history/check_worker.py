@@ -6,11 +6,10 @@ this process loads each one once, and forks for every replay:
 baseline    a JSON line about the build that is active at LAST; its answers from the state before
             FIRST on; an empty line, and each actor as APP reads it
 upgraded    the same for APP
-activation  a JSON line with the migrations that APP would run at LAST; fails if it would be refused
+activation  a JSON line with the `Conversion` (change_counts.py) when APP is activated at LAST, and the
+            actors that it has chosen, after the migrations; fails if APP would be refused
 replay      once its stdin is closed, the result of replay_check.py
-migrated    once it is asked, a JSON line with the time that those migrations take and their `Survey`
-            (change_counts.py), and the chosen actors after them
-unmigrated  once it is sent those actors' keys, the actors before them
+unmigrated  once it is sent the chosen actors' keys, those actors before and after the upcasters
 
 There is one channel for each, in this order (worker.py).
 """
@@ -18,6 +17,7 @@ There is one channel for each, in this order (worker.py).
 import gc
 import os
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -27,16 +27,18 @@ from attrs import define, field
 from ...actors.machine.machine import Machine
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
+from ...actors.schema.routes import ActorType
 from ...runtime.errors import OperatorError
 from . import fold_worker, replay_check
 from .actor_digests import Actor
 from .builds import Builds, builds_of
+from .change_counts import Conversion, Encodings, encodings_of, survey
 from .checked_replay import Replay
 from .fold import advance_to, begin
 from .log_reader import History, open_history
-from .worker import Forker, take_stdin, take_stdout
+from .worker import Forker, never_freed, take_stdin, take_stdout
 
-BASELINE, UPGRADED, ACTIVATION, REPLAY, MIGRATED, UNMIGRATED = CHANNELS = range(6)
+BASELINE, UPGRADED, ACTIVATION, REPLAY, UNMIGRATED = CHANNELS = range(5)
 COLLECT_OBJECTS = 10_000_000
 """Converting a state makes millions of objects, and no garbage."""
 
@@ -58,10 +60,12 @@ class _Starts:
         """As `begin`."""
         machine, load = self._loaded.pop(self.snapshot_for(index), None), self.builds.load
         if machine is None:
-            return begin(self.history, self.builds.app, index, load=load)
-        if load is not None:  # Handlers import from the modules of the build that was loaded last.
+            machine = begin(self.history, self.builds.app, index, load=load)
+        elif (
+            load is not None
+        ):  # Handlers import from the modules of the build that was loaded last.
             load(machine.build or self.builds.start)
-        return machine
+        return never_freed(machine)
 
     def snapshot_for(self, index: int) -> int:
         """The index of the newest snapshot up to this one; 0 if there is none."""
@@ -95,7 +99,6 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
     has_later_snapshot = starts.snapshot_for(last) >= first
     has_later_build = any(index >= first for index, _ in builds.activations)
     start = None if has_later_snapshot else before
-    forker.fork(MIGRATED, _migrated(starts, start, last))
     forker.fork(UNMIGRATED, _unmigrated(starts, start, last))
     reading, writing = os.pipe()
     pipe = writing if has_later_build else None
@@ -122,25 +125,48 @@ def _activation(
     if pipe is not None:
         with open(pipe, "wb") as file:
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
-    pending = builds.local_app.migrations_after(machine.state.ids)
-    if builds.load is not None:
-        machine.refused_build, body = "", builds.local_record.encode()
-        machine.apply_entry(last + 1, machine.state.time_ns, EntryKind.UPGRADE, body)
-        if machine.refused_build:
-            raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
-    yield msgspec.json.encode(pending)
+    conversion = Conversion() if builds.load is None else _activate(machine, builds)
+    yield msgspec.json.encode(conversion) + b"\n"
+    yield b""
+    yield from fold_worker.listed_actors(machine, conversion.migrated.chosen)
 
 
-def _migrated(starts: _Starts, machine: Machine | None, last: int) -> Iterator[bytes]:
-    if take_stdin().read():
-        yield from fold_worker.migrated(starts.history, starts.builds, _at(starts, machine, last))
+def _activate(machine: Machine, builds: Builds) -> Conversion:
+    old_types, old = machine.app.actor_types, never_freed(machine.state)
+    result, unmigrated, began_s = Conversion(), Encodings(), 0.0
+
+    def before_migrations(_: object) -> None:
+        nonlocal unmigrated, began_s
+        unmigrated = encodings_of(machine.state, _keyed_types(machine))
+        began_s = time.process_time()
+
+    gc.disable()  # As on a replica.
+    machine.refused_build, machine.on_migrations = "", before_migrations
+    machine.apply_entry(old.index + 1, old.time_ns, EntryKind.UPGRADE, builds.local_record.encode())
+    if machine.refused_build:
+        raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
+    app, types = machine.app, _keyed_types(machine)
+    if began_s:
+        result.migration_seconds = round(time.process_time() - began_s, 3)
+        result.migrations = machine.migrated
+        result.migrated = survey(unmigrated, encodings_of(machine.state, types), app)
+    raised = [id for id, new in types.items() if old_types.get(id, new).version != new.version]
+    upcast = (
+        {id: unmigrated[id] for id in raised} if began_s else encodings_of(machine.state, raised)
+    )
+    result.upcast = survey(encodings_of(old, raised), upcast, app)
+    return result
+
+
+def _keyed_types(machine: Machine) -> dict[int, ActorType]:
+    return {id: actor for id, actor in machine.app.actor_types.items() if not actor.is_keyless}
 
 
 def _unmigrated(starts: _Starts, machine: Machine | None, last: int) -> Iterator[bytes]:
     if request := take_stdin().read():
-        actors = msgspec.msgpack.decode(request, type=set[Actor])
+        actors = msgspec.msgpack.decode(request, type=tuple[list[Actor], list[Actor]])
         machine = _at(starts, machine, last)
-        yield from fold_worker.unmigrated(starts.history, starts.builds, machine, actors)
+        yield from fold_worker.unmigrated(starts.history, starts.builds, machine, *actors)
 
 
 def _at(starts: _Starts, machine: Machine | None, last: int) -> Machine:

@@ -7,7 +7,7 @@ import os
 import subprocess
 import tempfile
 from base64 import b64decode, b64encode
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
@@ -128,8 +128,10 @@ class WorkerOutput:
         line = next(self.lines(), b"")
         return msgspec.msgpack.decode(b64decode(line), type=dict[str, Digests]) if line else {}
 
-    def ask_for(self, keys: Mapping[str, Collection[bytes]] | list[actor_digests.Actor]) -> None:
-        """Name the actors to describe: by type name in answer to digests, otherwise as a list."""
+    def ask_for(
+        self, keys: Mapping[str, Collection[bytes]] | Sequence[list[actor_digests.Actor]]
+    ) -> None:
+        """Name the actors to describe: by type name in answer to digests, otherwise as lists."""
         assert self.process.stdin is not None
         with suppress(BrokenPipeError), self.process.stdin as stdin:  # `lines` says why it ended.
             stdin.write(msgspec.msgpack.encode(keys))

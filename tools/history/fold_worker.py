@@ -17,22 +17,18 @@ python -P -m leftfold.tools.history.fold_worker state_by_id DIRECTORY APP SOURCE
     the same, sorted by type id, which a rename does not change
 python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
     a line for each entry that could have changed the build, but did not (refused_builds.py)
-python -P -m leftfold.tools.history.fold_worker upcast DIRECTORY APP SOURCES INDEX
-    two JSON lines for each actor that APP upcasts: as it is at INDEX, and as APP reads it
 
 Only the actors that differ between two sides are wanted. So wherever a side's actors are sorted, it
 first writes a line with their digests (actor_digests.py), and reads from stdin which ones to write.
 
-`baseline`, `upgraded`, `migrated` and `unmigrated` run in forks of check_worker.py.
+`baseline`, `upgraded` and `unmigrated` run in forks of check_worker.py.
 
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
 
-import gc
 import json
 import struct
 import sys
-import time
 import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
@@ -62,14 +58,13 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from .actor_digests import Actor, digests_of, type_name
 from .builds import Builds, builds_of
-from .change_counts import encodings_of, survey
 from .checked_replay import Replay
 from .decoding import Line, lines_of
 from .fold import advance_to, apply, begin, check_index, entries_between, fold
 from .later_work import LaterWork
 from .log_reader import BUILD_KINDS, History, open_history
 from .outputs import by_ordinal, describe
-from .worker import serve, take_stdin
+from .worker import never_freed, serve, take_stdin
 
 MARK = struct.Struct("<QII")
 """The index, a crc of the entry (kind, log time and body), and a digest of outputs and later work."""
@@ -85,10 +80,7 @@ def main() -> int:
 
 def _result(operation: str, directory: str, name: str, sources: str, *rest: str) -> Iterator[bytes]:
     history = open_history(Path(directory))
-    if operation == "upcast":
-        builds = builds_of(history, None, Path(sources), local_name=name)
-    else:
-        builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
+    builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
     if operation == "build":
         yield build_of(builds.app, name.partition(":")[0]).text.encode()
         return
@@ -99,7 +91,6 @@ def _result(operation: str, directory: str, name: str, sources: str, *rest: str)
         "state": actors,
         "state_by_id": partial(actors, by_id=True),
         "unchanged": unchanged,
-        "upcast": upcast,
     }
     yield from operations[operation](history, builds, *map(int, rest))
 
@@ -294,7 +285,7 @@ def baseline(
             continue
     else:
         raise OperatorError("no build that the log names can load its state.")
-    # An actor that no command reaches is equal on both sides, if both convert it in the same way.
+    # An actor that nothing changes is equal on both sides, if both convert it in the same way.
     is_converted_twice = machine.app.schema()["actors"] != before.app.schema()["actors"]
     changed = None if is_converted_twice or record.rules < NEWEST else _observed(machine)
     yield from _continue(machine, record, history, first, last, local)
@@ -302,10 +293,16 @@ def baseline(
         check_upcasters(machine.app, local or machine.app, may_refuse=True)
     except ActorsError as refused:
         raise OperatorError(f"{refused}.") from None
-    if (only := (yield from _narrowed(changed))) is not None:
-        machine = _with_only(machine, only)
-    machine, handover = _hand_over(machine, history, builds.local_app)
-    yield from _wanted_actors(_migrate(machine, history, handover)[0])
+    if builds.local_app.migrations_after(machine.state.ids):  # They may read any actor.
+        machine, handover = _hand_over(machine, history, builds.local_app)
+        machine.observe(changed=changed)
+        machine = _migrate(machine, history, handover)
+        only = yield from _narrowed(changed)
+    else:
+        if (only := (yield from _narrowed(changed))) is not None:
+            machine = _with_only(machine, only)
+        machine = _take_over(machine, history, builds.local_app)
+    yield from _wanted_actors(machine, only=only)
 
 
 def upgraded(
@@ -319,8 +316,8 @@ def upgraded(
         machine = _under_newest_rules(machine, active, history, first, last)
     if not builds.local_record.is_called(active.name):
         machine.check_calls(True)  # As they will be for a new build.
-    machine, _ = _migrate(machine, history, handover)  # Only the current state has to suit them.
-    changed = None if handover.pending else _observed(machine)
+    changed = _observed(machine)
+    machine = _migrate(machine, history, handover)
     yield from _continue(machine, builds.local_record, history, first, last)
     only = yield from _narrowed(changed)
     yield from _wanted_actors(machine, only=only)
@@ -334,55 +331,40 @@ def _observed(machine: Machine) -> set[Actor] | None:
     return changed
 
 
-def upcast(history: History, builds: Builds, index: int) -> Iterator[bytes]:
-    """Each actor whose version the app in `sources` raises, before and after its upcasters."""
-    old = fold(history, builds.app, index, load=builds.load)
-    new = _take_over(old, history, builds.local_app)
-    for _, encoded, type_id in sorted(_keys(old)):
-        if old.app.actor_types[type_id].version != new.app.actor_types[type_id].version:
-            for machine in (old, new):
-                key = machine.app.decode_key(type_id, encoded)
-                yield _line(machine.describe(machine.app.actor_types[type_id].cls, key))
-
-
-def migrated(history: History, builds: Builds, old: Machine) -> Iterator[bytes]:
-    """What the new migrations of the app in `sources` would do. Raises OperatorError if one fails."""
-    machine, handover = _hand_over(old, history, builds.local_app)
-    gc.disable()  # As on a replica.
-    before = encodings_of(machine)
-    began_s = time.process_time()
-    machine, failure = _migrate(machine, history, handover)
-    if failure:
-        raise OperatorError(f"{failure}.")
-    seconds = round(time.process_time() - began_s, 3)
-    found = survey(before, machine)
-    yield msgspec.json.encode((seconds, found)) + b"\n"
-    yield b""
-    yield from _described(machine, found.chosen)
-
-
 def unmigrated(
-    history: History, builds: Builds, old: Machine, actors: set[Actor]
+    history: History, builds: Builds, old: Machine, upcast: list[Actor], migrated: list[Actor]
 ) -> Iterator[bytes]:
-    """These actors, as those migrations would find them."""
-    yield from _described(_take_over(_with_only(old, actors), history, builds.local_app), actors)
+    """Two lines for each actor of `upcast`: as it is, and as the app in `sources` reads it. Then an
+    empty line, and the actors of `migrated` as that app's migrations find them."""
+    old = _with_only(old, {*upcast, *migrated})
+    new = _take_over(old, history, builds.local_app)
+    for type_id, encoded in sorted(upcast, key=lambda it: (old.app.actor_types[it[0]].name, it[1])):
+        for machine in (old, new):
+            key = machine.app.decode_key(type_id, encoded)
+            yield _line(machine.describe(machine.app.actor_types[type_id].cls, key))
+    yield b"\n"
+    yield from listed_actors(new, migrated)
 
 
-def _described(machine: Machine, actors: Iterable[Actor]) -> Iterator[bytes]:
+def listed_actors(machine: Machine, actors: Iterable[Actor]) -> Iterator[bytes]:
+    """`actors_of` for a list of actors."""
     keys: dict[str, list[bytes]] = {}
     for id, key in actors:
         keys.setdefault(machine.app.actor_types[id].name, []).append(key)
     return actors_of(machine, keys)
 
 
-def _migrate(machine: Machine, history: History, handover: Handover) -> tuple[Machine, str]:
-    """The machine after the pending migrations, and why they failed, if they did."""
-    names = handover.pending
-    if names and machine.build is not None and not machine.active_rules.transactions:
+def _migrate(machine: Machine, history: History, handover: Handover) -> Machine:
+    """The machine after the pending migrations. Only the current state has to suit them, so a
+    failure is not reported."""
+    if not handover.pending:
+        return machine
+    if machine.build is not None and not machine.active_rules.transactions:
         machine = _under_newest_rules(
             machine, machine.build, history, history.last + 1, history.last
         )
-    return machine, machine.migrate(names, handover, machine.indexes) if names else ""
+    machine.migrate(handover.pending, handover, machine.indexes)
+    return machine
 
 
 def _under_newest_rules(
@@ -439,14 +421,7 @@ def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, H
         raise OperatorError(f"it cannot load the state of entry {state.index}: {reason}.") from None
     for position in history.skips:
         successor.skip(*position)
-    return successor, handover
-
-
-def _keys(machine: Machine) -> Iterator[tuple[str, bytes, int]]:
-    for type_id, instances in machine.state.actors.items():
-        actor = machine.app.actor_types[type_id]
-        for encoded in () if actor.is_keyless else instances:
-            yield actor.name, encoded, type_id
+    return never_freed(successor), handover
 
 
 def _exact(value: object) -> bytes:

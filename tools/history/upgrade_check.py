@@ -32,7 +32,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from ..terminal.progress_bar import Advance, progress, waiting
 from .answer_difference import Answer, Difference, differences, read_answers
-from .change_counts import CountedDifferences, Survey
+from .change_counts import Conversion, CountedDifferences
 from .check_worker import CHANNELS
 from .comparison import Side, WorkerOutput, decode, differing_actors, pairs
 from .decoding import Line
@@ -168,7 +168,7 @@ def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
 def _compare(side: Side, result: UpgradeCheck) -> None:
     first, last = result.first, result.last
     with side.trace_forks("check_worker", len(CHANNELS), first, last) as outputs:
-        old, new, activation, replay, migrated, unmigrated = outputs
+        old, new, activation, replay, unmigrated = outputs
         lines = new.lines(), old.lines()
         with waiting("loading the state, and converting it for the new code"):
             active = decode(
@@ -189,20 +189,14 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             for output in old, new:
                 output.narrow_to(None if by_old is None or by_new is None else by_old | by_new)
             actors = differing_actors(old, new)
-            migrations = msgspec.json.decode(b"".join(activation.lines()), type=list[str])
+            conversion = msgspec.json.decode(next(activation.lines()), type=Conversion)
             for old_line, new_line in actors:
                 result.state.add(old_line, new_line)
+            _add_conversion(conversion, activation, unmigrated, result)
         with waiting("comparing a replay with what clients received"):
             result.replay = _checked_replay(replay)
-        if migrations:
-            with waiting("trying the migrations"):
-                _try_migrations(migrated, unmigrated, result)
-            result.migrations = migrations
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
     result.added_classes = _added_classes(active["schema"], schema["schema"])
-    if result.raises_a_version:
-        with waiting("trying the upcasters"):
-            _compare_upcast(side, result)
     if result.migrations:  # The build was not refused, so they have seen to all timers and values.
         messages = active["schema"]["messages"].items()
         timers = {int(id) for id, was in messages if was.get("taken", {}).get("kind") == "on_timer"}
@@ -232,22 +226,26 @@ def _added_classes(old: Line, new: Line) -> list[str]:
     return sorted(actor["name"] for actor in added if "keyless" not in actor)
 
 
-def _compare_upcast(side: Side, result: UpgradeCheck) -> None:
-    with side.trace("upcast", result.last) as output:
-        actors = map(decode, output.lines())
-        for before, after in zip(actors, actors, strict=True):
-            if any(actor_differences(before, after)):
-                result.upcast.add(before, after)
-
-
-def _try_migrations(after: WorkerOutput, before: WorkerOutput, result: UpgradeCheck) -> None:
-    after.ask_for({})  # It has waited for its turn.
-    lines = after.lines()
-    result.migration_seconds, survey = msgspec.json.decode(next(lines), type=tuple[float, Survey])
-    before.ask_for(survey.chosen)
-    for old_line, new_line in pairs(before.lines(), lines):
+def _add_conversion(
+    conversion: Conversion, after: WorkerOutput, before: WorkerOutput, result: UpgradeCheck
+) -> None:
+    chosen = conversion.upcast.chosen, conversion.migrated.chosen
+    result.migrations, result.migration_seconds = (
+        conversion.migrations,
+        conversion.migration_seconds,
+    )
+    lines: Iterator[bytes] = iter(())
+    if any(chosen):
+        before.ask_for(chosen)
+        lines = before.lines()
+    upcast = map(decode, takewhile(b"\n".__ne__, lines))
+    for old_line, new_line in zip(upcast, upcast, strict=True):
+        if any(actor_differences(old_line, new_line)):
+            result.upcast.add(old_line, new_line)
+    for old_line, new_line in pairs(lines, after.lines()):
         result.migrated.add(old_line, new_line)
-    result.migrated.add_others(survey)
+    result.upcast.add_others(conversion.upcast)
+    result.migrated.add_others(conversion.migrated)
 
 
 def _begun(answers: Iterator[Answer]) -> Iterator[Answer]:

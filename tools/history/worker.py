@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import cache
 from itertools import chain
 from pathlib import Path
-from typing import BinaryIO, Self
+from typing import BinaryIO, Self, TypeVar
 
 from attrs import define, field
 
@@ -31,6 +31,8 @@ import gc
 gc.freeze()
 raise SystemExit(main())
 """
+T = TypeVar("T")
+_kept: list[object] = []
 
 
 def command_for(module: str, folder: str = "history") -> list[str]:
@@ -170,6 +172,13 @@ def serve(chunks: Iterator[bytes]) -> int:
     except BrokenPipeError:
         os._exit(0)  # The reader has seen enough, and nothing can be flushed.
     return 0
+
+
+def never_freed(value: T) -> T:
+    """In a fork, which exits without a clean-up: keep a state. Freeing each of its actors would take
+    as long as converting it."""
+    _kept.append(value)
+    return value
 
 
 def take_stdout() -> BinaryIO:

@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,7 @@ from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.commands import upgrade as command
 from leftfold.tools.commands.upgrade import next_step
+from leftfold.tools.history.state_difference import DIFFERENCES_MAX
 from leftfold.tools.history.upgrade_check import UpgradeCheck
 
 UPCASTER = """\
@@ -31,18 +33,25 @@ UPCASTER = """\
         return fields
 
 """
-COUNTS_LOADS = """
+COUNTS_WORK = """
 import sys
 
-if "check_worker" in " ".join(sys.orig_argv):
-    from leftfold.tools.history import fold
-
-    def counted(*arguments, restore=fold.restore_nearest):
+def count(owner, name):
+    def counted(*arguments, function=getattr(owner, name)):
         with open({file!r}, "a") as file:
-            file.write(".")
-        return restore(*arguments)
+            print(name, file=file)
+        return function(*arguments)
 
-    fold.restore_nearest = counted
+    setattr(owner, name, counted)
+
+if "_worker" in " ".join(sys.orig_argv):
+    from leftfold.actors.machine import machine
+    from leftfold.tools.history import actor_digests, fold
+
+    count(fold, "restore_nearest")
+    count(actor_digests, "encode")
+    count(machine.Machine, "describe")
+    count(machine.TransactionExecutor, "migrate")
 """
 
 
@@ -467,6 +476,70 @@ def test_a_large_migration_is_counted_by_class_and_field(tmp_path: Path) -> None
     assert re.search(r"User +1499 +age +0 +7", output) and output.count("Rome") == 5
 
 
+def _check_and_count(sources: Path, directory: Path) -> tuple[Any, Counter[str]]:
+    """The report on the last command, and how often the workers called what takes long."""
+    calls = directory.parent / "calls"
+    (directory.parent / "sitecustomize.py").write_text(COUNTS_WORK.format(file=str(calls)))
+    variables = NO_BYTECODE | {"PYTHONPATH": str(directory.parent)}
+    arguments = "--check", NAME, "--dir", directory, "--last", 1, "--json"
+    report = json.loads(leftfold("upgrade", *arguments, cwd=sources, variables=variables).stdout)
+    return report, Counter(calls.read_text().split())
+
+
+CROWD_UPCAST = (
+    CROWD.replace("migration\n", "migration, upcast\n")
+    .replace("Actor[int]):", "Actor[int], version=1):")
+    .replace(
+        "    age: int = 0\n",
+        """    age: int = 0
+
+    @upcast(from_version=0)
+    @staticmethod
+    def lift(fields):
+        return fields | {"age": fields["age"] + 1}
+""",
+    )
+    .replace("app = ", "@migration\ndef grow() -> None:\n    User.at(5).age += 1\n\napp = ")
+)
+
+
+@pytest.mark.campaign
+def test_upcast_actors_are_counted_and_a_migration_runs_once_on_each_state(tmp_path: Path) -> None:
+    directory = tmp_path / "data"
+    old, new = write_sources(tmp_path / "a", CROWD), write_sources(tmp_path / "b", CROWD_UPCAST)
+    with replica(directory, NAME, app_directory=str(old)) as running:
+        for words in (["populate"], ["User", "1450", "join"]):
+            leftfold("call", *words, "--connect", f"127.0.0.1:{running.port}")
+
+    report, work = _check_and_count(new, directory)
+
+    assert [(row["field"], row["actors"]) for row in report["upcast"]["by_field"]] == [
+        ("age", 1_500)
+    ]
+    assert [row["key"] for row in report["migrated"]["differences"]] == [5]
+    assert report["passes"] and report["migrations"] == ["grow"]
+    assert work["describe"] == 2 * (DIFFERENCES_MAX + 1)
+    # Before the command, after it under the old build, and on the state as the replica has it.
+    assert work["migrate"] == 3
+
+
+@pytest.mark.campaign
+def test_only_the_actors_that_a_command_or_a_migration_changes_are_compared(tmp_path: Path) -> None:
+    """The migration sees the last command's work on one side only."""
+    directory, old = tmp_path / "data", write_sources(tmp_path / "a", CROWD)
+    counting = "@migration\ndef count() -> None:\n    User.at(User.count() % 2).age = 1\n\napp = "
+    new = write_sources(tmp_path / "b", CROWD.replace("app = ", counting))
+    with replica(directory, NAME, app_directory=str(old)) as running:
+        address = "--connect", f"127.0.0.1:{running.port}"
+        leftfold("call", "populate", *address)
+        leftfold("call", "User", "1450", "leave", *address)
+
+    report, work = _check_and_count(new, directory)
+
+    assert [row["key"] for row in report["state"]["differences"]] == [0, 1]
+    assert work["encode"] == 4
+
+
 def test_back_and_now_are_mutually_exclusive(tmp_path: Path) -> None:
     refused = upgrade(tmp_path, "--back", "--now", code=1)
 
@@ -531,7 +604,7 @@ def _log_of_three_tills(tmp_path: Path) -> Path:
 def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
     tmp_path: Path,
 ) -> None:
-    directory, loads = _log_of_three_tills(tmp_path), tmp_path / "loads"
+    directory = _log_of_three_tills(tmp_path)
     sell = "        self.cents += command.cents\n"
     source = FIRST.replace(
         sell,
@@ -539,15 +612,12 @@ def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
         f"        context.send('a', Sell(0))\n{sell}",
     )
     new = write_sources(tmp_path / "new", source)
-    (tmp_path / "sitecustomize.py").write_text(COUNTS_LOADS.format(file=str(loads)))
-    variables = NO_BYTECODE | {"PYTHONPATH": str(tmp_path)}
-    arguments = "--check", NAME, "--dir", directory, "--last", 1, "--json"
 
-    report = json.loads(leftfold("upgrade", *arguments, cwd=new, variables=variables).stdout)
+    report, work = _check_and_count(new, directory)
 
     assert report["different_answers"] == 0
     assert [row["key"] for row in report["state"]["differences"]] == ["a"]
-    assert loads.read_text() == "."
+    assert work["restore_nearest"] == 1
 
 
 def test_a_rollback_says_so() -> None:
