@@ -21,6 +21,10 @@ def main() -> None:
         signal.signal(signal.SIGINT, _exit_immediately)
     code = EXIT_INTERRUPTED
     try:
+        if sys.argv[1:2] == ["run"] and sys.platform == "linux":
+            from .replicas.shared_interpreter import share_interpreter
+
+            share_interpreter()
         from .terminal.streams import prepare_streams
 
         prepare_streams()

@@ -15,12 +15,13 @@ from collections.abc import Iterable
 from attrs import define, field
 
 from ...shm import CONSUMER_FIGURES, DOORBELL_COUNTS, Counters, Histogram, Schema
+from ..replica.environment import RECORDING
 from ..replica.shared_memory import Attachment
 from ..replica.topology import CONSENSUS, GATEWAY, PROCESSES, rings_of
 from . import hop_times
 from .entry_times import TRACED_HISTOGRAMS, WORDS, follow, table_name_of
 
-VARIABLE = "LEFTFOLD_RECORDING"
+VARIABLE = RECORDING
 OFF = "off"
 
 DOORBELL = ("waits", "parks", "timeouts", "timeout_rescues", "spurious", "rings", "spun")

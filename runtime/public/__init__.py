@@ -7,10 +7,10 @@ every process of a replica does it.
 
 import sys
 from importlib import import_module
-from typing import TYPE_CHECKING
 
 from .former_paths import FormerPaths
 
+TYPE_CHECKING = False  # Importing `typing` would take longer than all the rest.
 if TYPE_CHECKING:
     from leftfold.actors import (
         Actor,

@@ -7,6 +7,7 @@ token_file.py       reads the file of tokens and their roles
 topology.py         the table of the processes and of the rings between them
 shared_memory.py    creates and maps the rings
 wiring.py           what each of consensus, journal and logic is built from
+environment.py      the environment variables of the four processes
 duty_cycle.py       the main loop of consensus, journal and logic
 running_command.py  tells the supervisor which command logic is running
 reporting.py        keeps an error in a report from ending its process

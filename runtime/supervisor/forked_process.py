@@ -3,16 +3,21 @@
 Starting Python and importing leftfold takes most of the startup time, so it is done once. The
 template (template.py) imports what the four need, forks them and exits, and the kernel reparents
 them to the supervisor. They share the memory of the imported modules.
+
+A template's standard streams are one socket. It receives the specs and their descriptors there, and
+answers with a line of process ids, or with a traceback.
 """
 
 import json
 import os
 import select
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Mapping
-from typing import Any
+from contextlib import suppress
+from typing import Any, ClassVar
 
 from attrs import define, field
 
@@ -20,7 +25,6 @@ from ...shm import adopt_orphans
 from ..errors import OperatorError
 
 TEMPLATE = "leftfold.runtime.supervisor.template"
-VARIABLE = "LEFTFOLD_PROCESSES"
 START_S_MAX = 300
 SYS_PIDFD_OPEN = 434
 """The same on x86_64 and aarch64."""
@@ -79,42 +83,76 @@ class ForkedProcess:
         self.send_signal(signal.SIGKILL)
 
 
+@define(eq=False)
+class Template:
+    """A template that waits for its specs. It exits if its socket is closed instead."""
+
+    process: "ForkedProcess | subprocess.Popen[bytes]"
+    link: socket.socket
+    environment: Mapping[str, str]
+
+    early: ClassVar["Template | None"] = None
+    """The one that was forked before this process became a supervisor, until it is used."""
+
+    @classmethod
+    def with_environment(cls, environment: Mapping[str, str]) -> "Template":
+        """The early template if it fits, or else a new interpreter."""
+        early, Template.early = Template.early, None
+        if early is not None:
+            if early.environment == environment and early.process.poll() is None:
+                return early
+            early.link.close()
+            early.process.kill()
+            early.process.wait()
+        link, theirs = socket.socketpair()
+        with theirs:
+            process = subprocess.Popen(
+                [sys.executable, "-P", "-m", TEMPLATE],
+                env=environment,
+                stdin=theirs.fileno(),
+                stdout=theirs.fileno(),
+                stderr=theirs.fileno(),
+                start_new_session=True,
+            )
+        return cls(process, link, environment)
+
+    def ask(self, processes: Mapping[str, Mapping[str, Any]]) -> str:
+        """Send the specs, wait for it to exit, and return its last line. Raises TimeoutError."""
+        descriptors = sorted({each for spec in processes.values() for each in spec["descriptors"]})
+        answer = b""
+        with self.link as link:
+            link.settimeout(START_S_MAX)
+            with suppress(ConnectionError):  # If it has failed, what it printed says why.
+                socket.send_fds(link, [b" "], descriptors)
+                link.sendall(json.dumps(processes).encode() + b"\n")
+            with suppress(ConnectionError):
+                while data := link.recv(65536):
+                    answer += data
+        self.process.wait()
+        return answer.decode(errors="replace").strip().rpartition("\n")[2]
+
+
 def fork_processes(
     processes: Mapping[str, Mapping[str, Any]], environment: Mapping[str, str]
 ) -> dict[str, ForkedProcess]:
-    """Start all processes, by name. Each is given its mapping, whose `descriptors` it inherits.
+    """Start all processes, by name. Each is given its mapping, with copies of its `descriptors`.
 
     Raises OperatorError if Python itself cannot start.
     """
-    descriptors = {descriptor for spec in processes.values() for descriptor in spec["descriptors"]}
+    template = Template.with_environment(environment)
     adopt_orphans(True)
     try:
-        template = subprocess.Popen(
-            [sys.executable, "-P", "-m", TEMPLATE],
-            env={**environment, VARIABLE: json.dumps(processes)},
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            pass_fds=tuple(descriptors),
-            start_new_session=True,
-        )
-        try:
-            output, errors = template.communicate(timeout=START_S_MAX)
-        except subprocess.TimeoutExpired:
-            os.killpg(template.pid, signal.SIGKILL)
-            template.wait()
-            raise OperatorError(
-                f"The replica's processes cannot start: Python has not imported leftfold within "
-                f"{START_S_MAX} s. Check the file system that it is installed on."
-            ) from None
+        line = template.ask(processes)
+    except TimeoutError:
+        os.killpg(template.process.pid, signal.SIGKILL)
+        template.process.wait()
+        raise OperatorError(
+            f"The replica's processes cannot start: Python has not imported leftfold within "
+            f"{START_S_MAX} s. Check the file system that it is installed on."
+        ) from None
     finally:
         adopt_orphans(False)
-    pids = [int(pid) for pid in output.split()]
-    if template.returncode or len(pids) != len(processes):
-        for pid in pids:
-            ForkedProcess(pid).kill()
-        lines = errors.decode(errors="replace").strip().splitlines()
-        raise OperatorError(
-            f"The replica's processes cannot start: {lines[-1] if lines else 'Python ended'}."
-        )
+    if template.process.returncode or not line:
+        raise OperatorError(f"The replica's processes cannot start: {line or 'Python ended'}.")
+    pids = map(int, line.split())
     return {name: ForkedProcess(pid) for name, pid in zip(processes, pids, strict=True)}

@@ -38,11 +38,11 @@ from ...shm import Counters, memory_file
 from ..errors import OperatorError
 from ..gateway.listeners import require_addresses
 from ..metrics import definitions as metrics
-from ..metrics import recording
 from ..protocol import log_line
 from ..protocol.release import Release
 from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
+from ..replica.environment import clean_environment, environment_warnings
 from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
 from ..replica.placement import Placement, is_local
 from ..replica.reporting import reporting
@@ -51,7 +51,7 @@ from ..replica.shared_memory import SharedMemory, remove_leftovers
 from ..replica.topology import GATEWAY, JOURNAL, LOGIC, PROCESSES
 from . import crash_counter
 from .audit_log import erase_keys, write_audit
-from .forked_process import ForkedProcess, fork_processes, pidfd_open
+from .forked_process import ForkedProcess, Template, fork_processes, pidfd_open
 from .sd_notify import Notifier
 from .stalls import Stalls
 from .watchdog import Watchdog
@@ -69,16 +69,6 @@ KILL_WAIT_S = 10.0
 RESTARTS_IN_ROW_MAX = 8
 REPAIRS_IN_ROW_MAX = 3
 """If the replay still differs after this many snapshots from peers, the cause persists."""
-INHERITED = ("PATH", "PYTHONPATH", "HOME", "TMPDIR", "VIRTUAL_ENV", "LD_LIBRARY_PATH")
-"""The environment variables that the four processes inherit, besides LEFTFOLD_RECORDING
-(runtime/metrics/recording.py)."""
-ALLOCATION = {
-    "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
-    "MALLOC_TRIM_THRESHOLD_": str(64 << 20),
-    "MALLOC_TOP_PAD_": str(1 << 20),
-}
-"""Settings that make glibc keep freed memory. Under load entries are long, and by default glibc
-would map, zero and unmap memory for each."""
 EXIT_STOPPED, EXIT_PARKED = 0, 3
 PRINTED_BYTES_MAX = 16 * 1024
 """The longest line that is passed on in one piece."""
@@ -198,6 +188,8 @@ class Supervisor:
         if not (directory / IDENTITY_NAME).exists():
             require_addresses(self.config)  # Before any file is created.
         fresh = new_identity(self.config.app, limits=attrs.asdict(Limits()))
+        if Template.early is not None:
+            fresh = attrs.evolve(fresh, hash_seed=int(Template.early.environment["PYTHONHASHSEED"]))
         identity = open_identity(directory, self.config.app, fresh)
         if identity.app != self.config.app:
             raise OperatorError(
@@ -303,7 +295,7 @@ class Supervisor:
                 parent_ends[name] = read_end, output
                 child_ends += (write_end, printing)
                 specs[name] = self._process_spec(name, write_end, printing, ends.get(name, -1))
-            forked = fork_processes(specs, _clean_environment(identity.hash_seed))
+            forked = fork_processes(specs, clean_environment(identity.hash_seed))
         except BaseException:
             for descriptor in (end for pair in parent_ends.values() for end in pair):
                 os.close(descriptor)
@@ -683,32 +675,6 @@ def _leave_closed_terminal() -> None:
                 devnull = os.open(os.devnull, os.O_RDWR)
                 os.dup2(devnull, descriptor)
                 os.close(devnull)
-
-
-def environment_warnings(reads: dict[str, str]) -> list[str]:
-    """Warn about the variables that an app reads, if they are set here but not in logic."""
-    return [
-        f"{location} reads {variable} from the environment, which handlers do not have: replicas "
-        "and replays would differ. Put the value under [app] in leftfold.toml, and read it with "
-        "leftfold.setting()."
-        for variable, location in reads.items()
-        if variable in os.environ and variable not in INHERITED
-    ]
-
-
-def _clean_environment(hash_seed: int) -> dict[str, str]:
-    """Return an environment with nothing that could make replicas compute different results."""
-    inherited = {
-        name: os.environ[name] for name in (*INHERITED, recording.VARIABLE) if name in os.environ
-    }
-    return {
-        **inherited,
-        **ALLOCATION,
-        "PYTHONHASHSEED": str(hash_seed),
-        "TZ": "UTC",
-        "LC_ALL": "C.UTF-8",
-        "PYTHONUNBUFFERED": "1",
-    }
 
 
 def read_status(directory: Path) -> dict[str, Any]:

@@ -1,17 +1,23 @@
 """The template of a replica's four processes: it imports what they need, forks them, and exits.
 
-The supervisor starts it as a separate program (forked_process.py). Each fork continues in
-child_main.py. Nothing is imported here until garbage collection is off: collections would take a
-fifth of the import time, and find nothing.
+The first one is usually forked before `leftfold run` becomes the supervisor, which then has the same
+modules for free. Others are separate programs (forked_process.py). An app cannot tell the two apart.
+Each of the four continues in child_main.py. Nothing is imported here until garbage collection is
+off: collections would take a fifth of the import time, and find nothing.
 """
 
 import gc
 import importlib
+import io
 import json
 import os
+import socket
 import sys
 import time
 import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any, NoReturn
 
 from ..start_time import cache_methods
@@ -24,18 +30,87 @@ MODULES = (
 )
 """What the four processes import, below `runtime`."""
 FOR_PEERS = "gateway.peers.links"
+DESCRIPTORS_MAX = 253
+"""The most that Linux passes in one message."""
+SINGLE_DESCRIPTORS = ("printing", "reports", "eventfd", "position", "snapshot_socket")
 
 
-def fork_all() -> None:
-    """Import what the processes need, fork them, and print their process ids (forked_process.py)."""
+def import_modules() -> None:
+    """Import what every replica needs."""
     gc.disable()
     cache_methods()
-    from .forked_process import VARIABLE
-
-    processes: dict[str, dict[str, Any]] = json.loads(os.environ.pop(VARIABLE))
-    has_peers = any(spec["config"]["peer_address"] for spec in processes.values())
-    for name in (*MODULES, FOR_PEERS) if has_peers else MODULES:
+    for name in MODULES:
         importlib.import_module(f"leftfold.runtime.{name}")
+
+
+def fork_early() -> None:
+    """Fork the template of the first generation. This interpreter must have been started with the
+    environment of the four, and must not have changed since."""
+    with suppress(Exception):  # Otherwise a separate template runs into the error, and reports it.
+        import_modules()
+        from .forked_process import ForkedProcess, Template
+
+        link, theirs = socket.socketpair()
+        with theirs:
+            if not (pid := os.fork()):
+                link.close()
+                _exit_with(partial(_detach, theirs))
+        Template.early = Template(ForkedProcess(pid), link, dict(os.environ))
+
+
+def _detach(link: socket.socket) -> int:
+    """Continue with the session, descriptors and streams that a separate template would have."""
+    os.setsid()
+    for standard, name in enumerate(("stdin", "stdout", "stderr")):
+        os.dup2(link.fileno(), standard)
+        # The former stream remembers facts about its file, such as whether it can seek.
+        file = io.FileIO(standard, "w" if standard else "r", closefd=False)
+        file.name = f"<{name}>"
+        stream = io.TextIOWrapper(
+            file if standard else io.BufferedReader(file),
+            "utf-8",
+            getattr(sys, name).errors,
+            newline="\n",
+            write_through=True,
+        )
+        vars(stream)["mode"] = file.mode[0]
+        setattr(sys, name, stream)
+        setattr(sys, f"__{name}__", stream)
+    link.close()
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        with suppress(OSError):  # The listing's own descriptor is closed already.
+            if descriptor > 2 and os.get_inheritable(descriptor):
+                os.close(descriptor)
+    sys.argv = [__file__]
+    return serve()
+
+
+def serve() -> int:
+    """Wait for the specs, and fork their processes. Without any, the supervisor has ended."""
+    import_modules()
+    with socket.socket(fileno=os.dup(0)) as link, link.makefile("rb") as lines:
+        copies = socket.recv_fds(link, 1, DESCRIPTORS_MAX)[1]
+        line = lines.readline()
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+    if line:
+        processes: dict[str, dict[str, Any]] = json.loads(line)
+        sent = sorted({each for spec in processes.values() for each in spec["descriptors"]})
+        copy = {-1: -1} | dict(zip(sent, copies, strict=True))
+        for spec in processes.values():
+            spec |= {name: copy[spec[name]] for name in SINGLE_DESCRIPTORS}
+            spec["descriptors"] = [copy[each] for each in spec["descriptors"]]
+            spec["memory"] = {name: copy[each] for name, each in spec["memory"].items()}
+        fork_all(processes)
+    return 0
+
+
+def fork_all(processes: dict[str, dict[str, Any]]) -> NoReturn:
+    """Fork the processes, and print their ids (forked_process.py)."""
+    from .child_main import main
+
+    if any(spec["config"]["peer_address"] for spec in processes.values()):
+        importlib.import_module(f"leftfold.runtime.{FOR_PEERS}")
     gc.freeze()  # So collections do not copy the pages that the processes share.
     descriptors = {descriptor for spec in processes.values() for descriptor in spec["descriptors"]}
     template = os.getpid()
@@ -45,9 +120,9 @@ def fork_all() -> None:
         if not pid:
             gc.enable()
             _begin(spec, descriptors, template)
-            _end(role, spec)
+            _exit_with(partial(main, role, spec))
         pids.append(pid)
-    os.write(1, " ".join(map(str, pids)).encode())
+    os.write(1, b"\n" + " ".join(map(str, pids)).encode())
     os._exit(0)
 
 
@@ -66,18 +141,16 @@ def _begin(spec: dict[str, Any], descriptors: set[int], template: int) -> None:
     die_with_parent(spec["supervisor"])
 
 
-def _end(role: str, spec: dict[str, Any]) -> NoReturn:
+def _exit_with(main: Callable[[], int]) -> NoReturn:
     """Run main(), and exit without the interpreter's cleanup.
 
     The cleanup unmaps the rings in no particular order, while C still has pointers into them. The
     process could crash, and that would hide its report or traceback. main() has already closed
     whatever must be closed.
     """
-    from .child_main import main
-
     status = 1
     try:
-        status = main(role, spec)
+        status = main()
     except BaseException:  # noqa: BLE001 - any exception is printed
         traceback.print_exc()
     finally:
@@ -87,4 +160,4 @@ def _end(role: str, spec: dict[str, Any]) -> NoReturn:
 
 
 if __name__ == "__main__":
-    fork_all()
+    _exit_with(serve)

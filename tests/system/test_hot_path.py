@@ -29,9 +29,9 @@ COMMANDS = 60_000
 INJECT = """
 import os
 import leftfold.runtime.supervisor.supervisor as supervisor
-clean = supervisor._clean_environment
+clean = supervisor.clean_environment
 added = {name: os.environ[name] for name in ("PYTHONPATH", "LEFTFOLD_CALLS")}
-supervisor._clean_environment = lambda seed: clean(seed) | added
+supervisor.clean_environment = lambda seed: clean(seed) | added
 """
 
 

@@ -2,6 +2,7 @@
 
 status_file.py        the status of a replica's processes, from its directory
 run_settings.py       the options of `leftfold run` from leftfold.toml and LEFTFOLD_*
+shared_interpreter.py lets its supervisor share the imports of the four processes
 configured_app.py     imports an app with its settings, and finds unused ones
 backup_record.py      the last good backup and failed attempts, for status and metrics
 oldest_copies.py      the date of the oldest copy of deleted data, for status

@@ -8,8 +8,8 @@ from ...actors import App
 from ...runtime.builds.environment_reads import variables_read
 from ...runtime.builds.load_app import load_app, settings_of
 from ...runtime.errors import OperatorError
+from ...runtime.replica.environment import environment_warnings
 from ...runtime.replica.settings_file import SettingsFile, nearest
-from ...runtime.supervisor.supervisor import environment_warnings
 
 
 def default_app(command: str) -> str:

@@ -23,7 +23,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
 
-from leftfold.runtime.supervisor.supervisor import _clean_environment
+from leftfold.runtime.replica.environment import clean_environment
 
 HASH_SEED = int.from_bytes(os.urandom(4), "little")
 """The hash seed of the replicas and logs that this test process creates."""
@@ -32,7 +32,7 @@ MAIN = Path(__file__).with_name("fork_server_main.py")
 
 def _surroundings() -> tuple[object, ...]:
     namespaces = [os.readlink(f"/proc/thread-self/ns/{kind}") for kind in ("net", "mnt")]
-    return sys.executable, _clean_environment(HASH_SEED), namespaces
+    return sys.executable, clean_environment(HASH_SEED), namespaces
 
 
 _AT_START = _surroundings()
@@ -127,7 +127,7 @@ class ForkServer:
             server = subprocess.Popen(
                 [sys.executable, "-P", MAIN, self._purpose, str(theirs.fileno()), room],
                 cwd="/",
-                env=_clean_environment(HASH_SEED),
+                env=clean_environment(HASH_SEED),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],

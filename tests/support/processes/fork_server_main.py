@@ -79,7 +79,7 @@ def fork_template(processes):
 
 def become_template(processes) -> None:
     """Drop what a new interpreter would not inherit from the supervisor, and fork the four."""
-    from leftfold.runtime.supervisor import forked_process, template
+    from leftfold.runtime.supervisor import template
 
     os.setsid()
     signal.set_wakeup_fd(-1)
@@ -90,8 +90,8 @@ def become_template(processes) -> None:
     for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - passed - {0, 1, 2}:
         with suppress(OSError):  # The listing's own descriptor is closed already.
             os.close(descriptor)
-    os.environ[forked_process.VARIABLE] = json.dumps(processes)
-    template.fork_all()
+    gc.disable()
+    template.fork_all(processes)
 
 
 def serve(requests: socket.socket) -> bytes:

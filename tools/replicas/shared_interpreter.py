@@ -1,0 +1,103 @@
+"""Lets the supervisor of `leftfold run` share its imports with the four processes.
+
+They need the replica's hash seed and a clean environment, which only a new interpreter can have. So
+before it imports much, the program executes itself again with both. The new interpreter imports
+what the four need, forks their template, and then takes its own environment back.
+
+The options have not been parsed by then, so the seed is a guess. A wrong one only costs time: the
+supervisor then starts another template, as it does after a crash.
+"""
+
+import json
+import os
+import sys
+import time
+from contextlib import suppress
+
+from ...runtime.replica.environment import clean_environment
+
+NAME = "_LEFTFOLD_NAME"
+"""Marks the second interpreter, and holds the name that `ps` showed for the first."""
+SAVED = "_LEFTFOLD_SAVED_"
+"""The prefix under which the first interpreter's variables are passed on."""
+AT_START = ("PYTHON", "LD_", "OPENSSL_")
+"""Prefixes of variables that act when a process starts, and so cannot be restored later."""
+RESTORABLE = (
+    *("PYTHONPATH", "PYTHONUNBUFFERED", "PYTHONDONTWRITEBYTECODE", "PYTHONHASHSEED"),
+    *("LD_LIBRARY_PATH", "PYTHON_VERSION", "PYTHON_SHA256"),
+)
+"""The exceptions. Python's container images set the last two."""
+
+
+def share_interpreter() -> None:
+    """Call this before anything else is imported. In the first interpreter, it may not return."""
+    if NAME in os.environ:
+        _fork_template()
+    elif _can_start_again():
+        # Whatever is wrong here, the command reports it.
+        with suppress(OSError, ValueError, LookupError, TypeError):
+            if (seed := _guess_seed()) is not None:
+                _start_again(seed)
+
+
+def _can_start_again() -> bool:
+    """Whether this is leftfold's own program, and nothing was asked of its interpreter."""
+    program = sys.orig_argv[1 : 1 - len(sys.argv)]
+    is_script = program == sys.argv[:1] and os.path.basename(sys.argv[0]) == "leftfold"
+    streams = (sys.stdin, sys.stdout, sys.stderr)
+    return (
+        (is_script or program in (["-m", "leftfold.tools"], ["-P", "-m", "leftfold.tools"]))
+        and {"-h", "--help"}.isdisjoint(sys.argv)
+        and all(getattr(stream, "encoding", None) == "utf-8" for stream in streams)
+        and all(name in RESTORABLE for name in os.environ if name.startswith(AT_START))
+    )
+
+
+def _guess_seed() -> int | None:
+    """The seed of the replica, or one for a new replica; None if its cluster decides."""
+    file = _option("config") or "leftfold.toml"
+    table: dict[str, str] = {}
+    if os.path.isfile(file):  # A pipe can be read only once.
+        import tomllib
+
+        with open(file, encoding="utf-8-sig") as text:
+            table = {**tomllib.loads(text.read()).get("run", {})}
+    configured = os.path.join(os.path.dirname(file), os.path.expanduser(table.get("dir", "")))
+    directory = _option("dir", "-d") or (configured if "dir" in table else "leftfold-data")
+    with suppress(FileNotFoundError), open(f"{directory}/identity.json", "rb") as identity:
+        return int(json.load(identity)["hash_seed"]) & 0xFFFF_FFFF
+    if any(_option(name) or name in table for name in ("cluster", "join")):
+        return None
+    return int.from_bytes(os.urandom(4), "little")
+
+
+def _option(name: str, *aliases: str) -> str | None:
+    """The value of a flag, or else of its variable."""
+    for argument, following in zip(sys.argv, [*sys.argv[1:], ""], strict=True):
+        flag, equals, value = argument.partition("=")
+        if flag in (f"--{name}", *aliases):
+            return value if equals else following
+    return os.environ.get(f"LEFTFOLD_{name.upper()}")
+
+
+def _start_again(hash_seed: int) -> None:
+    saved = {SAVED + name: value for name, value in os.environ.items()}
+    with open("/proc/self/comm", encoding="utf-8") as name:
+        added = {NAME: name.read().strip(), "PYTHONSAFEPATH": "1"}
+    arguments = [sys.executable, *sys.orig_argv[1:]]
+    os.execve(sys.executable, arguments, clean_environment(hash_seed) | added | saved)
+
+
+def _fork_template() -> None:
+    from ...runtime.supervisor.template import fork_early
+
+    with suppress(OSError), open("/proc/self/comm", "w", encoding="utf-8") as name:
+        name.write(os.environ[NAME])
+    del os.environ[NAME], os.environ["PYTHONSAFEPATH"]
+    saved = [name for name in os.environ if name.startswith(SAVED)]
+    own = {name.removeprefix(SAVED): os.environ.pop(name) for name in saved}
+    fork_early()
+    os.environ.clear()
+    os.environ.update(own)
+    time.tzset()
+    sys.dont_write_bytecode = bool(own.get("PYTHONDONTWRITEBYTECODE"))
