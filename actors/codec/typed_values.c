@@ -8,7 +8,8 @@
 
 static PyObject *utc, *name_tzinfo, *name_fold, *name_value;
 
-/* The last datetime that was written, and its bytes. It is usually `context.now`, which all commands of an entry share. */
+/* The last datetime that was written, and its bytes. It is in UTC and has no fold. It is usually `context.now`, which all
+ * commands of an entry share. */
 static PyObject *last_moment, *last_timestamp;
 
 /* Recent decimals and their text, by address. A price that a command brings is often in its event and its reply too,
@@ -42,6 +43,8 @@ int is_in_utc(PyObject *moment)
 
 int has_fold(PyObject *moment)
 {
+    if (moment == last_moment)
+        return 0;
     PyObject *new_fold = PyObject_GetAttr(moment, name_fold);
     if (!new_fold)
         PyErr_Clear();
@@ -209,7 +212,7 @@ static PyObject *timestamp_of(PyObject *moment, PyObject *write)
     if (moment == last_moment)
         return Py_NewRef(last_timestamp);
     PyObject *new_timestamp = is_in_utc(moment) ? PyObject_Vectorcall(write, &moment, 1, NULL) : NULL;
-    if (new_timestamp) {
+    if (new_timestamp && !has_fold(moment)) {
         PyObject *former_moment = last_moment, *former_timestamp = last_timestamp;
         last_moment = Py_NewRef(moment);
         last_timestamp = Py_NewRef(new_timestamp);

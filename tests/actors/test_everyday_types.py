@@ -38,6 +38,7 @@ from leftfold import (
     Folded,
     actor,
     command,
+    event,
     handler,
     message,
     timer,
@@ -83,6 +84,11 @@ def test_a_stored_datetime_is_in_utc() -> None:
     assert fold.actor(Order, KEY).paid.isoformat() == "2026-03-01T11:00:00.000250+00:00"
 
 
+@event
+class Noted:
+    at: datetime
+
+
 class Diary(Actor[str]):
     last: datetime | None = None
     listed: list[datetime] = []  # noqa: RUF012
@@ -93,6 +99,7 @@ class Diary(Actor[str]):
     @command
     def note(self) -> None:
         self.last = now = self.context.now.replace(fold=1)
+        self.context.emit(Noted(now))  # The codec remembers the last datetime that it wrote.
         self.listed.append(now)
         self.keyed[now] = now
         self.distinct.add(now)
