@@ -6,6 +6,8 @@ from textwrap import indent
 from .cases import CANCEL, CONFIDANT, CREATE, REASON
 from .fix_orders import SESSION, fix_definitions
 from .routes import (
+    ANSWER,
+    EFFECTS,
     ROUTES,
     cancel_type,
     command_type,
@@ -84,6 +86,14 @@ def finish(self, written, ending, refusal):
     if ending == "store a wrong value":
         self.ticks = "many"\
 """
+ROSTER = f"""\
+class Roster:
+    @timer
+    def {ANSWER}(self) -> None:
+        if not self.is_sound:
+            raise Rejected({REASON!r})
+        self.ticks += 1\
+"""
 ECHOING_READER = "HTTP parameters"
 """It needs queries that return their argument."""
 PADDING = "x" * 150_000
@@ -107,6 +117,8 @@ def app_source(case, version=0, *, rejects_all=False):
     outermost += [field.type for actor in actors for field in actor.fields]
     types = (type_ for outer in outermost for type_ in outer.walk())
     module.definitions += dict.fromkeys(filter(None, (type_.definition() for type_ in types)))
+    if any(call.route == "roll_call" for call in case.calls):
+        module.definitions.append(ROSTER)
     for number, (actor, former) in enumerate(zip(actors, case.actors, strict=True)):
         calls = [call for call in case.calls if call.actor == number]
         lookups = searches(case, number), compound_indexes(case, number, version)
@@ -223,6 +235,8 @@ class _Actor:
         if actor.has_mixin:
             module.definitions.append(f"class FieldsOf{actor.name}:\n" + indent(fields, "    "))
             head, fields = head.replace("(Actor[", f"(FieldsOf{actor.name}, Actor["), ""
+        if actor.is_plain and ROSTER in module.definitions:
+            head = head.replace("(", "(Roster, ", 1)
         module.definitions.append(
             f"{head}\n" + indent("\n\n".join([fields, *self.members]), "    ")
         )
@@ -342,7 +356,7 @@ class _Actor:
             self._method("command", f"{method}_later", body, fields, "None", f"{was}_later", True)
             body = self._write(field, name, f"sent.{field.argument}", "sent.ending")
             self._returned(f"{method}_later", body)
-        elif route.later:
+        elif route.later in EFFECTS:
             self._effect(field, former, name)
 
     def _effect(self, field, former, route):
@@ -403,7 +417,7 @@ class _Actor:
             reply = f"{returns}({reply})"
             self.module.message(returns, "", [("value", "int")])
         self._method("query", "ticks_now", f"return {reply}", returns=returns)
-        if any(call.route in ("timer", "job") for call in self.calls):
+        if any(call.route in ("timer", "job", "roll_call") for call in self.calls):
             self._method("timer", "tick", "self.ticks += 1")
         if any(call.source == "onLeave" for call in self.calls):
             self._method("command", "left", "self.ticks += 1")

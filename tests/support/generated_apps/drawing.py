@@ -244,7 +244,8 @@ def _draw_call(rng, mode, actors, keys, rejected_by=""):
         call = Call(source, route, number, rng.choice(keys[number]), field_number, value, ending)
         # The command that signals a user's leaving needs the actor.
         is_gone = actors[number].needs_creating and (source, route) == ("onLeave", "delete")
-        if is_possible(call, field) and not is_gone:
+        has_no_roster = route == "roll_call" and not actors[number].is_plain
+        if is_possible(call, field) and not is_gone and not has_no_roster:
             return call
 
 

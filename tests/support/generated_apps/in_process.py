@@ -59,7 +59,7 @@ class InProcess(World):
             self._finish(call)
         elif later == "attempt":
             self._cancel_attempt(call)
-        elif later in ("timer", "schedule", "cancelled", "job"):
+        elif later in ("timer", "schedule", "cancelled", "job", "roll_call"):
             self.advance()
 
     def _finish(self, call):

@@ -5,12 +5,14 @@ from attrs import define, evolve, field, frozen
 from .cases import CONFIDANT, CREATE, ENDINGS, GUARDS, REASON, Call
 from .field_types import NONE, Class, Type
 from .routes import (
+    ANSWER,
     EFFECTS,
     ROUTES,
     cancel_type,
     command_type,
     later_type,
     reply_of,
+    roster,
     route_reply_type,
 )
 from .searches import rank
@@ -171,6 +173,8 @@ class Model:
             self.pending.append(call)
         elif route.later == "job":
             self._run_job(call)
+        elif route.later == "roll_call":
+            self._call_the_roll(call)
         elif route.later and route.later != "attempt":
             self._run_later(call)
         if route.later == "timer":
@@ -189,6 +193,19 @@ class Model:
         keys = [key for number, key in self.state if number == call.actor]
         statuses = [self._run_later(evolve(call, key=key)).status for key in keys]
         self.jobs.append((call, *map(statuses.count, ("OK", "REJECTED", "FAILED"))))
+        self.tick(call, "job", None, "tick")
+
+    def _call_the_roll(self, call):
+        names = [name for at in roster(self.versions[0]) for name in self.state if name[0] == at]
+        sound = [name for name in names if self.is_sound({name: self.state[name]})]
+        for number, key in names:
+            if (number, key) in sound:
+                self.tick(evolve(call, actor=number, key=key), "job", None, ANSWER)
+            else:
+                type_ = Class(self.actors[number].message_name(ANSWER), ())
+                sent = (number, key), (type_, type_.of())
+                self._log(self.state, "job", None, *sent, "REJECTED", REASON)
+        self.jobs.append((call, len(sound), len(names) - len(sound), 0))
         self.tick(call, "job", None, "tick")
 
     def _run_later(self, call):

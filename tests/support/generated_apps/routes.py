@@ -8,6 +8,8 @@ A route's `body` is the source of the command's handler, with these placeholders
     {tick}      the message of the timer that counts a tick
 """
 
+from zlib import crc32
+
 from attrs import frozen
 
 from .cases import CANCEL, ENDINGS
@@ -19,7 +21,8 @@ class Route:
     body: str
     later: str = ""
     """What runs the write: "timer", "schedule", "returned", one of `EFFECTS`, or a "job", which
-    writes to every actor of the class. If empty, the command does."""
+    writes to every actor of the class. If empty, the command does. A "roll_call" writes nothing: it is
+    a job over a base class, which counts a tick on each sound actor of all plain classes."""
     has_reply: bool = False
     endings: tuple = tuple(ENDINGS)
     is_function: bool = False
@@ -37,6 +40,7 @@ EFFECTS = {
 }
 UNTIL_CANCELLED = "while not effect_cancelled():\n    sleep(0.02)\n"
 
+ANSWER = "answer_roll_call"
 AFTER = "after=datetime.timedelta(milliseconds=%d)"
 SUCCESSES = ("succeed", "break the invariant")
 """A run of a schedule cancels it, so after any other ending the schedule would go on."""
@@ -69,6 +73,11 @@ ROUTES = {
         endings=SUCCESSES,
     ),
     "job": Route("context.for_each({later}, then={tick})", later="job"),
+    "roll_call": Route(
+        f"context.for_each(Roster.{ANSWER}(), then={{tick}})",
+        later="roll_call",
+        endings=("succeed",),
+    ),
     "recursion": Route("use_the_whole_stack()\n{write}\nreturn {reply}", has_reply=True),
     "effect": Route("context.start({later})", later="effect", worker="return {result}"),
     "cancel": Route("context.cancel_effect(context.start({later}))", later="cancelled", attempts=0),
@@ -87,6 +96,12 @@ ROUTES = {
     "pending": Route("context.start({later})", later="never", endings=("succeed",)),
     "returned": Route("context.post(FAR, context.key, {later})", later="returned"),
 }
+
+
+def roster(actors):
+    """The numbers of the plain classes, in the order of their ids, in which a job visits them."""
+    plain = (number for number, actor in enumerate(actors) if actor.is_plain)
+    return sorted(plain, key=lambda number: crc32(f"@{actors[number].name}".encode()) % 2**15)
 
 
 def method_name(field, route):

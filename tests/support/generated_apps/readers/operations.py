@@ -3,7 +3,7 @@
 from ..findings import Wrong, expect
 from ..formats import parse_json
 from ..programs import leftfold, wait_until
-from ..routes import later_type
+from ..routes import ANSWER, later_type, roster
 from .registry import reader
 
 
@@ -52,7 +52,11 @@ def _jobs(world):
     expected = []
     for call, *counts in world.model.jobs:
         actor = world.model.actors[call.actor]
-        expected.append([later_type(actor, actor.fields[call.field], call.route).name, *counts])
+        name = later_type(actor, actor.fields[call.field], call.route).name
+        if call.route == "roll_call":
+            first, *others = roster(world.model.versions[0])
+            name = world.model.actors[first].message_name(ANSWER) + " and 1 more" * len(others)
+        expected.append([name, *counts])
     columns = "command", "done", "rejected", "failed"
     expect("list", [[row[column] for column in columns] for row in rows], expected)
     world.ask_cluster("jobs")
