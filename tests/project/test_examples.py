@@ -43,7 +43,7 @@ ELSEWHERE = {
     r"cli: time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
     r"order-files: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
     r"README: make demo": "tools/commands/test_demo.py::test_of_three_replicas",
-    r"determinism: leftfold quarantined": "system/test_differing_handlers.py::test_an_operator",
+    r"determinism: leftfold quarantined": "simulated/test_differing_replicas.py::test_an_operator",
     r"(determinism|field-types): ": "project/test_examples.py::test_the_sample_errors",
     r"fix: \[DEFAULT": "system/test_fix_engines.py::test_quickfix_trades_with_the_settings_of",
     r"security: # The shop": "project/test_examples.py::test_the_sample_token_file",

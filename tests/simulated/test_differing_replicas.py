@@ -1,13 +1,23 @@
 """A replica whose results differ from the others', or from its own past, is found out: the actor is
 quarantined, or the replica takes a peer's state, and everything else continues."""
 
+import contextlib
+import json
 import re
+from unittest import mock
 
 import pytest
 from simulated_cluster import SECOND, Cluster, build_of
 
 from leftfold import Quarantined
+from leftfold.actors.protocol.slot_layout import COMMAND
+from leftfold.runtime.consensus import state_repair
 from leftfold.runtime.consensus.divergence.check_timer import PATIENCE_NS_MIN
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.protocol.slots import slots_of
+from leftfold.runtime.replica import acknowledged
+from leftfold.tools.commands import quarantined as command
+from leftfold.tools.history.log_reader import open_history
 
 WALKERS = build_of("""
 import sys
@@ -16,6 +26,11 @@ from leftfold import Actor, App, command
 class Walker(Actor[str]):
     steps: int = 0
     hidden: int = 0
+    load: list[bytes] = []
+
+    @command
+    def carry(self, load: bytes) -> None:
+        self.load.append(load)
 
     @command
     def step(self) -> int:
@@ -46,6 +61,15 @@ def quarantine_of(cluster, key):
     return str(raised.value)
 
 
+def keys_in(replica, index):
+    """The keys of the commands in this entry, in the order of the log."""
+    [(_, body)] = open_history(replica.directory).entries(index, index)
+    return [
+        bytes(slot[COMMAND.size :][: COMMAND.unpack_from(slot)[6]])
+        for _, _, slot in slots_of(memoryview(body))
+    ]
+
+
 @pytest.mark.parametrize("wrong", ["follower", "leader", "all"])
 def test_a_wrong_output_quarantines_only_its_actor(cluster, wrong):
     """It is in the middle of an entry. If no two replicas agree, the leader's state wins."""
@@ -61,7 +85,9 @@ def test_a_wrong_output_quarantines_only_its_actor(cluster, wrong):
         replica.host["stray"] = "d" * replica.id
     assert cluster.complete(step("abcdefg"))[:3] == [2] * 3
 
-    assert re.search(r"Walker\.step at index \d+, ordinal 3: ", quarantine_of(cluster, "d"))
+    reason = quarantine_of(cluster, "d")
+    (index,) = re.findall(r"Walker\.step at index (\d+), ordinal 3: \S+ had", reason)
+    assert keys_in(cluster[1], int(index))[3] == b"d"
     assert cluster.complete(step("abcefg")) == [3] * 6
 
 
@@ -160,3 +186,52 @@ def test_members_that_all_differ_stop_until_one_accepts(cluster):
     third.start()
     cluster.converge()
     assert cluster.ask("a", STEP) == 4
+
+
+def test_a_leader_whose_replay_differs_takes_a_peers_snapshot(monkeypatch):
+    """The snapshot has several parts."""
+    stored = mock.Mock(wraps=state_repair.pack_store_chunk)
+    monkeypatch.setattr(state_repair, "pack_store_chunk", stored)
+    with Cluster(WALKERS, idle_digest_ms=1) as cluster:
+        cluster.checks.compares_digests = False
+        for _ in range(8):
+            cluster.ask("a", WALKERS.Walker.carry(cluster.rng.randbytes(12_000)))
+            cluster.ask("a", STEP)
+        cluster.run(0.1)
+        (changed := cluster.leader()).kill()
+        (changed.directory / acknowledged.NAME).unlink()  # Its digests are in the log.
+        changed.host["stray"] = "a"
+        changed.start()
+        cluster.converge()
+
+        assert changed.said("for 'a') now produces different results")
+        assert len(changed.said("Restarting from")) == 1 and stored.call_count > 1
+        changed.host.clear()
+        assert cluster.ask("a", STEP) == 9
+        assert not any(replica.machine.state.quarantined for replica in cluster)
+
+
+def test_an_operator_releases_or_deletes_a_quarantined_actor(cluster, capsys, monkeypatch):
+    def listed():
+        capsys.readouterr()
+        command.quarantined(connect="simulated", json=True)
+        rows = json.loads(capsys.readouterr().out)["quarantined"]
+        return sorted((row["key"], row["code"]) for row in rows)
+
+    monkeypatch.setattr(command, "system_client", lambda _: contextlib.nullcontext(cluster))
+    for key in ("ann", "bob"):
+        cluster.ask(key, STEP)
+        cluster.converge()
+        cluster.followers()[0].host["stray"] = key
+        cluster.ask(key, STEP)
+        cluster.run(1)
+        assert (key, "A107") in listed()
+    cluster.followers()[0].host.clear()
+
+    command.quarantined("Walker", "ann", connect="simulated", release=True)
+    assert listed() == [("bob", "A107")]
+    command.quarantined("Walker", connect="simulated", delete=True)
+    assert [cluster.ask(key, STEP) for key in ("ann", "bob")] == [3, 1]
+    with pytest.raises(OperatorError, match="No such actor is quarantined"):
+        command.quarantined("Walker", "ann", connect="simulated", release=True)
+    cluster.converge()

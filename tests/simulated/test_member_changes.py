@@ -1,4 +1,4 @@
-"""Members are added and removed under load."""
+"""Members are added, moved and removed under load."""
 
 import pytest
 from simulated_cluster import MS, loaded
@@ -34,3 +34,38 @@ def test_a_leader_removes_itself(delay_ms):
         cluster.network.delay_ns = MS
         load.wait_until_served()
         assert old.id not in settled_members(cluster)
+
+
+def test_members_rejoin_at_new_addresses_and_the_others_learn_them():
+    """First they move one at a time, without the operator's help. Then they all move at once, and
+    the operator supplies the addresses. Finally one is removed while it is down."""
+
+    def assert_all_know_the_addresses():
+        cluster.wait_until_ready()
+        load.wait_until_served()
+        cluster.run(1)
+        actual = {replica.id: replica.config.peer_address for replica in cluster}
+        for replica in cluster:
+            members = cluster.control(replica, "members")["members"]
+            assert {member["id"]: member["address"] for member in members} == actual
+
+    with loaded(pause_s=0.5) as (cluster, load):
+        for moved in (cluster[1], cluster[3]):
+            moved.kill()
+            moved.start(peer_address=f"127.0.0.{moved.id}:7801")
+            assert_all_know_the_addresses()
+
+        addresses = {replica.id: f"127.0.0.{replica.id}:7901" for replica in cluster}
+        for replica in cluster:
+            replica.kill()
+        for replica in cluster:
+            replica.start(peer_address=addresses[replica.id], members=addresses)
+        assert_all_know_the_addresses()
+
+        (absent := cluster.followers()[0]).kill()
+        cluster.control(cluster.leader(), "members", operation="remove", id=absent.id)
+        settled_members(cluster)
+        cluster.run(1)  # Until then, the leader would still send it the change.
+        absent.start()
+        cluster.run_until(lambda: absent.state == "failed", "it stops")
+        assert f"{absent.id} was removed from the cluster: remove its directory" in absent.failure

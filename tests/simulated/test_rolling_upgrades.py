@@ -4,10 +4,12 @@ import asyncio
 import random
 import statistics
 from collections import Counter
+from functools import partial
 
 import pytest
 from campaign_length import rounds
 from simulated_cluster import Cluster, build_of, loaded, tallies
+from simulated_cluster.workload import SOURCE as TALLIES
 
 from leftfold import Rejected
 
@@ -170,3 +172,33 @@ def test_every_index_equals_a_scan_on_every_replica():
         for replica in cluster:
             assert replica.counter("snapshot_index") and not replica.machine.state.quarantined
     assert outcomes["committed"] and outcomes["rolled back"]
+
+
+def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources():
+    """Once allowed, it follows, leads and answers like the others. These sources are too large for an
+    entry."""
+    ballast = random.Random(0).randbytes(40_000).hex()
+    source = f"{TALLIES.format(number=0, field='')}\nBALLAST = {ballast!r}\n"
+    old, new = build_of(source), build_of(f"{source}ANOTHER_BUILD = True\n")
+    add = old.Tally.add(0, b"")
+    with Cluster(old) as cluster:
+        assert cluster.ask(0, add) == 1
+        leader, changed = cluster.leader(), cluster.followers()[0]
+        own = cluster.control(leader, "status")["offers"]
+        cluster.stop(changed)
+        changed.start(new)
+        for replica in (leader, changed):
+            reasons = partial(replica.said, "start every replica with --any-build")
+            assert f"build {own}" in cluster.run_until(reasons, "it gives the reason")[0]
+        assert cluster.ask(0, add) == 2 and not changed.counter("leader")
+
+        cluster.stop()
+        for replica in cluster:
+            replica.start(any_build=True, accept_build=True)
+        cluster.wait_until_ready()
+        assert cluster.ask(0, add) == 3
+        cluster.transfer(changed)
+        assert cluster.ask(0, add) == 4
+        cluster.converge()
+        offers = {replica: cluster.control(replica, "status")["offers"] for replica in cluster}
+        assert [replica for replica in cluster if offers[replica] != own] == [changed]

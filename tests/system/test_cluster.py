@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from apps.counting import Add, Read, Total
 from processes.cluster import STEADY, Cluster, cluster
-from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, wait_until
+from processes.replica import DEADLINE_S, RunningReplica, replica, wait_until
 
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.blocking_client import BlockingClient
@@ -177,48 +177,3 @@ def test_a_backup_of_one_replica_can_start_a_new_cluster(tmp_path: Path) -> None
         BlockingClient.connect([("127.0.0.1", alone.port)], deadline_s=DEADLINE_S) as client,
     ):
         assert client.query("a", Read()).value == 5
-
-
-@pytest.mark.campaign
-def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources(tmp_path: Path) -> None:
-    """Once allowed, it follows, leads and answers like the others. The log has no sources for an
-    app that reads a file outside its directory during import."""
-    old, new = tmp_path / "old", tmp_path / "new"
-    for sources in (old, new):
-        sources.mkdir()
-        source = (APPS / "counting.py").read_text() + f"\nopen({__file__!r}).close()\n"
-        (sources / "counting.py").write_text(source)
-    with (new / "counting.py").open("a") as changed_source:
-        changed_source.write("ANOTHER_BUILD = True\n")
-    with cluster(tmp_path, app_directory=str(old), **STEADY) as running:
-
-        async def add(client: Client) -> Total:
-            return await client.ask("a", Add(amount=1))
-
-        assert ask(running, add) == Total(value=1, commands=1)
-        leader = running.leader()
-        changed = next(id for id in running.replicas if id != leader)
-        own = running.status(leader)["offers"]
-        assert running.stop(changed) == 0
-        running.start(changed, app_directory=str(new))
-        for id in (leader, changed):
-            output = running.replicas[id].output
-            wait_until(
-                lambda output=output: "start every replica with --any-build" in output(),
-                f"replica {id} gives the reason",
-            )
-            assert f"build {own}" in output()  # The order of the builds depends on who connected.
-        assert ask(running, add) == Total(value=2, commands=2)
-        assert not running.counters(changed)["leader"]
-
-        assert [running.stop(id) for id in running.replicas] == [0, 0, 0]
-        for id in running.replicas:
-            sources = new if id == changed else old
-            # If the others elect a leader first, the new build replays the entry that it missed.
-            running.start(id, any_build=True, accept_build=True, app_directory=str(sources))
-        running.wait_ready()
-        assert ask(running, add) == Total(value=3, commands=3)
-        running.transfer(changed)
-        assert ask(running, add) == Total(value=4, commands=4)
-        running.agree()
-        assert {running.status(id)["offers"] == own for id in running.replicas} == {True, False}

@@ -1,18 +1,9 @@
 """No acknowledged command is lost when the disks of real replicas are wiped."""
 
 import random
-from pathlib import Path
 
 import pytest
-from processes.cluster_rounds import campaign, history
-
-
-@pytest.mark.campaign
-def test_no_acknowledged_command_is_lost_with_a_wiped_disk(tmp_path: Path) -> None:
-    print("seed", seed := random.randrange(2**32))
-    counts = history(tmp_path, seed, seconds=0)
-
-    assert counts["emptied disks"] and counts["deposed leaders"]
+from processes.cluster_rounds import campaign
 
 
 @pytest.mark.long

@@ -1,20 +1,17 @@
 """A handler whose results differ between replicas gets its actor quarantined, and harms nothing
 else."""
 
-import json
 import re
 from pathlib import Path
 
 import pytest
 from apps.nondeterministic import Keep, Seen, Sort, Step, Tell
 from processes.cluster import Cluster, cluster
-from processes.replica import DEADLINE_S, wait_until
+from processes.replica import wait_until
 from test_cluster import ask
 
-from leftfold.runtime.client import BlockingClient, Client, Quarantined
-from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.client import Client, Quarantined
 from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT
-from leftfold.tools.commands.quarantined import quarantined
 
 
 def quarantine_reason(running: Cluster, key: str) -> str:
@@ -74,29 +71,4 @@ def test_the_cluster_keeps_serving_all_other_actors(tmp_path: Path) -> None:
             running.wait_ready(id)
         assert ask(running, step) == Seen(2)
         assert quarantine_reason(running, "tells")
-        running.agree()
-
-
-@pytest.mark.campaign
-def test_an_operator_releases_or_deletes_a_quarantined_actor(tmp_path: Path, capsys) -> None:
-    with cluster(tmp_path, "nondeterministic:app") as running:
-        connect = ",".join(f"{host}:{port}" for host, port in running.addresses)
-
-        def listed() -> list[tuple[str, str]]:
-            capsys.readouterr()
-            quarantined(connect=connect, json=True)
-            rows = json.loads(capsys.readouterr().out)["quarantined"]
-            return sorted((row["key"], row["code"]) for row in rows)
-
-        with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
-            for key in ("ann", "bob"):
-                client.ask(key, Step())
-                client.ask(key, Tell())
-                wait_until(lambda key=key: (key, "A107") in listed(), key, running.output)
-            quarantined("Walker", "ann", connect=connect, release=True)
-            assert listed() == [("bob", "A107")]
-            quarantined("Walker", connect=connect, delete=True)
-            assert [client.ask(key, Step()) for key in ("ann", "bob")] == [Seen(2), Seen(1)]
-        with pytest.raises(OperatorError, match="No such actor is quarantined"):
-            quarantined("Walker", "ann", connect=connect, release=True)
         running.agree()

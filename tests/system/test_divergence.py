@@ -2,19 +2,12 @@
 other difference stops a replica. Under older cluster versions, the replica that differs from the
 majority always stops."""
 
-import asyncio
-import re
 import struct
 from array import array
-from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
 import pytest
-from apps.diverging import Seen, Step
-from processes.cluster import STEADY, Cluster, cluster
-from processes.replica import wait_until
-from test_cluster import ask
 
 from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
@@ -29,7 +22,6 @@ from leftfold.raft import (
     RequestVoteReply,
     Role,
 )
-from leftfold.runtime.client import Client, Quarantined
 from leftfold.runtime.consensus.divergence.first_difference import FirstDifference
 from leftfold.runtime.consensus.divergence.monitor import HAND_OVER_NS, DivergenceMonitor
 from leftfold.runtime.consensus.divergence.outputs import (
@@ -66,11 +58,9 @@ from leftfold.runtime.protocol.slots import (
     NOT_TAKEN,
     SnapshotState,
     TakeSnapshot,
-    slots_of,
 )
 from leftfold.runtime.replica.config import SLOT_SHARE, TransportLimits
 from leftfold.shm import Producer
-from leftfold.tools.history.log_reader import open_history
 
 
 def new_leader(*heard: int) -> Raft:
@@ -522,64 +512,3 @@ def test_the_number_of_kept_state_digests_is_limited() -> None:
         checker.received(StateDigest(2, 1, 1, index, 5))
         checker.digested(index, 5)
     assert set(checker.peers) == {1} and len(checker.own) == CHECKS_KEPT
-
-
-def keys_in(directory: Path, index: int) -> list[bytes]:
-    """The keys of the commands in this entry, in the order of the log."""
-    history = open_history(directory)
-    [(_, body)] = history.entries(index, index)
-    return [
-        bytes(slot[COMMAND.size :][: COMMAND.unpack_from(slot)[6]])
-        for _, _, slot in slots_of(memoryview(body))
-    ]
-
-
-async def step(client: Client) -> list[Seen]:
-    """Send all commands at once, so that they become one entry."""
-    return await asyncio.gather(*(client.ask(key, Step()) for key in "abcdefg"))
-
-
-def quarantine_of(running: Cluster, key: str) -> str:
-    """Wait until this actor is quarantined, and return the reason."""
-
-    async def step(client: Client) -> str:
-        try:
-            await client.ask(key, Step())
-        except Quarantined as error:
-            return str(error)
-        return ""
-
-    return wait_until(lambda: ask(running, step), f"{key} is quarantined", running.output)
-
-
-async def step_others(client: Client) -> list[Seen]:
-    return await asyncio.gather(*(client.ask(key, Step()) for key in "abcefg"))
-
-
-def stray(running: Cluster, contents: dict[int, str]) -> None:
-    """Make these replicas produce different outputs in the middle of an entry, and check that all
-    of them continue without the actor."""
-    assert ask(running, step) == [Seen(value=1)] * 7
-    running.agree()
-    for id, content in contents.items():
-        written = running.path(id) / "stray.new"
-        written.write_text(content)
-        written.rename(running.path(id) / "stray")
-    assert [seen.value for seen in ask(running, step)][:3] == [2] * 3
-
-    match = re.search(
-        r"Walker\.step at index (\d+), ordinal (\d+): Step had", quarantine_of(running, "d")
-    )
-    assert match is not None
-    index, ordinal = map(int, match.groups())
-    assert keys_in(running.path(1), index)[ordinal] == b"d" and 0 < ordinal
-    assert ask(running, step_others) == [Seen(value=3)] * 6
-    assert all(running.alive(id) for id in running.replicas)
-    running.agree()
-
-
-def test_a_wrong_output_on_one_replica_quarantines_only_its_actor(tmp_path: Path) -> None:
-    with cluster(tmp_path, "diverging:app", **STEADY) as running:
-        leader = running.leader()
-        follower = next(id for id in running.replicas if id != leader)
-        stray(running, {follower: "d"})

@@ -230,10 +230,8 @@ def test_status_and_metrics_name_what_holds_forgetting_back(tmp_path: Path):
 
         return wait_slowly(status_text, keeper, lambda: str(forgetting(directory)))
 
-    with cluster(tmp_path, APP, forget_after_s=3, **STEADY) as running:
-        leader = running.leader()
-        directory, absent = running.path(leader), leader % 3 + 1
-        address = "{}:{}".format(*running.serves[leader])
+    with replica(directory := tmp_path / "data", APP, forget_after_s=3) as running:
+        address = f"127.0.0.1:{running.port}"
         export = ("export", APP, "--to", tmp_path / "events.jsonl", "--once", "--connect", address)
         assert leftfold(*export, cwd=APPS).returncode == 0
         with BlockingClient.connect(address, deadline_s=DEADLINE_S) as client:
@@ -244,13 +242,8 @@ def test_status_and_metrics_name_what_holds_forgetting_back(tmp_path: Path):
             assert leftfold(*export, cwd=APPS).returncode == 0
         assert "a-event" in (tmp_path / "events.jsonl").read_text()
         assert "`leftfold parked`" in wait_for("parked timer")
-        running.kill(absent)
         assert leftfold("parked", "--discard", "all", "--connect", address).returncode == 0
-        assert f"absent member (replica {absent})" in wait_for("absent member")
-        running.start(absent)
-        running.wait_ready(absent)
-        for path in (directory, running.path(absent)):
-            wait_slowly(lambda: forgetting(path)["overdue"] is False, "it catches up")  # noqa: B023
+        wait_slowly(lambda: forgetting(directory)["overdue"] is False, "it catches up")
 
 
 def test_the_console_and_the_audit_log_forget_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

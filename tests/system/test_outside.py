@@ -182,9 +182,8 @@ def test_a_dropped_hold_and_a_bad_message_are_still_shown_after_a_restart(tmp_pa
 
 
 @pytest.mark.campaign
-@pytest.mark.timeout(1_200)
-def test_each_effect_has_one_key_and_one_result_while_worker_and_leader_are_killed(tmp_path, cli):
-    bank, orders = tmp_path / "bank", []
+def test_each_effect_has_one_key_and_one_result_after_a_killed_worker_and_a_restore(tmp_path, cli):
+    bank, data, orders = tmp_path / "bank", tmp_path / "data", [*map(str, range(20))]
     bank.touch()
 
     def final_charges(client, worker):
@@ -196,27 +195,18 @@ def test_each_effect_has_one_key_and_one_result_while_worker_and_leader_are_kill
         return charges
 
     with (
-        cluster(tmp_path, "charging:app") as running,
-        client_of(running) as client,
-        charging_worker(tmp_path, addresses(running)) as worker,
+        replica(data, "charging:app") as running,
+        BlockingClient(port=running.port) as client,
+        charging_worker(tmp_path, f"127.0.0.1:{running.port}") as worker,
     ):
-        for iteration in range(rounds(50)):
-            orders.extend(f"{iteration}-{number}" for number in range(20))
-            client.ask_many((order, Buy(random.randint(1, 200))) for order in orders[-20:-1])
-            client.ask(orders[-1], Buy(900))
-            wait_until(
-                lambda: worker.check() and orders[-1] in bank.read_text().split(), "a charge"
-            )
-            for kill in random.sample([worker.restart, lambda: kill_leader(running)], 2):
-                kill()
+        client.ask_many((order, Buy(random.randint(1, 200))) for order in orders[:-1])
+        client.ask(orders[-1], Buy(900))
+        wait_until(lambda: worker.check() and orders[-1] in bank.read_text().split(), "a charge")
+        worker.restart()
         charges = final_charges(client, worker)
-        running.agree()
-        print(len(orders), "effects,", bank.read_text().count("\n"), "calls")
-        assert running.stop(1) == 0
-    backup_index = json.loads(cli("log", running.path(1), "--type", "Buy").splitlines()[-1])[
-        "index"
-    ]
-    cli("backup", running.path(1), tmp_path / "backup", "--from", 1)
+        assert running.stop() == 0
+    backup_index = json.loads(cli("log", data, "--type", "Buy").splitlines()[-1])["index"]
+    cli("backup", data, tmp_path / "backup", "--from", 1)
     cli("restore", tmp_path / "backup", tmp_path / "restored", "--to", backup_index)
     with (
         replica(tmp_path / "restored", "charging:app") as restored,
@@ -232,22 +222,24 @@ def test_each_effect_has_one_key_and_one_result_while_worker_and_leader_are_kill
 @pytest.mark.parametrize(
     "kind",
     [
-        pytest.param(kind, marks=[] if kind in ("postgresql", "file") else pytest.mark.long)
+        pytest.param(kind, marks=[] if kind == "postgresql" else pytest.mark.long)
         for kind in SERVERS
     ],
 )
-def test_a_sink_gets_each_event_once_while_exporter_sink_and_leader_are_killed(kind, tmp_path, cli):
+def test_a_sink_gets_each_event_once_while_exporter_sink_and_replica_are_killed(
+    kind, tmp_path, cli
+):
     with (
         SERVERS[kind](tmp_path) as server,
-        cluster(tmp_path, LEDGER) as running,
-        client_of(running) as client,
+        replica(tmp_path / "data", LEDGER) as running,
+        BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client,
     ):
         destination = server.address("events")
         export = [
             "export",
             LEDGER,
             "--connect",
-            addresses(running),
+            f"127.0.0.1:{running.port}",
             "--to",
             destination,
             "--stream",
@@ -262,6 +254,11 @@ def test_a_sink_gets_each_event_once_while_exporter_sink_and_leader_are_killed(k
             )
             exporter.start()
 
+        def kill_replica():
+            generation = running.status()["generation"]
+            running.kill("consensus")
+            running.wait_for("ready", generation + 1)
+
         def has(count):
             return lambda: exporter.check() and server.count("events") >= count
 
@@ -269,7 +266,7 @@ def test_a_sink_gets_each_event_once_while_exporter_sink_and_leader_are_killed(k
             kills = [
                 exporter.restart,
                 cut_file if kind == "file" else server.restart,
-                lambda: kill_leader(running),
+                kill_replica,
             ]
             round_count = rounds(50)
             for iteration in range(round_count):
@@ -280,7 +277,6 @@ def test_a_sink_gets_each_event_once_while_exporter_sink_and_leader_are_killed(k
 
         amounts = [json.loads(payload)["fields"]["cents"] for payload in server.payloads("events")]
         assert amounts == list(range(1, 2_000 * round_count + 1))
-        running.agree()
 
 
 @pytest.mark.campaign
@@ -364,27 +360,6 @@ def test_two_clusters_keep_the_sum_while_everything_is_killed(tmp_path):
 
         wait_until(read_balances, "the leaders answer")
         assert balances == cents and sum(balances.values()) == 10**7
-
-
-@pytest.mark.campaign
-def test_an_effect_that_differs_between_replicas_quarantines_only_its_actor(tmp_path):
-    (tmp_path / "library.py").write_text("import os\nPID = os.getpid()\nnumber = lambda: PID\n")
-    source = (APPS / "charging.py").read_text().replace('"nothing"', "-library.number()")
-    (tmp_path / "differing.py").write_text(f"import library\n{source}")
-    with (
-        cluster(tmp_path, "differing:app", app_directory=str(tmp_path)) as running,
-        client_of(running) as client,
-        charging_worker(tmp_path, addresses(running)),
-    ):
-        client.ask("odd", Buy(0))
-        for member in running.replicas.values():
-            wait_until(
-                lambda member=member: member.status().get("quarantined"), "it is quarantined"
-            )
-        client.ask("even", Buy(1))
-
-        wait_until(lambda: client.query("even", ResultsOf()).results, "a result for another actor")
-        running.agree()
 
 
 def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, cli, monkeypatch):

@@ -2,7 +2,6 @@
 test follows the remedy that the replica prints."""
 
 import json
-import os
 import re
 import shutil
 from pathlib import Path
@@ -144,27 +143,6 @@ def test_a_replay_logs_nothing_again_and_marks_what_it_prints(tmp_path, buy) -> 
     live = ["logged seven", "printed seven"]
     lines = [event["line"] for event in running.events("output")]
     assert lines == [*live, "[replay] printed seven", *live]
-
-
-@pytest.mark.campaign
-def test_a_member_with_a_changed_library_takes_a_peers_snapshot(tmp_path, buy) -> None:
-    """The snapshot has several parts."""
-    sources = install(tmp_path / "app", 119)
-    with cluster(tmp_path, APP, app_directory=sources) as running:
-        with BlockingClient.connect(running.addresses) as client:
-            for _ in range(8):
-                client.ask("ann", buy(100, os.urandom(50_000)))
-        running.agree()
-        divergent = running.leader()
-        running.kill(divergent)
-        (running.path(divergent) / "acknowledged").unlink()  # The leader's digests are in the log.
-        repaired = running.start(divergent, app_directory=install(tmp_path / "changed", 121))
-        assert repaired.wait_for("ready")["generation"] == 3
-        running.agree()
-        assert "Buy for 'ann') now produces different results" in repaired.output()
-        with BlockingClient.connect(running.addresses) as client:
-            assert client.ask("ann", buy(0)).cents == 8 * 119
-        assert not any(member.events("quarantined") for member in running.replicas.values())
 
 
 @pytest.mark.campaign

@@ -22,6 +22,7 @@ replica.py     one replica and its faults; stands in for the supervisor
 processes.py   consensus, journal and logic as steps, with their threads and forks
 gateway.py     stands in for the gateway
 builds.py      an app's successive builds
+services.py    workers and exporters
 loop.py        the clock, and the queue of events, which is also an asyncio loop
 network.py     connections, partitions and slow links
 disk.py        lost and torn writes, and a full disk

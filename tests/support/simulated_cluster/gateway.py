@@ -240,7 +240,8 @@ class Gateway(Process):
                 self._dial(id, address)
 
     def _dial(self, id, address):
-        other, own = self.replica.cluster.gateway_for_peers(address), self.replica.id
+        find, own = self.replica.cluster.gateway_for_peers, self.replica.id
+        other = find(address) or find(self.replica.config.members.get(id))
         if other is None or other.peers is None or other.is_paused:
             return
         if not (self.network.passes(own, id) and self.network.passes(id, own)):

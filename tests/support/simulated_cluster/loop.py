@@ -106,6 +106,9 @@ class Loop(asyncio.AbstractEventLoop):
         if "handle" in context:  # The others come from the garbage collector, at any time.
             self._failure = self._failure or context["exception"]
 
+    def set_task_factory(self, factory):
+        pass
+
     def get_debug(self):
         return False
 

@@ -234,6 +234,15 @@ def test_a_member_with_a_new_address_is_called_there() -> None:
         assert one.logged == []
 
 
+def test_a_member_is_also_called_where_the_operator_expects_it() -> None:
+    with cluster((1, 2, 9)) as running:
+        running.listeners[9].close()
+        running.start(1, addresses={2: running.addresses[9]})
+        two = running.start(2, addresses={1: running.addresses[9]})
+        two.peers.hints[1] = running.addresses[1]
+        running.until(lambda: running.linked(1, 2), "linked")
+
+
 def test_a_replicas_host_name_is_resolved_on_every_connection() -> None:
     """The other replicas are served while the name server hangs. Later the host changes its address
     but keeps its name."""
