@@ -228,7 +228,8 @@ clear_caches = getattr(sys, "_clear_internal_caches", None) or sys._clear_type_c
 
 
 def lasting_objects(fold):
-    """What the machine and the commands refer to, short of modules and functions' globals."""
+    """What the machine and the commands refer to, short of modules, functions' globals, and this
+    module's loader, which leads to every test that pytest has collected."""
     found = {}
     waiting = [fold.machine, TEXT, NUMBER, PRICE, NOON, UTC, LONG_KEY, None, True, False, (), b""]
     waiting += [Note, Checked, Order, Refused, Decimal, Delivery.EXPRESS]
@@ -236,7 +237,7 @@ def lasting_objects(fold):
         each = waiting.pop()
         if id(each) not in found:
             found[id(each)] = each
-            if not isinstance(each, type | FunctionType | ModuleType):
+            if not isinstance(each, type | FunctionType | ModuleType) and each is not __loader__:
                 waiting += gc.get_referents(each)
     return list(found.values())
 
