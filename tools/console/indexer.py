@@ -323,7 +323,6 @@ def main() -> int:
     """Index until the parent exits. A failure is recorded in the index, where the page finds it."""
     directory, work, app, parent, *flags = sys.argv[1:]
     die_with_parent(int(parent))
-    gc.freeze()
     gc.set_threshold(1_000_000)  # Rows hold no cycles, and each collection would visit them.
     try:
         return _index_forever(
@@ -335,7 +334,3 @@ def main() -> int:
         return 1
     except KeyboardInterrupt:
         return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -10,7 +10,6 @@ import json
 import os
 import sqlite3
 import subprocess
-import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
@@ -26,6 +25,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import load_identity
 from ..history.fold import environment_of
 from ..history.fold_worker import FROM_LOG
+from ..history.worker import command_for
 from ..replicas.temporary_directory import temporary_directory
 from ..sql import run_sql
 from .index_files import DATABASE, create_index
@@ -153,7 +153,7 @@ class ConsoleServer(ThreadingHTTPServer):
             *self._indexer_flags,
         )
         self._indexer = subprocess.Popen(
-            [sys.executable, "-P", "-m", f"{__package__}.indexer", *map(str, arguments)],
+            [*command_for("indexer", "console"), *map(str, arguments)],
             env=environment_of(self.identity) | {"PYTHONDONTWRITEBYTECODE": "1"},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,  # The replica has already shown what handlers print.

@@ -36,8 +36,7 @@ def warm_up():
     for name in WARM_PACKAGES:
         package = importlib.import_module(f"leftfold.tools.{name}")
         for module in pkgutil.iter_modules(package.__path__, f"{package.__name__}."):
-            if not module.name.endswith(".indexer"):  # It is run as `__main__`.
-                importlib.import_module(module.name)
+            importlib.import_module(module.name)
     for name in WARM_MODULES:
         importlib.import_module(name)
     subprocess.Popen = ForkingPopen
