@@ -2,18 +2,22 @@
 
 import contextlib
 import json
+import os
 import subprocess
 import sys
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 from typing import Any
 
 from attrs import frozen
 
 from leftfold.actors.testing import Folded
 from leftfold.tools.simulation.data_directory import write_directory
+from processes.command import start
+from processes.fork_server import Fork
 from processes.replica import APPS, DEADLINE_S, wait_until
 
 
@@ -24,7 +28,7 @@ class Refused(Exception):
 @frozen
 class RunningConsole:
     url: str
-    process: "subprocess.Popen[str]"
+    process: "Fork | subprocess.Popen[bytes]"
 
     def api(self, route: str, headers: dict[str, str] | None = None, **arguments: Any) -> Any:
         body = json.dumps(arguments).encode()
@@ -51,15 +55,21 @@ class RunningConsole:
 @contextlib.contextmanager
 def console(directory: Path, cwd: Path = APPS) -> Iterator[RunningConsole]:
     """A console on a free port. It must exit cleanly on SIGTERM."""
-    command = [sys.executable, "-P", "-m", "leftfold.tools", "console", str(directory)]
-    with subprocess.Popen(
-        [*command, "--port=0", "--json"], cwd=cwd, stdout=subprocess.PIPE, text=True
-    ) as process:
+    with NamedTemporaryFile() as output, open(os.devnull) as nothing:
+        arguments = ("console", directory, "--port=0", "--json")
+        process = start(arguments, (nothing, output, sys.__stderr__), cwd)
+
+        def first_line() -> str:
+            assert process.poll() is None, "the console has exited"
+            line, end, _ = Path(output.name).read_text().partition("\n")
+            return end and line
+
         try:
-            yield RunningConsole(json.loads(process.stdout.readline())["url"], process)
+            yield RunningConsole(json.loads(wait_until(first_line, "its address"))["url"], process)
         finally:
             process.terminate()
-        assert process.wait(DEADLINE_S) == 0
+            code = process.wait(DEADLINE_S)
+        assert code == 0
 
 
 def save_log(fold: Folded, app: str, directory: Path) -> Path:

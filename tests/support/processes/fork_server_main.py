@@ -21,7 +21,7 @@ from leftfold.runtime.start_time import cache_methods
 
 REQUEST_BYTES_MAX = 1 << 20
 THRESHOLDS = gc.get_threshold()
-COMMANDS = ("diff", "log", "replay", "state", "status", "trace", "upgrade", "web")
+COMMANDS = ("console", "diff", "log", "replay", "state", "status", "trace", "upgrade", "web")
 """The commands that tests run most often. The others import the rest of what they need."""
 
 

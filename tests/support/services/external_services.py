@@ -21,6 +21,7 @@ import psycopg
 import pytest
 import redis
 from paths import APPS, ROOT
+from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.actors.testing import Folded
@@ -113,9 +114,16 @@ class Process:
         return self.process.wait(DEADLINE_S)
 
 
+class Command(Process):
+    """A `leftfold` command."""
+
+    def start(self):
+        with self.log.open("ab") as log, open(os.devnull) as nothing:
+            self.process = start(self.command, (nothing, log, log), **self.options)
+
+
 def leftfold(log, *arguments, cwd=None, **environment):
-    command = [sys.executable, "-P", "-m", "leftfold.tools", *arguments]
-    return Process(command, log, cwd=cwd, env=os.environ | environment)
+    return Command(arguments, log, cwd=cwd, variables=environment)
 
 
 class Server(Process):

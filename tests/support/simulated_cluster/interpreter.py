@@ -4,6 +4,7 @@ end with it."""
 import contextlib
 import gc
 import sys
+from functools import cache
 from types import SimpleNamespace
 from unittest import mock
 
@@ -19,9 +20,9 @@ as a real one would read a file or a library."""
 @contextlib.contextmanager
 def shared(loop):
     """Keep logic from freezing and collecting all objects, from mapping files for good, and from
-    forking to try an import. The garbage collector sees only what is made meanwhile."""
+    forking to try an import."""
     attach, clock = Counters.attach, SimpleNamespace(monotonic=loop.time)
-    gc.freeze()
+    _freeze_once()
     try:
         with (
             mock.patch.object(gc, "freeze", lambda: None),
@@ -33,8 +34,14 @@ def shared(loop):
             yield
     finally:
         gc.collect()
-        gc.unfreeze()
         _drop_unused_views()
+
+
+@cache
+def _freeze_once():
+    """Hide the modules from the garbage collector. A later call could hide a cluster for good, and
+    unfreezing would show it all of pytest's objects again."""
+    gc.freeze()
 
 
 def keep_views():
