@@ -10,7 +10,7 @@ from decimal import Decimal
 
 import attrs
 import pytest
-from campaign_length import in_campaign
+from campaign_length import in_campaign, in_long
 
 from leftfold import (
     App,
@@ -169,7 +169,7 @@ def app_of(kind):
 
 
 @pytest.mark.parametrize(
-    ("commands", "actors"), [(300, 1), *in_campaign((30_000, 1), (20_000, 10**9))]
+    ("commands", "actors"), [(300, 1), *in_campaign((30_000, 1)), *in_long((20_000, 10**9))]
 )
 def test_tables_give_the_same_outputs_and_snapshots_as_dicts(commands, actors):
     """The larger tables are prefetched, and prefetching must tolerate damaged commands."""

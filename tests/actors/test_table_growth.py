@@ -7,6 +7,7 @@ from random import Random
 
 import attrs
 import pytest
+from campaign_length import in_long
 
 from leftfold import App, Command, Context, Folded, Rejected, Table, actor, handler, message, state
 from leftfold.actors.machine.machine import Machine
@@ -114,7 +115,7 @@ def reply(fold, command):
         return str(rejection)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, *in_long(1)])
 def test_transactions_and_snapshots_match_a_dict_while_a_table_doubles(seed):
     """The next index is built from 57,344 records on, and takes over by 65,536."""
     rng, newest = Random(seed), 55_000

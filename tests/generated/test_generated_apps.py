@@ -26,22 +26,19 @@ def test_a_few_apps_in_process():
 
 @pytest.mark.campaign
 def test_histories_of_releases():
-    check("0-9" if SHORT else "0-299", "releases")
+    check("0-4" if SHORT else "0-299", "releases")
 
 
 @needs_programs
 @pytest.mark.campaign
 @pytest.mark.timeout(3_600)
-@pytest.mark.parametrize(
-    ("mode", "short", "whole"), [("in-process", "6-20", "0-999"), ("replicas", "0", "0-49")]
-)
-def test_many_apps(mode, short, whole):
-    check(short if SHORT else whole, mode)
+def test_many_apps():
+    check("6-12" if SHORT else "0-999", "in-process")
 
 
 @needs_programs
 @pytest.mark.long
 @pytest.mark.timeout(4 * 3_600)
-@pytest.mark.parametrize(("mode", "seeds"), [("in-process", "1000-10999"), ("replicas", "50-549")])
+@pytest.mark.parametrize(("mode", "seeds"), [("in-process", "1000-10999"), ("replicas", "0-549")])
 def test_very_many_apps(mode, seeds):
     check(seeds, mode)

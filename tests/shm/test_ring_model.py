@@ -135,7 +135,7 @@ def test_a_ring_behaves_like_a_deque(capacity: int) -> None:
         compare(random.randrange(2**32), 2_000, capacity)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.parametrize("capacity", [64, 128, 256, 512])
 def test_a_ring_matches_a_deque_for_a_million_steps(capacity: int) -> None:
     for _ in range(rounds(100)):

@@ -10,6 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from campaign_length import in_long
 from harnesses.ring_harness import ROOT, compile_harness
 
 pytestmark = pytest.mark.campaign
@@ -41,7 +42,7 @@ def compile_sanitized(directory: Path, sanitizer: str, sources: Path = ROOT / "s
         pytest.skip(f"this compiler has no {sanitizer} sanitizer")
 
 
-@pytest.mark.parametrize("sanitizer", SANITIZERS)
+@pytest.mark.parametrize("sanitizer", ["thread", *in_long("address")])
 def test_threads_that_wake_one_another_report_nothing(tmp_path: Path, sanitizer: str) -> None:
     program = compile_sanitized(tmp_path, sanitizer)
     for kind in ("futex", "eventfd"):
@@ -53,6 +54,7 @@ def test_threads_that_wake_one_another_report_nothing(tmp_path: Path, sanitizer:
             assert "Sanitizer" not in output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("function", "order"),
     [

@@ -6,6 +6,7 @@ import asyncio
 import pytest
 from attrs import evolve
 from boards import Board, cards
+from campaign_length import seeds
 from simulated_cluster import Cluster, build_of
 from simulated_cluster.campaign import TINY_LIMITS
 from simulated_cluster.cluster import LIMITS
@@ -27,9 +28,7 @@ app = App(actors=[Invoice])
 
 
 @pytest.mark.parametrize("limits", LIMITS_TRIED)
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.campaign) for seed in range(1, 5))]
-)
+@pytest.mark.parametrize("seed", seeds(1, 5))
 def test_large_answers_survive_failovers(seed, limits):
     with Cluster("boards:app", seed=seed, limits=LIMITS_TRIED[limits]) as cluster:
         rounds, is_over = [], False

@@ -24,5 +24,14 @@ def seeds(few: int, whole: int) -> list:
 
 def in_campaign(*cases: object) -> list:
     """Cases of a parametrized test that run in every campaign, and not in the suite."""
+    return _marked(pytest.mark.campaign, cases)
+
+
+def in_long(*cases: object) -> list:
+    """Cases of a parametrized test that only `make long` runs."""
+    return _marked(pytest.mark.long, cases)
+
+
+def _marked(mark: pytest.MarkDecorator, cases: tuple[object, ...]) -> list:
     arguments = (case if isinstance(case, tuple) else (case,) for case in cases)
-    return [pytest.param(*values, marks=pytest.mark.campaign) for values in arguments]
+    return [pytest.param(*values, marks=mark) for values in arguments]

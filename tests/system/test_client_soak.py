@@ -80,7 +80,7 @@ def soak(directory: Path, served: RunningReplica, seconds: float) -> None:
     assert wrong == []
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_misused_clients_lose_nothing(tmp_path: Path) -> None:
     with replica(tmp_path / "data", "once:app") as served:
         soak(tmp_path, served, 15)

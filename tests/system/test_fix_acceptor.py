@@ -12,6 +12,7 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
+from campaign_length import in_long
 from fix_desk import Member, NewOrder, app
 from fix_engines.acceptors import DESK, acceptor
 from fix_engines.cases import CASES, DICTIONARY, MEMBER, VENUE, needs_cases, run_case
@@ -205,7 +206,7 @@ def test_a_dead_acceptor_disconnects_its_members_and_a_live_one_does_not(desk, t
         assert counts(desk, "STAYS")[3] == 1
 
 
-@pytest.mark.parametrize("process", ["journal", "logic"])
+@pytest.mark.parametrize("process", ["logic", *in_long("journal")])
 def test_a_stalled_replica_disconnects_only_the_members_of_a_dead_acceptor(process, tmp_path):
     with replica(tmp_path / "data", DESK) as running:
         address, pid = f"127.0.0.1:{running.port}", running.status()["pids"][process]
@@ -313,6 +314,7 @@ def test_a_change_of_leader_keeps_the_connection_and_every_order(tmp_path):
             assert counts(addresses, "BANK") == (2_000, 2_000, 1, 0)
 
 
+@pytest.mark.long
 def test_the_console_shows_an_order_as_it_does_any_command(tmp_path):
     fold = Folded(app)
     FixMember(fold, "BANK").send(NewOrder(client_id="a1", price=Decimal("1.0850")))
@@ -335,7 +337,7 @@ def test_an_app_without_a_session_is_refused():
     assert result.returncode == 1 and "0 subclasses of fix.Session" in result.stderr
 
 
-@pytest.mark.parametrize("command", [["run"], ["up", "--replicas=1"]], ids=["run", "up"])
+@pytest.mark.parametrize("command", [["run"], *in_long(["up", "--replicas=1"])], ids=["run", "up"])
 def test_the_fix_section_starts_an_acceptor_that_is_supervised_and_reported(command, tmp_path):
     (tmp_path / "leftfold.toml").write_text('[fix]\nport = 0\ncomp-id = "FX"')
     (tmp_path / "fix_desk.py").write_text((APPS / "fix_desk.py").read_text())

@@ -47,6 +47,7 @@ def assert_each_counts_once(initiator: Initiator, addresses: str, count: int) ->
         assert client.query("BANK", Member.counts())[:2] == (count, count)
 
 
+@pytest.mark.long
 @needs_quickfix
 def test_quickfix_trades_with_the_settings_of_the_guide_and_fails_over(program, members, tmp_path):
     with contextlib.ExitStack() as stack:

@@ -11,6 +11,7 @@ import pytest
 import redis
 from apps import archives
 from apps.albums import Photo
+from campaign_length import in_long
 from fix_desk import Member
 from fix_engines.acceptors import acceptor
 from fix_engines.peers import SocketPeer
@@ -128,13 +129,7 @@ def limited_cluster(directory, kind, app=APP):
 
 @pytest.mark.parametrize(
     ("kind", "endings"),
-    [
-        ("option", ["stop"]),
-        *(
-            pytest.param(kind, ["kill", "stop"], marks=pytest.mark.long)
-            for kind in ("ulimit", "option")
-        ),
-    ],
+    in_long(("option", ["stop"]), ("ulimit", ["kill", "stop"]), ("option", ["kill", "stop"])),
 )
 def test_three_replicas_fill_up_refuse_restart_and_continue(tmp_path, kind, endings):
     with (

@@ -75,6 +75,7 @@ def delaying(port):
             server.close()
 
 
+@pytest.mark.long
 def test_a_move_is_drawn_in_the_next_frame_and_costs_other_pages_little(chromium, tmp_path):
     with (
         replica(tmp_path / "data", APP) as running,

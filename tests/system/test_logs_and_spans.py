@@ -12,6 +12,7 @@ from urllib.error import HTTPError, URLError
 from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
+from campaign_length import in_long
 from msgspec.msgpack import encode
 from paths import APPS
 from processes.cluster import STEADY, cluster
@@ -114,7 +115,7 @@ def test_they_lead_to_a_position_and_no_replay_repeats_them(tmp_path, sources) -
     assert spans(sources, "Till.total")[0]["leftfold.position"] == counted["position"]
 
 
-@pytest.mark.parametrize(("follower_logs", "copies"), [(False, 1), (True, 3)])
+@pytest.mark.parametrize(("follower_logs", "copies"), [(False, 1), *in_long((True, 3))])
 def test_followers_are_silent_by_default(tmp_path, sources, follower_logs, copies) -> None:
     options = {"app_directory": str(sources), "follower_logs": follower_logs, **STEADY}
     with cluster(tmp_path, APP, **options) as running:

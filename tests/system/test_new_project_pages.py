@@ -105,6 +105,7 @@ def replace(file, pattern, text):
     file.write_text(changed)
 
 
+@pytest.mark.long
 def test_the_react_project_passes_its_tests_and_its_type_check(react_project):
     subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=react_project, check=True)
     subprocess.run(["npm", "run", "build"], cwd=react_project, check=True)

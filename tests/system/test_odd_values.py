@@ -22,7 +22,7 @@ def cli(*arguments: object, code: int = 0) -> str:
     return done.stdout
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_every_reader_shows_them(tmp_path):
     data = tmp_path / "data"
     with (

@@ -113,6 +113,7 @@ def test_a_rolling_restart_to_another_python_quarantines_nothing(
         assert report["passes"] and report["replay"]["compared"], report
 
 
+@pytest.mark.long
 def test_the_check_under_another_python_finds_an_error_that_it_words_differently(
     other: tuple[str, str], tmp_path: Path
 ) -> None:

@@ -199,7 +199,7 @@ def kill_leaders(
             workload.done_max = math.inf
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_nothing_is_lost_while_leaders_are_killed(tmp_path: Path) -> None:
     with cluster(tmp_path, CACHE, resp_port=0) as members:
         ports = [member.wait_for("ready")["resp_port"] for member in members.replicas.values()]

@@ -288,6 +288,7 @@ def kill_if_running(running: RunningReplica, victim: str) -> bool:
     return True
 
 
+@pytest.mark.long
 def test_the_recovery_benchmark_runs(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -61,6 +61,7 @@ def test_a_dropped_result_is_shown_everywhere_and_retried(tmp_path):
         assert "dropped: there is no Wallet 'w'" in [row["outcome"] for row in rows]
 
 
+@pytest.mark.long
 def test_a_migration_is_checked_refused_fixed_run_and_replayed(tmp_path):
     directory, module = tmp_path / "data", tmp_path / "dropping.py"
     source = (APPS / "dropping.py").read_text()

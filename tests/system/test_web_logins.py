@@ -411,7 +411,7 @@ def test_after_synced_live_queries_show_the_pages_own_commands(page: Page) -> No
     assert counts == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_user_leaves_once_when_the_last_page_closes_and_not_on_a_reload(
     chromium: Browser, page: Page, server: RunningWebServer
 ) -> None:

@@ -331,6 +331,7 @@ def test_a_sleeping_browser_leaves_and_enters_again(directory, running, server):
             assert awake.text()["type"] == "synced"
 
 
+@pytest.mark.long
 def test_a_stalled_replica_makes_only_disconnected_users_leave(chromium, directory, tmp_path):
     options = ("--caller", "lounge:who", "--grace-s", "3")
     with (

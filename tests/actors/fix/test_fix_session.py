@@ -193,6 +193,6 @@ def test_a_message_that_could_never_be_resent_fails_at_once(fold):
         fold.at(Member, "AWAY").order(NewOrder(client_id="x" * 30_000))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_no_arguments_make_a_command_of_the_session_fail():
     simulate(fix_quiet.app, histories=30)

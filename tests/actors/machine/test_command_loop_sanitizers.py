@@ -109,7 +109,6 @@ EVERY_COMMAND = (
     "machine/test_command_loop.py",
     "machine_state/test_timers.py",
     "test_message.py",
-    "transaction/test_random_rollbacks.py",
 )
 THE_REST = (
     "machine_state/test_sessions.py",

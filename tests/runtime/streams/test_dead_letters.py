@@ -7,7 +7,7 @@ import tracemalloc
 
 import attrs
 import pytest
-from campaign_length import rounds
+from campaign_length import in_long, rounds
 from services.external_services import FoldedCluster
 
 from leftfold import App, Command, Context, Fields, actor, handler, message, upcast
@@ -86,7 +86,7 @@ def run(*processes):
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, 1, *in_long(2)])
 def test_no_dead_letter_is_lost_or_retried_twice_despite_kills(tmp_path, seed):
     job, rng = Import(tmp_path, 350), random.Random(seed)
     job.run_through_kills(job.importer, rng)

@@ -393,7 +393,7 @@ def refused(source: Path, target: Path, capsys: pytest.CaptureFixture[str]) -> s
     return error
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_every_flipped_bit_is_named_by_file_and_offset(
     copy: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -448,7 +448,7 @@ def test_files_of_another_backup_are_refused(
         assert "identity.json at offset" in refused(copy, tmp_path / "again", capsys)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_damaged_tar_is_refused_wherever_the_damage_is(
     archive: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -142,10 +142,8 @@ def test_kill_9_at_each_step_of_a_backup(log: WrittenLog, tmp_path: Path, ending
     )
 
 
-@pytest.mark.parametrize(
-    "ending",
-    [pytest.param("", marks=pytest.mark.campaign), pytest.param(".tar", marks=pytest.mark.long)],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["", ".tar"])
 def test_kill_9_at_each_step_of_a_restore(log: WrittenLog, tmp_path: Path, ending: str) -> None:
     backup = tmp_path / f"copy{ending}"
     assert quietly("backup", log.directory, backup) == (0, "")

@@ -51,7 +51,7 @@ def test_orders_survive_kill_9_and_everything_is_cleaned_up(tmp_path: Path) -> N
     assert shm_leftovers(Path(directory[1])) == []
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_orders_come_from_a_csv_file_and_the_data_can_be_kept(tmp_path: Path) -> None:
     flow = tmp_path / "flow.csv"
     flow.write_text("".join(write_csv(generate(3, 400))))

@@ -187,7 +187,7 @@ def add(url: str, body: dict[str, object]) -> str:
         return json.load(response)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_save_keeps_the_page_open_regenerates_the_types_and_prints_two_lines(root: Path):
     (root / "bank.py").write_text(COUNTER)
     types = root / "app.d.ts"
@@ -229,7 +229,7 @@ def test_a_save_keeps_the_page_open_regenerates_the_types_and_prints_two_lines(r
         assert len([line for line in printed if not re.search(progress, line)]) == 2, printed
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_values_are_dropped_only_after_an_answer(root: Path):
     with_last = COUNTER.replace("total: int = 0", "total: int = 0\n    last: int = 0")
     (root / "bank.py").write_text(with_last.replace("return", "self.last = step; return"))
@@ -366,7 +366,7 @@ def test_a_save_passes_on_the_warnings_of_the_check(
     assert re.search(r"Poll +lunch +votes +1 +2", output)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_it_starts_the_fix_acceptor_and_keeps_its_port_across_saves(root: Path):
     (root / "bank.py").write_text("from leftfold.actors.fx import app\n")
     (root / "members.toml").write_text('[BANK]\npassword = "secret"\n')

@@ -264,7 +264,7 @@ def test_a_copy_of_a_directory_is_the_same(
     assert (report["log"], report["outputs"], report["state"]["differences"]) == (None, None, [])
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_state_difference_without_a_reply_is_found_at_the_end(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -278,7 +278,7 @@ def test_a_state_difference_without_a_reply_is_found_at_the_end(
     assert fields(report) == {("alice", "notes.x"): (1, ABSENT), ("alice", "notes.y"): (ABSENT, 1)}
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_log_that_begins_later_is_compared_from_its_snapshot_on(
     new_log: Callable[..., WrittenLog], charging: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -118,7 +118,7 @@ def test_a_trail_keeps_the_last_entries_and_no_others(tmp_path: Path) -> None:
         assert took_ns(words, index) == 10**9 - 1_000 * index
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_command_is_followed_through_a_cluster(tmp_path, capsys):
     directory = tmp_path / "cluster"
     with three_replicas(tmp_path) as cluster:

@@ -125,7 +125,7 @@ def leftfold(*arguments: str) -> str:
     return printed.getvalue()
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_an_operators_commands_find_the_cluster_in_the_current_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert default_addresses() == DEFAULT_ADDRESS
@@ -215,7 +215,7 @@ def test_up_starts_a_cluster_that_supports_transfer_kill_pause_and_restart(
         assert not any(pids_of(replica) for replica in layout.replicas.values())
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_handlers_failure_is_announced_and_its_traceback_is_kept(tmp_path, monkeypatch):
     directory = tmp_path / "cluster"
     (tmp_path / "dividing_app.py").write_text(
@@ -242,7 +242,7 @@ def test_a_handlers_failure_is_announced_and_its_traceback_is_kept(tmp_path, mon
     assert f"leftfold replay {directory}/replica-" in output
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_that_cannot_start_with_new_code_says_why(tmp_path: Path) -> None:
     directory, module = tmp_path / "cluster", tmp_path / "shown_app.py"
     module.write_text("from leftfold.actors.ledger import app\n")
@@ -396,7 +396,7 @@ def test_a_replica_joins_a_running_cluster_with_one_command(
         assert "Replica 5 " in errors and "remove its directory" in errors
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_learner_is_added_catches_up_is_promoted_and_votes(tmp_path: Path) -> None:
     """A quorum is three of four voters, so the new member's vote is needed while the leader is
     stopped.

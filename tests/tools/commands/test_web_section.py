@@ -10,6 +10,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
+from campaign_length import in_long
 from paths import APPS
 from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
@@ -41,7 +42,7 @@ def page_at(url: str) -> bytes | None:
 @pytest.mark.campaign
 @pytest.mark.parametrize(
     "command",
-    [["run"], ["dev", "--no-console", "--caller=whispers:who"], ["up", "--replicas=1"]],
+    [["run"], *in_long(["dev", "--no-console", "--caller=whispers:who"], ["up", "--replicas=1"])],
     ids=["run", "dev", "up"],
 )
 def test_the_web_section_starts_and_configures_a_web_server(command: list[str], tmp_path: Path):
@@ -87,8 +88,10 @@ def test_the_web_section_starts_and_configures_a_web_server(command: list[str], 
     ("app", "setting", "remedy"),
     [
         ("whispers", "[web]\nport", "--web, or with `port` under [web]"),
-        ("whispers", "[web]\nport = 0\nhttp", "`http` under [web]"),
-        ("fix_desk", "[fix]\nport", "`port` under [fix]"),
+        *in_long(
+            ("whispers", "[web]\nport = 0\nhttp", "`http` under [web]"),
+            ("fix_desk", "[fix]\nport", "`port` under [fix]"),
+        ),
     ],
     ids=["web", "http", "fix"],
 )

@@ -181,7 +181,7 @@ def test_timers_effects_and_failures(tmp_path: Path):
         run_test(running.api("pytest", step=3)["source"])
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_table_too_large_for_the_index_is_answered_by_checkpoints(tmp_path: Path):
     fold = Folded(ledger.app, strict=False)
     for first in range(0, 45_000, 1_000):

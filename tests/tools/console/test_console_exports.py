@@ -144,6 +144,7 @@ def test_a_step_of_another_build_says_so_if_it_fails_on_the_current_code(tmp_pat
     assert f"build {names[1]}" in refund and "cannot import name 'Refund'" in refund
 
 
+@pytest.mark.long
 def test_a_delay_that_a_setting_may_have_changed_is_not_asserted(tmp_path):
     text = APP.replace("seconds=60", "seconds=DELAY_S").replace(
         "@event", "from leftfold import setting\nDELAY_S = setting('delay-s', 60)\n@event"
@@ -167,6 +168,7 @@ def test_a_fixed_handler_is_no_failure_but_a_crash_is():
     assert failure("import os\ndef test():\n    os._exit(1)") == "its process crashed"
 
 
+@pytest.mark.long
 def test_a_step_whose_timer_has_a_wrong_value_is_exported(tmp_path):
     directory = write_wrong_values(tmp_path)
 
@@ -177,6 +179,7 @@ def test_a_step_whose_timer_has_a_wrong_value_is_exported(tmp_path):
     assert "Meter.wrong_timer()" in timer and "scenario.timers" not in timer
 
 
+@pytest.mark.long
 def test_a_forbidden_command_is_given_the_actor_that_its_guard_read(tmp_path, monkeypatch):
     monkeypatch.chdir(write_sources(tmp_path / "code", CLUB))
     with imports_undone():

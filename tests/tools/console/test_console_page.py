@@ -163,7 +163,7 @@ def test_the_list_says_how_each_command_arrived_and_hides_ours(page: Page, tmp_p
         assert page.errors == []
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_grid_sorts_and_no_value_breaks_the_layout(page: Page, tmp_path: Path):
     long, hebrew = "x" * 200, "שלום עולם\u202e"
     fold = Folded(rounding.app)
@@ -290,7 +290,7 @@ def test_a_laptop_shows_changed_items_callers_and_all_values(page: Page, tmp_pat
         assert page.errors == []
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_live_tab_counts_pages_until_their_web_server_is_gone(page: Page, tmp_path: Path):
     counts = "[...document.querySelector('#live table').rows[1].cells].slice(-2).map((cell) => cell.textContent).join()"
     with (

@@ -87,7 +87,7 @@ def test_neither_a_returned_post_nor_a_repeat_is_offered_as_a_test(running):
         running.api("pytest", step=number_of("idempotency_key", "Counter.add", "DUPLICATE"))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:W202")
 def test_a_result_is_reproduced_when_it_runs_again_or_no_worker_reported_it(tmp_path):
     fold = Folded(arrivals.app)
@@ -124,7 +124,7 @@ def test_a_result_is_reproduced_when_it_runs_again_or_no_worker_reported_it(tmp_
         assert text in source and "does not reproduce" not in source
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_command_that_changes_more_actors_than_the_machine_reports(tmp_path):
     fold, last = Folded(arrivals.app, strict=False), str(OBSERVED_MAX + 9)
     fold.ask(arrivals.add_to_many(OBSERVED_MAX + 10))

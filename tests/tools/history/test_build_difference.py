@@ -133,7 +133,7 @@ def test_every_different_reply_is_listed_with_old_and_new(shop: Shop, capsys: Ca
     assert "not their answers" not in output
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_list_is_bounded_and_the_total_is_not(
     shop: Shop, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,7 +148,7 @@ def test_the_list_is_bounded_and_the_total_is_not(
     assert event["shown"][0]["new"][0]["fields"] == {"cents": 2}
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_code_with_the_same_replies_is_reported_as_such(shop: Shop, capsys: Capture) -> None:
     shop.write(3)
     same = shop.sources("new", SHOP + "# another build\n")
@@ -158,7 +158,7 @@ def test_code_with_the_same_replies_is_reported_as_such(shop: Shop, capsys: Capt
     )
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_events_of_timers_count_as_answers(shop: Shop, capsys: Capture) -> None:
     shop.write(1)
     shop.log.commands(shop.log.command("a", shop.till[3]()))
@@ -191,7 +191,7 @@ def test_without_the_old_sources_only_failures_are_listed_with_a_note(
     assert "not their answers" in output and "--old-sources" in output
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_snapshot_covers_what_is_before_it(shop: Shop, capsys: Capture) -> None:
     shop.write(4)
     shop.log.snapshot(4)
@@ -203,7 +203,7 @@ def test_a_snapshot_covers_what_is_before_it(shop: Shop, capsys: Capture) -> Non
     assert "Of entries 8 to 8" in shop.report(doubled, shop.old, capsys, json=False)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_entries_of_a_third_build_are_counted_and_not_compared(shop: Shop, capsys: Capture) -> None:
     shop.write(1)
     shop.write(2, "middle")

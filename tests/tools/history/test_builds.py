@@ -159,7 +159,7 @@ def test_digests_do_not_depend_on_the_current_directory(
     assert digests[0].commands == 4
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_diff_uses_the_builds_of_the_log_unless_given_sources(shop: Shop) -> None:
     between = shop.run("elsewhere", "diff", LOG, "--from", 3, "--to", 5, "--json", code=3).stdout
     second = shop.directories["second"]
@@ -197,7 +197,7 @@ def test_a_snapshot_names_the_build_when_the_log_before_it_is_gone(
     assert till.cents == 2 * log.requests
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_no_tool_takes_a_refused_build_for_the_active_one(tmp_path: Path) -> None:
     unfit = FIRST.replace("Sell", "Sale").replace("cents: int = 0", 'cents: str = ""')
     unfit = unfit.replace("Till", "Drawer")

@@ -191,7 +191,7 @@ def test_sql_notes_the_difference(shop, statement):
         assert DIFFERS in answer_of(shop.directory, statement, at=at).notes[0]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_console_shows_a_difference_that_a_new_entry_reveals(shop, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(shop.root.parent / "21" / "site-packages"))
     with console(shop.directory, shop.root) as running:

@@ -104,7 +104,7 @@ def test_the_active_build_is_named_although_the_new_one_cannot_load_the_state(di
     assert "unknown" not in result.stdout and "go ahead" not in result.stdout
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_diff_finds_the_first_effect_or_timer_that_differs(directory, tmp_path):
     sources = write_sources(tmp_path / "new", SOURCE.replace("days=1", "days=2"))
     result = leftfold("diff", directory, "--path-b", sources, cwd=tmp_path, variables=NO_BYTECODE)
@@ -168,7 +168,7 @@ def test_a_cancellation_says_which_timer_or_effect_it_ends():
     assert call.startswith("effect Call(number=1) within ")
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_diff_names_a_later_timer_of_an_entry_in_which_one_side_has_no_outputs(tmp_path):
     directory, sides = write_payments(tmp_path, ["a", "b"]), []
     for side, key in (("a", "nobody"), ("b", "b")):

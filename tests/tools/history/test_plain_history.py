@@ -240,6 +240,7 @@ def test_a_declared_rename_passes_the_check_of_an_upgrade(
     assert "gift(to='b', cents=3): was [3], would be [3, 0]" in output
 
 
+@pytest.mark.long
 def test_diff_names_the_call_and_the_field_that_differ(
     build_directory: Path, tmp_path: Path
 ) -> None:
@@ -280,6 +281,7 @@ def test_diff_follows_a_renamed_actor_type(build_directory: Path, commands: list
     assert [line.split() for line in listing[3:]] == [["Wallet", "a", "cents", "35", "75"]]
 
 
+@pytest.mark.long
 def test_an_argument_with_a_default_needs_no_change_to_the_log_or_to_clients(
     tmp_path: Path,
 ) -> None:

@@ -153,7 +153,7 @@ def test_an_earlier_build_counts_until_a_snapshot_covers_it(old: OldLog) -> None
     assert old.check().passes
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_command_names_python_although_the_code_is_unchanged(
     old: OldLog, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import attrs
 import pytest
-from campaign_length import in_campaign
+from campaign_length import in_campaign, in_long
 from harnesses.consensus_rings import full_state
 from harnesses.follower_equivalence import MS, Environment, Follower, follower_pair, run, start
 from simulated_raft.samples import state_of
@@ -37,7 +37,8 @@ LIMITS = {"ample": TransportLimits(), "tiny": TransportLimits.smallest()}
 
 @pytest.mark.parametrize("limits", LIMITS)
 @pytest.mark.parametrize(
-    ("hostile", "clogged"), [(0.02, 0.0), *in_campaign((0.0, 0.0), (0.15, 0.01), (0.01, 0.05))]
+    ("hostile", "clogged"),
+    [(0.02, 0.0), *in_campaign((0.0, 0.0), (0.15, 0.01)), *in_long((0.01, 0.05))],
 )
 def test_the_fast_path_has_the_same_output_and_state_as_python(
     tmp_path: Path, limits: str, hostile: float, clogged: float, monkeypatch: pytest.MonkeyPatch

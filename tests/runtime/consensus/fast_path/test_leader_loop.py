@@ -493,7 +493,7 @@ def test_the_fast_path_backs_off_while_the_load_would_end_each_run_at_once(proce
     assert native.iterations > 3 * 200 - 4 * SKIPPED_MAX
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
 def test_many_random_scripts_have_the_same_output_and_state(processes, size):
     first = random.randrange(1 << 32)

@@ -147,7 +147,7 @@ def arrived_count(one: PeerGateway) -> int:
     return counts["peer_messages_in"] + counts["peer_dropped_in"]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_peer_that_does_not_read_gets_the_queued_messages_in_order() -> None:
     """Messages that overflow its queue are dropped. Once it reads again, C resumes forwarding."""
     with linked_caller() as (one, caller):

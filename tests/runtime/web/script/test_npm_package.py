@@ -203,7 +203,7 @@ def test_the_component_of_the_guide_shows_the_price(project: Path, tmp_path: Pat
         assert page.errors == []
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_paginated_list_has_types_loads_more_and_shows_optimistic_updates(
     project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
