@@ -16,9 +16,10 @@ import sys
 import tempfile
 import traceback
 import weakref
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from decimal import Context, getcontext, setcontext
+from hashlib import blake2b
 from inspect import get_annotations
 from pathlib import Path
 from types import ModuleType
@@ -34,6 +35,7 @@ from ...actors.protocol.rules import FIRST, NEWEST
 from ...actors.settings import AppSettings, use_settings
 from ..errors import BuildUnavailable, OperatorError
 from ..protocol.build_names import Build
+from ..protocol.release import VERSION
 from .app_build import build_of
 from .archive_finder import ArchiveFinder
 from .code_hash import INSTALLED, matches_first_release
@@ -95,11 +97,13 @@ class BuildLoader:
         *,
         scratch: Path | None = None,
         tried: bool = True,
+        last_trial: Path | None = None,
     ) -> "BuildLoader":
         """A loader that offers this App, which was loaded by this name.
 
         If `tried`, a child process loads the App from its packed sources, since what fails there
-        must not fail when the log needs it.
+        must not fail when the log needs it. The file `last_trial` notes a success, so that a restart
+        with the same sources and libraries need not repeat it.
         """
         build = build_of(app, name.partition(":")[0])
         loader = cls(app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch)
@@ -116,7 +120,9 @@ class BuildLoader:
             return loader
         _resolve_annotations(app, archive.modules)
         if tried:
-            loader.unkept = in_child(lambda: loader._try(build, archive))
+            loader.unkept = _unless_passed(
+                lambda: in_child(lambda: loader._try(build, archive)), packed, last_trial
+            )
         if not loader.unkept:
             names = build.with_data(archive.extras.files_hash).text
             loader.offered = BuildRecord(names, NEWEST, packed)
@@ -309,6 +315,22 @@ def _restore_modules(modules: dict[str, ModuleType]) -> None:
         package, _, last = name.rpartition(".")
         if package in sys.modules and package not in modules:
             setattr(sys.modules[package], last, module)
+
+
+def _unless_passed(trial: Callable[[], str], packed: bytes, note: Path | None) -> str:
+    """Why the trial fails. It is not run if the note says that these sources have passed it."""
+    if note is None:
+        return trial()
+    passed = (
+        f"{VERSION} {sys.hexversion:x} {blake2b(packed, digest_size=16).hexdigest()}\n".encode()
+    )
+    with suppress(OSError):
+        if note.read_bytes() == passed:
+            return ""
+    if not (failure := trial()):
+        with suppress(OSError):
+            note.write_bytes(passed)
+    return failure
 
 
 def _resolve_annotations(app: App, names: Collection[str]) -> None:

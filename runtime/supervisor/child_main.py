@@ -375,7 +375,14 @@ def _run_logic(context: ProcessContext) -> int:
     offered = _offered_app(context)
     scratch = directory / "builds"
     shutil.rmtree(scratch, ignore_errors=True)
-    loader = BuildLoader.of(offered, config.app, sources, entry_bytes_max, scratch=scratch)
+    loader = BuildLoader.of(
+        offered,
+        config.app,
+        sources,
+        entry_bytes_max,
+        scratch=scratch,
+        last_trial=directory / "tried",
+    )
     try:
         check_interpreter(with_sets=loader.app.has_sets)
     except RuntimeError as error:

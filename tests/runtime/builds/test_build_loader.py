@@ -24,6 +24,7 @@ from leftfold.actors.protocol.rules import NEWEST, code_of_a_log
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import CommandFailed, Folded
+from leftfold.runtime.builds import build_loader
 from leftfold.runtime.builds.build_loader import BuildLoader
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.builds.source_archive import BYTES_MAX, Extras, SourceArchive
@@ -438,6 +439,7 @@ from pathlib import Path
 from prometheus_client import REGISTRY
 from leftfold import Folded
 from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.runtime.builds import build_loader
 from leftfold.runtime.builds.build_loader import BuildLoader
 from leftfold.runtime.builds.load_app import load_app
 loader = BuildLoader.of(load_app("bank:app"), "bank:app", Path.cwd())
@@ -594,3 +596,23 @@ def test_code_that_would_be_refused_today_is_loaded_from_the_log(tmp_path) -> No
     loader = started(tmp_path / "new", {"bank.py": bank("pass")})
 
     assert deposit(loader.load(old), 5) == 5
+
+
+def test_only_a_trial_that_the_same_sources_have_passed_is_skipped(tmp_path, monkeypatch) -> None:
+    def start(source: str, outcome: str) -> tuple[str, bool]:
+        trials = []
+        monkeypatch.setattr(build_loader, "in_child", lambda _: trials.append(1) or outcome)
+        with imports_undone():
+            app = load_app("bank:app", write(tmp_path / "app", {"bank.py": source}))
+            loader = BuildLoader.of(
+                app, "bank:app", tmp_path / "app", last_trial=tmp_path / "tried"
+            )
+        assert bool(loader.offered.sources) == (not loader.unkept)
+        return loader.unkept, bool(trials)
+
+    old, new = bank("self.cents += 1"), bank("self.cents += 20")
+    assert [start(old, ""), start(old, "")] == [("", True), ("", False)]
+    assert [start(new, "broken"), start(new, "broken")] == [("broken", True)] * 2
+    assert start(new, "") == ("", True)
+    monkeypatch.setattr(build_loader, "VERSION", "9.0.0")
+    assert start(new, "") == ("", True)
