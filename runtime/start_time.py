@@ -15,11 +15,14 @@ import marshal
 import os
 import sys
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from importlib.util import cache_from_source, source_hash
 from io import FileIO
 from types import CodeType
 from typing import Any, cast
+
+from .code_bundle import Bundle
 
 COLLECT_OBJECTS = 50_000
 """The number of new objects that triggers a garbage collection."""
@@ -52,7 +55,11 @@ def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: 
         source = source.replace(f" {hash(text)},", f" hash({text!r}),")
     # The hash differs between versions of Python whose bytecode differs.
     name = source_hash(f"{filename} {mode} {sys.flags.optimize} {source}".encode()).hex()
-    path = f"{CACHE}/{name}.methods"
+    load = partial(_from_own_file, f"{CACHE}/{name}.methods", source, filename, mode)
+    return Bundle.active.code(filename, name, load) if Bundle.active else load()
+
+
+def _from_own_file(path: str, source: str, filename: str, mode: str) -> CodeType:
     # Avoid `open`, which logic monitors to find the files that an app reads
     # (builds/build_loader.py).
     with suppress(OSError), FileIO(path) as file:

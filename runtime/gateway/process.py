@@ -21,7 +21,6 @@ queues, tells every client that the replica is stopping, and `run()` returns 0.
 import errno
 import os
 import socket
-import ssl
 from collections.abc import Callable
 from functools import partial
 from struct import Struct
@@ -39,13 +38,15 @@ from ..replica.placement import SPIN_BATCH_BYTES_MAX
 from ..replica.shm_functions import SHM_TABLE
 from ..replica.token_file import unnamed
 from .python_sockets import PythonSockets
-from .tls_clients import TlsClients
 from .tokens import Tokens, write_tokens
 
 if TYPE_CHECKING:
+    import ssl
+
     from .._native import CData
     from .peers.handshake import Hello
     from .peers.links import Peers
+    from .tls_clients import TlsClients
     from .tls_renewal import Certificates
 
 SLEEP_MS = 100
@@ -102,7 +103,7 @@ class Gateway:
     clock: Callable[[], int] = Clock().monotonic_ns
     peers: "Peers | None" = None
     """The links to other replicas. They must use the same `descriptors` as the gateway."""
-    tls: ssl.SSLContext | None = None
+    tls: "ssl.SSLContext | None" = None
     """The TLS context for clients; None: clients connect without TLS."""
     certificates: "Certificates | None" = None
     """Where the context came from, if its files may be renewed."""
@@ -115,7 +116,7 @@ class Gateway:
     """The identity's tokens, plus those from the token file."""
     _listeners: dict[int, socket.socket] = field(init=False)
     """The listening sockets by the number of their protocol."""
-    _tls_clients: TlsClients | None = field(init=False, default=None)
+    _tls_clients: "TlsClients | None" = field(init=False, default=None)
     _native: "CData" = field(init=False, repr=False)
     _report: "CData" = field(init=False, repr=False)
     _loop: "CData" = field(init=False, repr=False)
@@ -143,6 +144,8 @@ class Gateway:
             self.peers.start_forwarding(self._native, self._loop)
         self.doorbell.watch(ends)
         if self.tls is not None:
+            from .tls_clients import TlsClients
+
             self._tls_clients = TlsClients(self.tls, self.descriptors, self._native)
         self._listeners = {lib.FRAME_PROTOCOL: self.listener}
         for listener, protocol in self.protocols:
