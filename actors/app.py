@@ -441,7 +441,8 @@ class App:
                 f"messages {other.__qualname__} and {cls.__qualname__} share id {id}"
             )
         if id not in self._decoders:
-            check_types(cls, is_last_try=True)
+            if cls not in self._contents.messages:  # `__init__` has checked those.
+                check_types(cls, is_last_try=True)
             self._decoders[id] = decoder(cls)
             version = message_versions(cls).current
             if version:

@@ -218,11 +218,18 @@ def _inheriting(cls: C) -> C:
     return cast(C, type(cls.__name__, (_native.Message,), namespace))
 
 
+class _Signature:
+    """The signature of a class that C constructs. Few are ever asked for, so it is made on demand."""
+
+    def __get__(self, instance: object, cls: Any) -> inspect.Signature:
+        signature = inspect.signature(cls.__attrs_init__)
+        return signature.replace(parameters=[*signature.parameters.values()][1:])
+
+
 def _set_by_position(cls: Any) -> None:
     attrs_init = cls.__attrs_init__
     attrs_init.__qualname__ = f"{cls.__qualname__}.__init__"  # The name that its errors show.
-    signature = inspect.signature(attrs_init)
-    cls.__signature__ = signature.replace(parameters=[*signature.parameters.values()][1:])
+    cls.__signature__ = _Signature()
     fields = attrs.fields(cls)
     if len(fields) <= FIELDS_MAX and not any(field.kw_only or field.validator for field in fields):
         _native.set_by_position(cls, tuple(field.name for field in fields))

@@ -10,6 +10,7 @@ import inspect
 import os
 import sys
 from collections.abc import Sequence
+from functools import cache
 from importlib import import_module
 from keyword import iskeyword
 
@@ -189,10 +190,15 @@ for _rank, (_task, _commands) in enumerate(TASKS.items()):
             group=_group,
             sort_key=_position,
         )
-cli.register_install_completion_command()  # pyright: ignore[reportUnknownMemberType]
-_options = Group("Options", sort_key=len(TASKS))
-for _name in ("--help", "--version", "--install-completion"):
-    cli[_name].group = _options
+
+
+@cache
+def _add_own_options() -> None:
+    """Complete the options of `leftfold` itself. Commands start sooner without them."""
+    cli.register_install_completion_command()  # pyright: ignore[reportUnknownMemberType]
+    options = Group("Options", sort_key=len(TASKS))
+    for name in ("--help", "--version", "--install-completion"):
+        cli[name].group = options
 
 
 def import_command(arguments: Sequence[str]) -> None:
@@ -213,9 +219,11 @@ def call(arguments: Sequence[str]) -> int:
 
 
 def _dispatch(arguments: Sequence[str]) -> int:
-    if arguments and arguments[0] in dict(COMMANDS) and not _runs_here(arguments[0]):
+    if not arguments or arguments[0] not in dict(COMMANDS):
+        _add_own_options()
+    elif not _runs_here(arguments[0]):
         return _report_error(_linux_message(arguments[0]), EXIT_OPERATOR)
-    if arguments and arguments[0] in dict(COMMANDS) and (run := cli[arguments[0]].default_command):
+    elif run := cli[arguments[0]].default_command:
         # The summaries in TASKS let `leftfold --help` list the commands without importing them.
         cli[arguments[0]].help = inspect.getdoc(run)
     try:

@@ -51,6 +51,8 @@ from .hooks import divert_hooks
 AWARE, NAIVE = msgspec.Meta(tz=True), msgspec.Meta(tz=False)
 DATETIME = (datetime,)
 """In a tuple, because freezegun patches module-level names."""
+PLAIN = (int, str, bytes, bool, float)
+"""The most common types. They need no work, and looking for some would slow every start."""
 GENERIC = "generic classes and methods are not supported; write one for each type"
 RECURSIVE = "are not supported; use a @state class that holds itself, or keep JSON as a str"
 
@@ -155,6 +157,8 @@ def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
 def _evaluated(owner: type, name: str, written: Any) -> Any:
     """One annotation. If it is a string that a member would mislead, the class keeps the result,
     since msgspec and `get_type_hints` evaluate it as well."""
+    if written in PLAIN:
+        return written
     hint, hiding = written, set[str]()
     if not _is_evaluated(written):
         module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
@@ -194,6 +198,8 @@ def _rewrite(
 ) -> Any:
     """Return the same object if nothing changes. `aliases` are those being expanded, `sample` gives
     the default for this part of the field, and `notes` are the metadata around the hint."""
+    if hint in PLAIN:
+        return hint
     origin, arguments = get_origin(hint), get_args(hint)
     if (alias := alias_in(hint)) is not None:
         if alias in aliases:

@@ -12,7 +12,6 @@ import difflib
 import json
 import os
 import re
-import tomllib
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -43,6 +42,8 @@ class SettingsFile:
         path = Path(explicit or directory / FILE_NAME)
         if not explicit and not os.path.lexists(path):
             return cls()
+        import tomllib
+
         try:
             text = path.read_text(encoding="utf-8-sig")
             file = cls(path, text, tomllib.loads(text))

@@ -8,7 +8,6 @@ The options have not been parsed by then, so the seed is a guess. A wrong one on
 supervisor then starts another template, as it does after a crash.
 """
 
-import json
 import os
 import sys
 import time
@@ -68,7 +67,8 @@ def _guess_seed() -> int | None:
     configured = os.path.join(os.path.dirname(file), os.path.expanduser(table.get("dir", "")))
     directory = _option("dir", "-d") or (configured if "dir" in table else "leftfold-data")
     with suppress(FileNotFoundError), open(f"{directory}/identity.json", "rb") as identity:
-        return int(json.load(identity)["hash_seed"]) & 0xFFFF_FFFF
+        # Importing `json` would take longer than all the rest.
+        return int(identity.read().split(b'"hash_seed":')[1].split(b",")[0]) & 0xFFFF_FFFF
     if any(_option(name) or name in table for name in ("cluster", "join")):
         return None
     return int.from_bytes(os.urandom(4), "little")

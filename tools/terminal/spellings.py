@@ -21,7 +21,9 @@ Connect = Annotated[str | None, Parameter(name=ADDRESS)]
 def respell(cli: App, arguments: Sequence[str]) -> list[str]:
     """The arguments, with these two options written the way their command declares them."""
     end = arguments.index("--") if "--" in arguments else len(arguments)
-    if not any(token.partition("=")[0] in DIRECTORY + ADDRESS for token in arguments[:end]):
+    used = {token.partition("=")[0] for token in arguments[:end]} & {*DIRECTORY, *ADDRESS}
+    # `run` declares --dir, and reading its many options to find that out would slow every start.
+    if not used or (arguments[0], used) == ("run", {"--dir"}):
         return list(arguments)
     chain, apps, _ = cli.parse_commands(arguments)
     if apps[-1].default_command is None or tuple(arguments[: len(chain)]) != chain:

@@ -102,6 +102,9 @@ class Sources:
             self._add(name, file, root)
 
     def _add_package(self, name: str, directory: Path, root: Path | None) -> None:
+        if _own(name):  # Its files are not read, and listing them would slow every start.
+            self.files[name] = directory
+            return
         for path in sorted(directory.rglob("*.py")):
             parts = path.relative_to(directory).with_suffix("").parts
             self._add(".".join((name, *parts)), path, root)
