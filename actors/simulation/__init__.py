@@ -3,6 +3,7 @@
 scenario.py    `Scenario`: a `Folded` that checks invariants, restarts and upgrades
 steps.py       the steps of a history: how each runs, and how it reads in a test
 run.py         one history as it is taken, and the ids that its steps produce
+caching.py     the lookups of invariants, while their results still hold
 app_code.py    the lines of the App that have run, and the constants and comparisons of its handlers
 survey.py      what each actor holds, and what kind of state it is in
 prospects.py   which steps lead toward rare states

@@ -37,9 +37,12 @@ NUMBER_MAX, STORED_LOOP_MAX, LOOP_MAX = 10**15, 100_000, 10_000
 HARD_REFUSALS = 20
 """A command that is refused so often before its first success may need a larger one."""
 DAY = timedelta(days=1)
+CHOICES = None | bool | Enum | str
 
 Source = tuple[str, float, Sequence[Any] | Callable[[], Any]]
 """A name, a weight before anything is learned, and some values or a function that gives one."""
+Target = tuple[Key | None, Description, float, dict[str, float]]
+"""An actor, its weight, and the promises that are known for it."""
 
 
 class Arguments:
@@ -60,24 +63,24 @@ class Arguments:
         self._seen: set[Any] = set()
         # The command that is being made:
         self._name, self._code, self._number_max = "", code, 0
-        self._situation, self._sources, self._chosen = list[Tally](), list[Tally](), list[Any]()
+        self._situation: list[Tally] = []
+        self._sources: list[Tally] = []
+        self._chosen: list[Any] = []
         self._actors = [ABSENT]  # Its own, and those that its arguments name.
 
     def candidates(self, routes: Mapping[Route, float], count: int) -> list[Candidate]:
         """Some commands and queries, mostly promising ones for actors that were used recently."""
         classes = {route.actor.name: route.actor for route in routes}
-        targets = {name: [*self._targets(actor)] for name, actor in classes.items()}
+        targets = {name: self._targets(actor) for name, actor in classes.items()}
         options: list[tuple[Route, Key | None]] = []
         weights: list[float] = []
         for route, share in routes.items():
-            name = route.message.__qualname__
-            for key, actor, weight in targets[route.actor.name]:
-                if route.actor.is_created_explicitly and route.method.creates == (key is not None):
+            name, is_explicit = route.message.__qualname__, route.actor.is_created_explicitly
+            for key, actor, weight, promises in targets[route.actor.name]:
+                if is_explicit and route.method.creates == (key is not None):
                     promise = FUTILE
-                elif actor is ABSENT:
-                    promise = self._guide.promise(name, actor)
-                elif (promise := actor.promises.get(name)) is None:
-                    promise = actor.promises[name] = self._guide.promise(name, actor)
+                elif (promise := promises.get(name)) is None:
+                    promise = promises[name] = self._guide.promise(name, actor)
                 options.append((route, key))
                 weights.append(share * weight * promise)
         return [self._candidate(*option) for option in self._rng.choices(options, weights, k=count)]
@@ -98,18 +101,20 @@ class Arguments:
         ids = (_id(cls, number) for number in count(KEYS_PER_CLASS * len(self._classes)))
         return next(id for id in ids if id not in self._seen)
 
-    def _targets(self, actor: ActorType) -> Iterator[tuple[Key | None, Description, float]]:
-        """Some actors of a class, with their weights. The key None stands for a new one."""
+    def _targets(self, actor: ActorType) -> list[Target]:
+        """Some actors of a class. The key None stands for a new one."""
         listed = self._values.keys.get(actor.name)
         keys = [key for key in self._keys_of(actor) if not listed or key in listed]
-        yield None, ABSENT, 1 if not keys else 0.5 if len(keys) < self._width else 0.2 / len(keys)
+        weight = 1 if not keys else 0.5 if len(keys) < self._width else 0.2 / len(keys)
+        targets: list[Target] = [(None, ABSENT, weight, self._guide.absent_promises)]
         for at, key in enumerate(keys and [*keys[:-3:-1], self._rng.choice(keys)]):
-            yield key, self._run.described(actor.name, key), 1 - self._focus if at else 1
+            described = self._run.described(actor.name, key)
+            targets.append((key, described, 1 - self._focus if at else 1, described.promises))
+        return targets
 
     def _candidate(self, route: Route, key: Key | None) -> Candidate:
         self._name, self._code = route.message.__qualname__, self._app_code.of_route(route)
-        self._situation, self._sources = list[Tally](), list[Tally]()
-        self._chosen, self._actors = [], [ABSENT]
+        self._situation, self._sources, self._chosen, self._actors = [], [], [], [ABSENT]
         outcomes, self._number_max = self._guide.outcomes.get(route.message, Tally()), NUMBER_MAX
         if self._app_code.may_loop_in_c and (outcomes.successes or outcomes.tries < HARD_REFUSALS):
             self._number_max = LOOP_MAX if self._code.may_loop_in_c else STORED_LOOP_MAX
@@ -126,7 +131,7 @@ class Arguments:
         message = self._values.replace(route.message, message, self._argument)
         for field in fields_of(message.__class__):  # What has no sources, such as an enum.
             value = getattr(message, field.name)
-            if isinstance(value, None | bool | Enum | str) and value not in self._chosen:
+            if isinstance(value, CHOICES) and value not in self._chosen:
                 self._note(field.name, [(value, target.kind)])
             elif hasattr(value, "__len__") and not isinstance(value, str | bytes):
                 self._note(field.name, [len(cast(Any, value))])

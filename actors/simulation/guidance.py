@@ -29,6 +29,9 @@ GREED = 1.5
 """With a larger exponent, less promising steps are taken less often."""
 REFUSAL_WEIGHT = 0.3
 """What a refusal takes from the novelty of a situation, next to a success."""
+STEPS_PER_LANDMARK, BUDGET_STEPS_MIN, BUDGET_STEPS_MAX = 18, 5_000, 10_000
+USUAL_LENGTH = 60
+"""The default budget is for this `steps_max`, and grows in proportion to a larger one."""
 RELATED_MAX = 4
 STRICTLY_CHECKED = ("line", "path", "fact")
 LANDMARK_SORTS = (*STRICTLY_CHECKED, "kind", "order")
@@ -40,6 +43,8 @@ class Tally:
 
     tries: int = 0
     successes: int = 0
+    novelty: float = 1.0
+    """It shrinks with each step that `learn` counts."""
 
 
 @define(eq=False)
@@ -70,9 +75,11 @@ class Guide:
         self.outcomes = {route.message: Tally() for route in routes if is_external(app, route)}
         self.tallies = defaultdict[Hashable, dict[Hashable, Tally]](lambda: defaultdict(Tally))
         """By the name of a step, or by that and an argument; then by fact. None has all steps."""
+        self.absent_promises: dict[str, float] = {}
+        """As `Description.promises`, for the actors that do not exist."""
         self.unchecked = 0
         """So many steps of the current history lead to something that strict mode has not seen."""
-        self._app, self._number, self._prospects = app, 0, Prospects()
+        self._app, self._number, self._steps, self._prospects = app, 0, 0, Prospects()
         self._landmarks: dict[str, dict[Hashable, Landmark]] = {sort: {} for sort in LANDMARK_SORTS}
         self._orders: dict[Address, tuple[str, ...]] = {}
         self._furthest: dict[type, tuple[int, str]] = {}
@@ -82,6 +89,7 @@ class Guide:
         """The first steps of the next history, which leave room for more. There may be none."""
         self._number, self._orders, self.unchecked = self._number + 1, {}, 0
         self._prospects.update()
+        self.absent_promises.clear()
         candidates = [
             landmark
             for landmark in self._landmarks[rng.choice(LANDMARK_SORTS)].values()
@@ -112,9 +120,9 @@ class Guide:
         rate = (total.successes + 1) / (total.tries + 2)
         novelty, odds = 0.0, 1.0
         for tally in situation:
+            novelty += tally.novelty
             tries, successes = tally.tries, tally.successes
-            novelty += 1 / (1 + successes + REFUSAL_WEIGHT * (tries - successes))
-            if successes + 1 < odds * (tries * rate + 1):
+            if successes < tries and successes + 1 < odds * (tries * rate + 1):
                 odds = (successes + 1) / (tries * rate + 1)
         # Or commands with many facts, and those that always succeed, would crowd out the others.
         novelty /= len(situation) ** 0.5 * (1 + total.successes / 20) ** 0.3
@@ -134,8 +142,10 @@ class Guide:
         """Count a candidate that has been taken."""
         name, actor = chosen.name, chosen.actor
         for tally in (self.tallies[name][None], *chosen.situation, *chosen.sources):
-            tally.tries += 1
-            tally.successes += has_succeeded
+            tally.tries = tries = tally.tries + 1
+            tally.successes = successes = tally.successes + has_succeeded
+            tally.novelty = 1 / (1 + successes + REFUSAL_WEIGHT * (tries - successes))
+        self.absent_promises.pop(name, None)
         if actor is not ABSENT:
             actor.promises.pop(name, None)
             weight = 1 if has_succeeded else REFUSAL_WEIGHT
@@ -144,6 +154,7 @@ class Guide:
     def record(self, run: Run, *, is_kept: bool) -> None:
         """Note what the run's last step has reached. Unless it `is_kept`, no other history continues
         from there."""
+        self._steps += 1
         step, refusal, path = run.history[-1], run.scenario.refusal, run.lines.path
         if isinstance(step, Ask) and (outcomes := self.outcomes.get(cls := step.message.__class__)):
             outcomes.tries += 1
@@ -159,7 +170,9 @@ class Guide:
             of, actor, former = address[0], run.described(*address), run.former[address]
             self._prospects.add(name, former.kind, actor.kind)
             order = self._orders[address] = (*self._orders.get(address, ())[-1:], name)
-            facts = [fact for fact in actor.facts if fact not in former.facts]
+            facts = [
+                at for at in actor.facts if at not in former.outline and at not in former.details
+            ]
             for other in (other for other in run.touched[:RELATED_MAX] if other[0] != of):
                 facts += run.surveyor.compare(actor.sizes, run.described(*other).sizes)
             reached += [("fact", (of, fact)) for fact in facts]
@@ -179,6 +192,12 @@ class Guide:
                 if known is None or len(way) <= len(known.steps):
                     kinds = [run.described(*address).kind for address in run.touched]
                     self._landmarks[sort][key] = Landmark(way, kinds, histories)
+
+    def is_spent(self, steps_max: int) -> bool:
+        """Whether the default budget is used up. An App with few landmarks is explored sooner."""
+        landmarks = sum(map(len, self._landmarks.values()))
+        steps = min(max(STEPS_PER_LANDMARK * landmarks, BUDGET_STEPS_MIN), BUDGET_STEPS_MAX)
+        return self._steps >= steps * max(1, steps_max / USUAL_LENGTH)
 
     def never_succeeded(self) -> dict[str, str]:
         """The commands and queries that have never succeeded, and what happened instead."""

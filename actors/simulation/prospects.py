@@ -40,20 +40,23 @@ class Prospects:
         """Take the latest steps into account, once they are enough to pay for that."""
         if self._added < len(self._edges) / 3:
             return
-        counts, prospects = Counter[object](), defaultdict[Kind, float](float)
+        counts, prospects = defaultdict[object, int](int), defaultdict[Kind, float](float)
         for (name, before, after), count in self._edges.items():
-            counts.update({name: count, (name, before): count, after: count})
+            for part in (name, (name, before), after):
+                counts[part] += count
         for (name, before, after), count in self._edges.items():
             prospects[before] = max(prospects[before], (count * counts[name]) ** -0.5)
             prospects[after] = max(prospects[after], DISCOUNT / counts[after])
-        moves = dict.fromkeys(edge[1:] for edge in self._edges if ABSENT.kind != edge[2] != edge[1])
+        absent = ABSENT.kind  # The surveyor makes equal kinds identical.
+        moves = dict.fromkeys(at[1:] for at in self._edges if absent is not at[2] is not at[1])
         for before, after in [*moves] * STEPS_MAX:
-            prospects[before] = max(prospects[before], DISCOUNT * prospects[after])
+            if (discounted := DISCOUNT * prospects[after]) > prospects[before]:
+                prospects[before] = discounted
         self._of_kinds, self._of_steps, self._added = prospects, {}, 0
         for (name, before, after), count in self._edges.items():
-            reached = 0.0 if after == ABSENT.kind else prospects[after]
-            ratio = 1 if before == ABSENT.kind else reached / prospects[before]
+            reached = 0.0 if after is absent else prospects[after]
+            ratio = 1 if before is absent else reached / prospects[before]
             gain, kept = self._of_steps.get((name, before), (0.0, 0.0))
             share = count / counts[name, before]
-            gain += share * reached * (before != after and ratio >= 1)
+            gain += share * reached * (before is not after and ratio >= 1)
             self._of_steps[name, before] = gain, kept + share * max(KEPT_MIN, min(1, ratio))

@@ -16,6 +16,7 @@ from uuid import UUID
 from attrs import evolve
 
 from ..fields.text_keys import Key
+from ..indexes.lookups import Lookup
 from ..machine_state.pending_effects import EFFECT, decode_effect
 from ..machine_state.timers import Timer
 from ..protocol.slot_layout import EntryKind
@@ -23,6 +24,7 @@ from ..schema.routes import decode_key, encode_body, encode_key
 from ..testing import Folded
 from . import steps
 from .app_code import Lines
+from .caching import CachedLookup, cached_lookups
 from .scenario import Scenario
 from .source import fields_of, is_record
 from .steps import Advance, Ask, Setup, Step, Upgrade
@@ -46,11 +48,17 @@ class Trial(Scenario):
     """Once it is a set, it collects the actors that the entries touch."""
     checks_invariants = True
     checked_ns = -1
+    _cached: tuple[object, dict[type, Lookup]] = None, {}
+    """A context of the machine, and the lookups that invariants get in it."""
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
-        changed = set[tuple[int, bytes]]()
+        changed: set[tuple[int, bytes]] = set()
         self.machine.observe(changed=changed)
         egress = Folded.apply(self, kind, body)
+        for id, _ in changed:
+            lookup = self._cached[1].get(self.app.actor_types[id].cls)
+            if isinstance(lookup, CachedLookup):
+                lookup.results.clear()
         if changed and self.changed is not None:
             self.changed |= changed
             self.check_invariants()
@@ -58,8 +66,21 @@ class Trial(Scenario):
 
     def check_invariants(self) -> None:
         self.checked_ns = self.time_ns
-        if self.checks_invariants:
+        if not (self.checks_invariants and self._invariants):
+            return
+        context: Any = self.machine.context
+        if context is not self._cached[0]:
+            self._cached = context, cached_lookups(self.machine)
+        own, context._lookups = context._lookups, self._cached[1]
+        try:
             super().check_invariants()
+        finally:
+            context._lookups = own
+
+    def _ensure_session(self, caller: str) -> None:
+        lines, self.lines = self.lines, Trial.lines  # No handler runs, and tracing is slow.
+        super()._ensure_session(caller)
+        self.lines = lines
 
     def _watched(self, run: Callable[..., bytes], *arguments: object) -> bytes:
         def traced() -> bytes:
@@ -173,8 +194,8 @@ class Run:
             if instance is not None:
                 instances[key] = self.surveyor.describe(instance, pending[id, encoded], now)
                 instances[key].repeats = {} if before is ABSENT else before.repeats
-                fresh = [id for id in instances[key].roles if _is_unguessable(id)]
-                ids += [id for id in fresh if id not in self._stored]
+                fresh = [id for id in instances[key].roles if id not in self._stored]
+                ids += filter(_is_unguessable, fresh)
                 self._stored.update(fresh)
         return ids
 
@@ -190,6 +211,8 @@ def _is_unguessable(value: Any) -> bool:
 def ids_in(value: Any) -> Iterator[Key]:
     """The ids anywhere in a value, in an order that does not depend on the hash seed."""
     cls: type = value.__class__
+    if value is None:
+        return
     if cls in ID_TYPES:
         if is_key(value):
             yield value

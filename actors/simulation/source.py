@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from typing import Any, cast
 from uuid import UUID
 
@@ -20,6 +21,7 @@ PUBLIC = ("Table", "GaveUp", "Cancelled", "Rejected", "ActorFailed")
 """The names that are imported from `leftfold` itself."""
 
 
+@lru_cache(1_024)
 def is_record(cls: Any) -> bool:
     """Whether this is an attrs class or a dataclass."""
     return attrs.has(cls) or dataclasses.is_dataclass(cls)

@@ -5,8 +5,8 @@ search tells states apart only by their facts. Nothing here depends on the hash 
 """
 
 from bisect import bisect
-from collections import Counter, deque
-from collections.abc import Iterable, Mapping
+from collections import deque
+from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Any, cast
 from uuid import UUID
 
-from attrs import define, field
+from attrs import define
 
 from ..schema.routes import encode_body
 from .app_code import Code
@@ -29,6 +29,8 @@ DISTANCE_MAX = 12
 """Up to this limit, each step of a count toward it is a new fact."""
 NUMBERS = (int, float, Decimal)
 ID_TYPES = (str, int, bytes, UUID)
+SCALARS = frozenset((*NUMBERS, *ID_TYPES, datetime, date, timedelta))
+COLLECTIONS = (list, dict, set, tuple, deque, frozenset, Mapping)
 
 Kind = frozenset[str]
 
@@ -37,24 +39,24 @@ Kind = frozenset[str]
 class Description:
     """One actor at one moment."""
 
-    outline: dict[str, None] = field(factory=dict[str, None])
+    outline: dict[str, None]
     """The coarse facts, whose combination is its kind."""
-    details: dict[str, None] = field(factory=dict[str, None])
-    values: dict[type, dict[str, list[Any]]] = field(factory=dict[type, dict[str, list[Any]]])
+    details: dict[str, None]
+    values: dict[type, dict[str, list[Any]]]
     """Its scalars, by type and by the path to them."""
-    roles: dict[Any, dict[str, None]] = field(factory=dict[Any, dict[str, None]])
+    roles: dict[Any, dict[str, None]]
     """For each id or number: the paths to it, and the outline of the item that it identifies."""
-    sizes: dict[str, Any] = field(factory=dict[str, Any])
+    sizes: dict[str, Any]
     """The numbers and lengths that the code compares, by the name of their field."""
+    promises: dict[str, float]
+    """What guidance.py has computed for it, by command."""
+    repeats: dict[tuple[str, Kind], float]
+    """How often each command has been sent to the actor, by the kind that it had then."""
     kind: Kind = frozenset()
     facts: tuple[str, ...] = ()
-    promises: dict[str, float] = field(factory=dict[str, float])
-    """What guidance.py has computed for it, by command."""
-    repeats: dict[tuple[str, Kind], float] = field(factory=dict[tuple[str, Kind], float])
-    """How often each command has been sent to the actor, by the kind that it had then."""
 
 
-ABSENT = Description(kind=frozenset(["absent"]), facts=("absent",))
+ABSENT = Description({}, {}, {}, {}, {}, {}, {}, kind=frozenset(["absent"]), facts=("absent",))
 
 
 class Surveyor:
@@ -65,15 +67,19 @@ class Surveyor:
         self._durations = code.constants[timedelta]
         self._comparisons = code.comparisons()
         self._fields: dict[type, list[str]] = {}
+        self._kinds: dict[Kind, Kind] = {}
+        """One object for each, so that comparing two is quick."""
         self._now = datetime.min
 
-    def describe(self, actor: object, pending: Iterable[str], now: datetime) -> Description:
+    def describe(self, actor: object, pending: Sequence[str], now: datetime) -> Description:
         """`pending` names its timers and effects."""
-        self._now, described = now, Description()
-        for name, count in Counter(pending).items():
-            described.outline[name] = described.details[f"{name}: {min(count, 2)}"] = None
+        self._now, described = now, Description({}, {}, {}, {}, {}, {}, {})
+        for name in dict.fromkeys(pending):
+            count = min(pending.count(name), 2)
+            described.outline[name] = described.details[f"{name}: {count}"] = None
         self._visit(actor, "", described, described.outline, DEPTH_MAX)
-        described.kind = frozenset((type(actor).__qualname__, *described.outline))
+        kind = frozenset((type(actor).__qualname__, *described.outline))
+        described.kind = self._kinds.setdefault(kind, kind)
         described.facts = (*described.outline, *described.details)
         return described
 
@@ -90,22 +96,23 @@ class Surveyor:
         self, value: Any, path: str, into: Description, outline: dict[str, None], depth: int
     ) -> None:
         cls: type = value.__class__
-        if value is None or cls is bool or isinstance(value, Enum):
-            outline[f"{path}: {value}"] = None
-        elif cls in ID_TYPES or cls in NUMBERS or cls in (datetime, date, timedelta):
+        if cls in SCALARS:
             if cls is Decimal and not value.is_finite():
                 return
             into.values.setdefault(cls, {}).setdefault(path, []).append(value)
             into.roles.setdefault(value, {})[path] = None
             outline[f"{path}: {self._class_of(value)}"] = None
+        elif value is None or cls is bool or isinstance(value, Enum):
+            outline[f"{path}: {value}"] = None
         elif not depth:
             return
-        elif isinstance(value, Mapping | list | tuple | deque | set | frozenset):
+        elif not (names := self._fields_of(cls)) and isinstance(value, COLLECTIONS):
             items = cast(Any, value)
             outline[f"{path}: {'some' if items else 'empty'}"] = None
             into.details[f"{path}: {min(len(items), COUNT_MAX)} items"] = None
-            self._visit_items(items, path, into, outline, depth - 1)
-        elif names := self._fields_of(cls):
+            if items:
+                self._visit_items(items, path, into, outline, depth - 1)
+        else:
             sizes: dict[str, Any] = {}
             for name in names:
                 item: Any = getattr(value, name, None)
@@ -142,7 +149,7 @@ class Surveyor:
         if type(value) in NUMBERS:
             return (value > 0) - (value < 0)
         if isinstance(value, date):
-            now = cast(Any, self._now if isinstance(value, datetime) else self._now.date())
+            now: Any = self._now if isinstance(value, datetime) else self._now.date()
             return (
                 value > now,
                 value < now,
@@ -158,6 +165,8 @@ class Surveyor:
 
 def _size_of(value: Any) -> Any:
     """What a comparison with this value would probably compare."""
+    if type(value) is int:
+        return value
     if type(value) in NUMBERS:
         return value if Decimal(value).is_finite() else None
     return len(value) if hasattr(value, "__len__") and type(value) is not str else None

@@ -1,5 +1,6 @@
 """`simulate`: run random histories against an App, and report the smallest one that fails."""
 
+import gc
 import linecache
 import os
 import sys
@@ -29,8 +30,12 @@ from .replayers import Nondeterminism, Replayers, name_of
 if TYPE_CHECKING:
     from ...actors.simulation.generation import Generator
 
+HISTORIES_MAX = 200
+"""By default."""
 BATCH = 50
 """This many histories are replayed in the other processes while the next ones are generated."""
+COLLECT_OBJECTS = 50_000
+"""What the search learns lives long, so frequent garbage collections would find little."""
 
 
 @frozen
@@ -101,7 +106,7 @@ class SimulationFailed(ActorsError, AssertionError):
 def simulate(
     app: App,
     *,
-    histories: int = 200,
+    histories: int | None = None,
     steps_max: int = 60,
     seed: int = 0,
     strategies: Mapping[Any, Any] | None = None,
@@ -121,6 +126,7 @@ def simulate(
     that never succeeds is named in a warning, and in the result's `never_succeeded`. The result
     also counts each command's successes, and lists the lines that never ran.
 
+    - `histories`: how many to run. Default: up to 200, within a budget of steps.
     - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
     - `keys`: the keys to use, by actor class.
     - `callers`: who sends the commands; "" is anonymous. Default: "", "a", "b", and names from the
@@ -139,7 +145,8 @@ def simulate(
         raise ModuleNotFoundError(
             "simulate needs Hypothesis: pip install 'leftfold[simulation]'", name=error.name
         ) from None
-    if histories < 1 or steps_max < 1 or not callers:
+    count = HISTORIES_MAX if histories is None else histories
+    if count < 1 or steps_max < 1 or not callers:
         raise ValueError("histories and steps_max must be positive, and callers must not be empty")
     if invariants is None:
         invariants = invariants_for(app, sys._getframe(1).f_globals)  # pyright: ignore[reportPrivateUsage]
@@ -151,8 +158,10 @@ def simulate(
     generator = Generator(setup, seed, strategies or {}, keys or {}, callers)
     began_s, commands = time.monotonic(), 0
     with ExitStack() as stack:
+        stack.callback(gc.set_threshold, *(thresholds := gc.get_threshold()))
+        gc.set_threshold(thresholds[0] and max(thresholds[0], COLLECT_OBJECTS))
         replayers = stack.enter_context(Replayers()) if determinism else None
-        advance = stack.enter_context(progress("simulating", histories, "histories"))
+        advance = stack.enter_context(progress("simulating", count, "histories"))
         batch: list[tuple[History, Scenario]] = []
         submitted: list[History] = []
 
@@ -163,26 +172,30 @@ def simulate(
             if replayers and (difference := replayers.collect()):
                 raise fail(submitted[difference[0]], difference[1])
 
-        for number in range(histories):
+        for number in range(count):
             history, scenario, error = generator.history(number, steps_max)
             commands += sum(isinstance(step, Ask) for step in history)
             if error is not None:
                 collect()
                 raise fail(history, error)
+            if histories is None and generator.guide.is_spent(steps_max):
+                count = number + 1
             if replayers:
                 batch.append((history, scenario))
-                if len(batch) == BATCH or number == histories - 1:
+                if len(batch) == BATCH or number + 1 == count:
                     collect()
                     replayers.submit([scenario for _, scenario in batch])
                     submitted, batch = [history for history, _ in batch], []
             advance(number)
+            if number + 1 == count:
+                break
         collect()
     never_succeeded = generator.guide.never_succeeded()
     if never_succeeded:
         _warn_of(never_succeeded)
     outcomes = generator.guide.outcomes.items()
     return Simulation(
-        histories,
+        count,
         commands,
         time.monotonic() - began_s,
         never_succeeded,

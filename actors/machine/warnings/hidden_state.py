@@ -13,7 +13,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from random import Random
-from types import CodeType, FunctionType, ModuleType
+from types import CodeType, FunctionType, MemberDescriptorType, ModuleType
 from typing import Any, NamedTuple, cast
 
 from ... import _native
@@ -247,7 +247,12 @@ def _is_data(value: object) -> bool:
 
 
 def _attributes(owner: object) -> dict[str, object]:
-    return {n: value for n, value in vars(owner).items() if n[:2] != "__" and _is_data(value)}
+    return {
+        name: value
+        for name, value in vars(owner).items()
+        if not callable(value) and type(value) is not MemberDescriptorType  # Most, and quickly.
+        if name[:2] != "__" and _is_data(value)
+    }
 
 
 def _contents(cell: Any) -> object:

@@ -7,12 +7,15 @@ from decimal import Decimal
 import pytest
 
 from leftfold import Actor, App, Effect, GaveUp, Rejected, command, effect, on_result, query, timer
+from leftfold.actors import ledger
+from leftfold.actors.simulation import guidance
 from leftfold.actors.simulation.app_code import Code
 from leftfold.actors.simulation.generation import Generator
 from leftfold.actors.simulation.source import Source
 from leftfold.actors.simulation.steps import Ask, Setup
 from leftfold.actors.simulation.survey import Surveyor
 from leftfold.testing import CommandFailed, SimulationFailed, simulate
+from leftfold.tools.simulation.replayers import Replayers
 
 pytestmark = pytest.mark.filterwarnings("ignore:simulate has not tested")
 
@@ -103,6 +106,27 @@ def test_a_run_that_passes_says_how_far_it_got():
     assert "exact amount" not in str(result)
     rows = [row.split() for row in str(result).splitlines()]
     assert ["Bill.dispute", "0", str(result.refused["Bill.dispute"])] in rows
+
+
+def test_only_the_default_number_of_histories_has_a_budget(monkeypatch):
+    monkeypatch.setattr(guidance, "STEPS_PER_LANDMARK", 0)
+    monkeypatch.setattr(guidance, "BUDGET_STEPS_MIN", 40)
+    least = simulated(Guest, histories=None, steps_max=10)
+    assert least.histories < 12 == simulated(Guest, histories=12, steps_max=10).histories
+    assert simulated(Guest, histories=least.histories, steps_max=10).succeeded == least.succeeded
+
+    monkeypatch.setattr(guidance, "STEPS_PER_LANDMARK", 100)
+    monkeypatch.setattr(guidance, "BUDGET_STEPS_MAX", 120)
+    assert least.commands < simulated(Guest, histories=None, steps_max=10).commands < 120 + 20
+
+
+@pytest.mark.campaign
+def test_a_search_that_ends_early_replays_its_last_histories(monkeypatch):
+    replayed = []
+    monkeypatch.setattr(guidance, "BUDGET_STEPS_MAX", 100)
+    monkeypatch.setattr(Replayers, "submit", lambda _, scenarios: replayed.extend(scenarios))
+
+    assert simulate(ledger.app).histories == len(replayed) < 10
 
 
 @effect
