@@ -7,7 +7,7 @@ from support.planted_bugs import APPS, bugs, load, play
 
 from leftfold.testing import BrokenInvariant, CommandFailed, Scenario
 
-pytestmark = pytest.mark.filterwarnings("ignore:W209")  # effects may time out while time passes
+pytestmark = pytest.mark.long  # As the benchmark is.
 
 
 @pytest.mark.parametrize(("app", "bug"), [(app, bug) for app in APPS for bug in bugs(app)])

@@ -2,8 +2,6 @@
 
 import importlib
 import os
-import subprocess
-import sys
 from collections.abc import Mapping
 from datetime import date, timedelta
 from decimal import Decimal
@@ -12,9 +10,10 @@ from typing import Annotated
 
 import pytest
 from annotated_types import Interval
-from campaign_length import rounds
+from campaign_length import SHORT, rounds
 from hypothesis import strategies as st
 from planted import cents, euros, refunds, rounding
+from processes.command import leftfold
 from processes.replica import APPS
 
 from leftfold import (
@@ -63,31 +62,35 @@ def cpu_s() -> float:
     return times.user + times.system + times.children_user + times.children_system
 
 
-def leftfold(*arguments: object) -> "subprocess.CompletedProcess[str]":
-    command = [sys.executable, "-P", "-m", "leftfold.tools", *map(str, arguments)]
-    return subprocess.run(command, cwd=APPS, capture_output=True, text=True, check=False)
+def unnamed(app: App) -> App:
+    """A copy that cannot be imported, so that no process is started to save its log."""
+    return App(actors=[actor.cls for actor in app.actor_types.values()])
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", PLANTED)
 def test_a_planted_bug_is_found_shrunk_and_written_as_a_test(name: str, tmp_path: Path):
     app, (error, text) = importlib.import_module(f"planted.{name}").app, PLANTED[name]
+    previous = euros.app if app is cents.app else None
+    has_processes = not SHORT or name in ("plain", "hash_order", "cents")
+    app = app if has_processes else unnamed(app)
     before_s = cpu_s()
     with pytest.raises(SimulationFailed, match=text) as raised:
-        simulate(app, previous=euros.app if app is cents.app else None, directory=tmp_path)
+        simulate(app, previous=previous, determinism=has_processes, directory=tmp_path)
     spent_s = cpu_s() - before_s
     print(f"{name}: found and shrunk in {spent_s:.2f} s of CPU time")
     assert spent_s < FOUND_WITHIN_S
     failure = raised.value
     assert len(failure.history) <= 5
-    assert failure.test in str(failure) and failure.directory.parent == tmp_path
-    names = {}
+    assert failure.test in str(failure)
+    assert not has_processes or failure.directory.parent == tmp_path
+    names = {} if has_processes else {"app": app}
     exec(failure.test, names)  # noqa: S102
     with pytest.raises(error, match=text):
         next(value for name, value in names.items() if name.startswith("test_"))()
     if name in ("plain", "cents"):
-        replayed = leftfold("replay", failure.directory, "--invariants")
-        last = leftfold("log", failure.directory).stdout.count("\n")
+        replayed = leftfold("replay", failure.directory, "--invariants", cwd=APPS)
+        last = leftfold("log", failure.directory, cwd=APPS).stdout.count("\n")
         assert f"after {last}.0, invariant {text} is broken" in replayed.stderr
 
 
@@ -96,11 +99,11 @@ def test_a_planted_bug_is_found_shrunk_and_written_as_a_test(name: str, tmp_path
 @pytest.mark.filterwarnings("ignore:simulate has not tested")
 def test_the_bundled_apps_pass(name: str):
     app = importlib.import_module(f"leftfold.actors.{name}").app
-    histories = rounds(100)
-    assert simulate(app, histories=histories).commands > 10 * histories
+    histories, determinism = rounds(100), not SHORT or name == "game"
+    assert simulate(app, histories=histories, determinism=determinism).commands > 10 * histories
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["tickets", "cards"])
 def test_every_command_of_a_bundled_app_is_reached(name: str):
     """A show needs a long hold time, and a bet needs two players and a deal."""
@@ -175,7 +178,8 @@ class Careful(Actor[str]):
         (Till, "InvalidOperation"),
         (Calendar, r"datetime.date\(9999, 12, 31\)"),
         (Gauge, r'value=float\("(nan|-?inf)"\)'),
-        (Countdown, "Countdown.run has run 1,000,000 lines"),
+        # test_endless_handlers.py has quick cases, with a lower limit.
+        pytest.param(Countdown, "Countdown.run has run 1,000,000 lines", marks=pytest.mark.long),
     ],
 )
 def test_a_bug_that_only_an_extreme_value_shows_is_found(cls, text):
@@ -242,13 +246,13 @@ class Numbers:
 
 
 NUMBERS = Numbers()
-depots, numbered = App(actors=[Depot]), App(actors=[Numbered])
+numbered = App(actors=[Numbered])
 
 
 @pytest.mark.campaign
-def test_nested_values_are_generated_and_posts_come_back(tmp_path: Path):
+def test_nested_values_are_generated_and_posts_come_back():
     with pytest.raises(SimulationFailed, match="nothing_is_lost") as raised:
-        simulate(depots, determinism=False, directory=tmp_path)
+        simulate(App(actors=[Depot]), determinism=False)
     assert len(raised.value.history) == 2
     assert "fragile=True" in raised.value.test and "return_post" in raised.value.test
 
