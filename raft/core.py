@@ -1067,7 +1067,7 @@ class Raft:
         self.leader_id = 0
         self.term = max(self.term + 1, self._asked_term)
         self.voted_for = self.id
-        self._quick_rounds = 0
+        self._quick_rounds = self._matched = 0
         self._reset_timers()
         self._votes = {}
         if self._observer is not None:

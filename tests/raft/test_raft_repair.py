@@ -236,6 +236,16 @@ def test_after_a_restart_a_heartbeat_commits_old_entries_only_once_they_are_comp
     assert raft.commit == 2
 
 
+@pytest.mark.parametrize("campaigns", [False, True])
+def test_a_comparison_does_not_outlast_its_term(campaigns: bool) -> None:
+    raft = raft_with([1, 1, 1], term=2, commit=1)
+    raft.step(append(2, 3, 1))
+    if campaigns:
+        raft.step(TimeoutNow(2, 1, 2))
+    raft.step(Heartbeat(3, 1, 3, 2))
+    assert raft.commit == 1
+
+
 def test_a_leader_resends_lost_entries_that_no_heartbeat_commits() -> None:
     """It cannot commit before this follower has the first entry of its term."""
     raft = raft_with([1, 1, 1])
