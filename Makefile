@@ -5,7 +5,7 @@ VENV ?= .venv
 DIST ?= dist
 BIN := $(VENV)/bin
 PIP := PYTHONWARNINGS=ignore flock $(VENV)/.lock $(BIN)/pip install --quiet --disable-pip-version-check
-# What `make test` runs, if not the whole suite.
+# What `make test` runs, if not the whole suite: paths, or other arguments of pytest.
 TESTS :=
 # Many tests wait for disks, elections and timeouts, so two workers per core keep the cores busy.
 WORKERS ?= $(shell expr 2 '*' $$(nproc))
@@ -47,11 +47,14 @@ wheel:
 $(VENV)/.compiled: $(VENV)/.dev | $(VENV)/.built
 	@$(BIN)/python -m compileall -q -j 0 -x 'typing|new_project' actors raft runtime shm tools
 	@$(BIN)/pytest --collect-only -qq $(or $(TESTS),tests/actors tests/raft tests/runtime) >/dev/null & \
-		$(if $(TESTS),,$(BIN)/pytest --collect-only -qq tests/system tests/tools tests/shm >/dev/null;) wait
+		$(if $(TESTS),,$(BIN)/pytest --collect-only -qq $(addprefix --ignore=tests/,actors raft runtime) >/dev/null;) wait
 	@touch $@
 
+.PHONY: bytecode
+bytecode: build $(VENV)/.compiled
+
 .PHONY: test
-test: build $(VENV)/.compiled
+test: bytecode
 	$(BIN)/pytest -n $(WORKERS) --dist worksteal -q $(TESTS)
 
 .PHONY: pythons

@@ -3,7 +3,7 @@
     python3 -m tools.deployment.pythons                            `make pythons`
     python3 -m tools.deployment.pythons --newest FOLDER TEST...    for .ci/run
 
-With `--build`, the second only builds, and a later run in the same folder continues from there.
+With `--build`, the second only prepares the tests, and a later run in the same folder runs them.
 
 Each Python runs `make test` in its own copy of the working tree, because the C modules are built in
 place, and those that a newer Python has built do not work on an older one. This program uses only
@@ -121,7 +121,7 @@ if __name__ == "__main__":
     parser.add_argument("tests", nargs="*", help="with --newest: what to run, if not the suite")
     parser.add_argument("--build", action="store_true", help="with --newest: only build")
     options = parser.parse_args()
-    target = "build" if options.build else "test"
+    target = "bytecode" if options.build else "test"
     passed = (
         run_on_newest(options.newest.resolve(), options.tests, target)
         if options.newest
