@@ -246,6 +246,7 @@ def test_status_and_metrics_name_what_holds_forgetting_back(tmp_path: Path):
         wait_slowly(lambda: forgetting(directory)["overdue"] is False, "it catches up")
 
 
+@pytest.mark.long
 def test_the_console_and_the_audit_log_forget_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     data, cache = tmp_path / "data", tmp_path / "cache"
     cache.mkdir()

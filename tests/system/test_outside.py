@@ -279,7 +279,7 @@ def test_a_sink_gets_each_event_once_while_exporter_sink_and_replica_are_killed(
         assert amounts == list(range(1, 2_000 * round_count + 1))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.timeout(1_200)
 def test_two_clusters_keep_the_sum_while_everything_is_killed(tmp_path):
     other = {"east": "west", "west": "east"}

@@ -145,7 +145,7 @@ def test_a_replay_logs_nothing_again_and_marks_what_it_prints(tmp_path, buy) -> 
     assert lines == [*live, "[replay] printed seven", *live]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_after_an_upgrade_no_member_needs_the_old_library(tmp_path, buy, capsys) -> None:
     """The new build cannot be stored in the log, but is rolled out anyway. A member whose snapshots
     are lost cannot import the old build, and takes a peer's snapshot."""
