@@ -27,6 +27,8 @@ OPTIONS = (
     # Tests use several pages at once, so background tabs must not be throttled.
     *("--disable-background-timer-throttling", "--disable-renderer-backgrounding"),
     "--disable-backgrounding-occluded-windows",
+    # Loading the address bar's popups would take two fifths of a start.
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup",
 )
 
 
