@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from campaign_length import SHORT
+from harnesses.sanitizers import LEVEL
 from paths import INCLUDE_FLAGS, ROOT, TESTS, c_sources
 
 pytestmark = pytest.mark.campaign
@@ -21,7 +22,6 @@ pytestmark = pytest.mark.campaign
 ACTORS_TESTS = TESTS / "actors"
 FAST_ENOUGH = "not rollbacks_hold and not for_many_seeds"
 
-LEVEL = "-O0" if SHORT else "-O1"  # Optimizing takes longer than a short run gains from it.
 FLAGS = ["-std=gnu11", LEVEL, "-g", "-fno-omit-frame-pointer", "-Wall", "-Wextra", "-Werror"]
 SANITIZE = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
 

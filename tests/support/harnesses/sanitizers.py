@@ -5,10 +5,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from campaign_length import SHORT
 from paths import INCLUDE_FLAGS, SUPPORT, c_sources
 
 SHM_SOURCES = c_sources("ring", "doorbell", "waiting", "histogram", "function_table")
-FLAGS = ["-std=gnu11", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-Wno-format"]
+LEVEL = "-O0" if SHORT else "-O1"  # Optimizing takes longer than a short run gains from it.
+FLAGS = ["-std=gnu11", LEVEL, "-g", "-Wall", "-Wextra", "-Werror", "-Wno-format"]
 SANITIZE = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
 
 
