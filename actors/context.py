@@ -32,6 +32,7 @@ from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, Tar
 from .fields.constraints import checker
 from .fields.text_keys import Key, key_as_sent
 from .limit_warnings import (
+    AUDIENCE_REMEDY,
     BYTES_REMEDY,
     DEPTH_REMEDY,
     KEY_REMEDY,
@@ -399,8 +400,10 @@ class Context:
             to = actor.audience(self._state.actors[actor.id], self._key, self)
         audience = encode_audience(to)
         if len(audience) > AUDIENCE_BYTES_MAX:
-            raise LimitExceeded(f"an audience has at most {AUDIENCE_BYTES_MAX} bytes")
-        self._check_size(event, output[3] + audience)
+            problem = f"an audience has at most {AUDIENCE_BYTES_MAX} bytes"
+            raise LimitExceeded(self._with_remedy(problem, AUDIENCE_REMEDY))
+        remedy = AUDIENCE_REMEDY if len(audience) > len(output[3]) else BYTES_REMEDY
+        self._check_size(event, output[3] + audience, remedy=remedy)
         self._put(EmitTo(output, audience))
 
     def set_timer(
@@ -625,14 +628,16 @@ class Context:
         if check and self._rules.constraints_checked and (problem := check(message)):
             raise WrongValue(f"{type(message).__qualname__}{problem}")
 
-    def _check_size(self, message: object, body: bytes, limit: int = 0) -> None:
+    def _check_size(
+        self, message: object, body: bytes, limit: int = 0, remedy: str = BYTES_REMEDY
+    ) -> None:
         limit = limit or self._limits.message_bytes_max
         if len(body) > limit // 2:
             name = type(message).__qualname__
             if len(body) > limit:
                 problem = f"{name} has {len(body)} bytes, {limit} are allowed"
-                raise LimitExceeded(self._with_remedy(problem, BYTES_REMEDY))
-            near_limit(f"bytes in {name}", len(body), limit, BYTES_REMEDY)
+                raise LimitExceeded(self._with_remedy(problem, remedy))
+            near_limit(f"bytes in {name}", len(body), limit, remedy)
 
     def _with_remedy(self, problem: str, remedy: str) -> str:
         return f"{problem}: {remedy}" if self._rules.limits_adjustable else problem

@@ -29,6 +29,7 @@ subclass of it arrives as that class (actors/rejections.py).
 from typing import Any
 
 from ...actors.errors import Rejected
+from ...actors.limit_warnings import SESSIONS_REMEDY
 from ...actors.protocol.slot_layout import Status
 from ...actors.rejections import decode_rejection
 from ..errors import LeftfoldError
@@ -492,6 +493,8 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
         return decode_rejection(body)
     if status == Status.SESSION_EXPIRED:
         return SessionExpired(reason)
+    if status == Status.TOO_MANY_SESSIONS:
+        reason += f": {SESSIONS_REMEDY}"
     error = FAILURES.get(status, RequestRefused)(reason, index, ordinal)
     if status not in FAILURES:
         error.applied = None  # Only a later version of leftfold knows.

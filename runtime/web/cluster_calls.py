@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 from attrs import define, field
 
+from ...actors.limit_warnings import REQUEST_REMEDY
 from ...actors.message import Command, message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ...actors.schema.routes import encode_body, reply_types
@@ -131,7 +132,8 @@ class ClusterCalls:
             raise TooLarge(f"The key has {len(key)} bytes; {self.key_bytes_max} are allowed.")
         size = COMMAND.size + len(key) + body_bytes
         if size > self.frame_bytes_max:
-            raise TooLarge(f"The request takes {size} bytes; {self.frame_bytes_max} are allowed.")
+            problem = f"The request takes {size} bytes; {self.frame_bytes_max} are allowed"
+            raise TooLarge(f"{problem}: {REQUEST_REMEDY}.")
 
     async def _call(self, name: tuple[bytes, int], sent: bytes, stand_in: bytes = b"") -> Response:
         while (earlier := self._calls.get(name)) is not None:

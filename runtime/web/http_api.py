@@ -21,6 +21,7 @@ import msgspec
 from aiohttp import web
 
 from ...actors.codec.json_values import encode_json
+from ...actors.limit_warnings import REQUEST_REMEDY
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import Route
@@ -133,7 +134,8 @@ class HttpApi:
         """A command if the verb is "ask", else a query."""
         server = self._server
         if (request.content_length or 0) > server.limits.body_bytes_max:
-            raise _too_large(f"A request has at most {server.limits.body_bytes_max} bytes.")
+            problem = f"A request has at most {server.limits.body_bytes_max} bytes"
+            raise _too_large(f"{problem}: {REQUEST_REMEDY}.")
         client = await self._client(request)
         if verb == "ask" and not client.login.may_write:
             raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", READ_ONLY)

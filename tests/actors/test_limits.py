@@ -11,7 +11,11 @@ from leftfold import Actor, App, Effect, Folded, Rejected, command, effect, even
 from leftfold.actors import _native, cache
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import Limits
+from leftfold.actors.machine.warnings import shared_counts
 from leftfold.actors.machine_state.streams import Source
+from leftfold.actors.machine_state.wills import WillOwner
+from leftfold.actors.protocol.slot_layout import Status
+from leftfold.runtime.client.errors import failure
 from leftfold.testing import AppWarning, CommandFailed
 
 SMALL = Limits(outputs_per_command_max=10, timers_max=4, timers_per_entry=1, actors_max=20)
@@ -91,6 +95,11 @@ class Customer(Actor[int]):
             self.context.emit(Said("x" * length))
 
     @command
+    def announce(self, users: int, parts: int = 1) -> None:
+        for part in range(parts):
+            self.context.emit(Said(""), to=[f"{n:098}" for n in range(part, users, parts)])
+
+    @command
     def relay(self, times: int) -> None:
         for _ in range(times):
             self.context.send(0, Customer.say(1))
@@ -128,6 +137,7 @@ def fold(request):
         (Customer.say(5), Customer.say(6), r"Customer.say has reached 6 sends.* of 10\. Use cont"),
         (Customer.relay(2), Customer.relay(3), "Customer.relay has reached 6 sends"),
         (Customer.say(1, 30_000), Customer.say(1, 31_000), r"Customer.say .* bytes in Said"),
+        (Customer.announce(300), Customer.announce(320), "Customer.announce .* of the audience"),
         (Customer.reply(30_000), Customer.reply(31_000), r"Customer.reply .* bytes in a reply"),
         (Customer.say(0), Customer.read(5 << 20), "Customer.read .* bytes in an answer"),
         (Customer.renew_in(1, 2), Customer.renew_in(1, 2), "Customer.renew has reached 3 pending"),
@@ -211,6 +221,29 @@ def test_the_warning_about_sources(fold):
         fold.at(Customer, 1).say(0)
 
 
+def test_an_audience_that_is_too_large_fits_in_parts(fold):
+    with without_warnings():
+        fold.at(Customer, 1).announce(700, parts=3)
+
+    assert sum(len(event.to) for event in fold.events) == 700
+
+
+def test_the_warning_about_commands_for_leaving(fold, monkeypatch):
+    monkeypatch.setattr(shared_counts, "OWNERS_MAX", 2)
+    for owner in b"a", b"b":
+        fold.machine.state.wills.restore(WillOwner(owner, "", 2**62, []))
+    with pytest.warns(AppWarning, match="2 users and pages with commands for leaving"):
+        fold.at(Customer, 1).say(0)
+
+
+def test_sessions_warn_after_half_and_a_client_without_one_is_told_what_to_do():
+    fold = Folded(app, limits=Limits(sessions_max=4))
+    with pytest.warns(AppWarning, match="3 sessions.*Share one client"):
+        for caller in "ann", "bob":
+            fold.ask(1, Customer.say(0), caller=caller)
+    assert "share one client" in str(failure(Status.TOO_MANY_SESSIONS, b"too many sessions", 1, 0))
+
+
 def test_the_warning_about_actors_names_the_largest_class(fold):
     with without_warnings():
         for key in range(10):
@@ -235,6 +268,8 @@ def test_where_warnings_are_errors_it_is_shown_once_and_fails_nothing(fold):
     [
         (Customer.say(11), r"use context.for_each, or raise App\(outputs_per_command_max"),
         (Customer.say(1, 70_000), "keep the data in an actor"),
+        (Customer.announce(630), "a part of the audience"),
+        (Customer.announce(700), "a part of the audience"),
         (Customer.reply(70_000), "return less"),
     ],
 )

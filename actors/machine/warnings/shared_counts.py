@@ -13,6 +13,7 @@ from ...limit_warnings import near_limit
 from ...limits import HOLDS_MAX, SOURCES_MAX, Limits
 from ...machine_state.pending_effects import EFFECT, decode_effect
 from ...machine_state.state import State
+from ...machine_state.wills import OWNERS_MAX
 
 TIMERS_SAMPLE = 1_000
 
@@ -39,6 +40,9 @@ class SharedCounts:
             near_limit(
                 "sessions", sessions, limits.sessions_max, remedies.SESSIONS_REMEDY, at=UNKNOWN
             )
+        if (users := len(state.wills.by_owner)) > OWNERS_MAX // 2:
+            what = "users and pages with commands for leaving"
+            near_limit(what, users, OWNERS_MAX, remedies.LEAVING_REMEDY, at=UNKNOWN)
         if (holds := len(state.streams.holds)) > HOLDS_MAX // 2:
             what = "exporters and destinations of posts"
             near_limit(what, holds, HOLDS_MAX, remedies.HOLDS_REMEDY, at=UNKNOWN)
