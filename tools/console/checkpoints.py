@@ -81,6 +81,19 @@ def ask(work: Path, step: int, request: dict[str, Any]) -> dict[str, Any]:
             body = _read_all(connection)
         except OSError:
             raise CheckpointGone("The replay was interrupted: try again.") from None
+    return _decoded_response(body)
+
+
+def in_fork(function: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    """While a request is answered: the result of a function that must leave the machine as it is."""
+    ours, theirs = socket.socketpair()
+    with ours:
+        with theirs:
+            _respond_in_fork(theirs, function)
+        return _decoded_response(_read_all(ours))
+
+
+def _decoded_response(body: bytes) -> dict[str, Any]:
     if not body:
         raise OperatorError(f"The replay crashed, or did not finish within {REQUEST_TIMEOUT_S} s.")
     answer: dict[str, Any] = msgspec.json.decode(body)
@@ -117,23 +130,35 @@ def _serve(listener: socket.socket, answer: RequestHandler, parent: int) -> NoRe
             Path("/proc/self/oom_score_adj").write_text("1000")
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel reaps the children.
         gc.freeze()  # A collection in a fork would copy all of its pages.
-        checkpoint = os.getpid()
         while True:
             connection, _ = listener.accept()
+
+            def respond(connection: socket.socket = connection) -> dict[str, Any]:
+                listener.close()
+                return answer(msgspec.json.decode(_read_all(connection)))
+
             with connection:
-                if not os.fork():
-                    listener.close()
-                    die_with_parent(checkpoint)
-                    signal.alarm(REQUEST_TIMEOUT_S)
-                    connection.sendall(_encoded_response(answer, _read_all(connection)))
-                    os._exit(0)
+                _respond_in_fork(connection, respond)
     finally:
         os._exit(1)
 
 
-def _encoded_response(answer: RequestHandler, request: bytes) -> bytes:
+def _respond_in_fork(connection: socket.socket, respond: Callable[[], dict[str, Any]]) -> None:
+    parent = os.getpid()
+    if os.fork():
+        return
     try:
-        return msgspec.json.encode(answer(msgspec.json.decode(request)))
+        die_with_parent(parent)
+        signal.alarm(REQUEST_TIMEOUT_S)
+        connection.sendall(_encoded_response(respond))
+        connection.shutdown(socket.SHUT_WR)  # With a large state, exiting takes long.
+    finally:
+        os._exit(0)
+
+
+def _encoded_response(respond: Callable[[], dict[str, Any]]) -> bytes:
+    try:
+        return msgspec.json.encode(respond())
     except OperatorError as error:
         return msgspec.json.encode({"error": str(error)})
     except Exception as error:  # noqa: BLE001 - the page shows it, and the terminal has the rest.

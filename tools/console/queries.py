@@ -252,14 +252,14 @@ class Queries:
         if summary["kind"] in ("command", "timer", "effect"):
             request["owners"] = [named for _, *named in touched]
             is_refused = summary["kind"] == "command" and summary["status"] != "OK"
-            if not touched and not is_refused:  # It may still have cancelled a timer.
-                request |= self._ask(step, {"ask": "used_actors"})
+            # It may still have cancelled a timer.
+            request["finds_owners"] = not touched and not is_refused
         replayed = self._ask(step, request)
         return summary | replayed | {"changes": changes + replayed["changes"]}
 
     def pytest(self, step: int) -> Row:
         """A test that reproduces a step."""
-        return self._ask(step, {"ask": "pytest"} | self._ask(step, {"ask": "used_actors"}))
+        return self._ask(step, {"ask": "pytest"})
 
     def _listed(self, grid: Grid, at: int, columns: str, where: str, **more: str) -> sqlite3.Cursor:
         """The grid's actors in the order of their keys."""

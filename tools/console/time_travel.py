@@ -2,7 +2,7 @@
 that it names, and exits; so nothing here has to leave the machine usable.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,8 +21,9 @@ from ..history.fold import cut, with_watch
 from ..history.outputs import by_ordinal, describe, output_text
 from ..history.steps import Step, Steps
 from . import values
+from .checkpoints import in_fork
 from .index_files import Entry, entries_from
-from .reproduction import Reproduction, timers_of
+from .reproduction import Actor, Reproduction, timers_of
 from .tracing import Tracer
 from .values import ABSENT, Row
 
@@ -60,7 +61,6 @@ class TimeTravel:
             "peek": self.peek,
             "last_change": self.last_change,
             "explain": self.explain,
-            "used_actors": self.used_actors,
             "pytest": self.pytest,
         }
         return methods[request.pop("ask")](**request)
@@ -113,12 +113,13 @@ class TimeTravel:
         position: Position,
         large: list[list[str]],
         owners: list[list[str]] | None,
-        actors: Sequence[tuple[int, str]] = (),
+        finds_owners: bool = False,
     ) -> Row:
         """The trace and the outputs of a step, and how it changed these [actor, key, field]. `owners`
-        are the [actor, key] whose timers it may have changed, or None for all. `actors` are further
-        ones, from `used_actors`."""
-        tracers: list[Tracer] = []
+        are the [actor, key] whose timers it may have changed, or None for all. `finds_owners` adds
+        the actors that it has used."""
+        entry, tracers = self._advance(position[0]), list[Tracer]()
+        used = self._used_actors(entry, position[1]) if finds_owners else []
 
         def capture() -> tuple[dict[int, Timer], list[bytes]]:
             bodies = [
@@ -126,8 +127,7 @@ class TimeTravel:
             ]
             if owners is None:
                 return dict(self.machine.state.timers.by_id), bodies
-            named = [*filter(None, map(self._stored_name, owners))]
-            named += [(id, bytes.fromhex(key)) for id, key in actors]
+            named = [*filter(None, map(self._stored_name, owners)), *used]
             return {timer.id: timer for timer in timers_of(self.machine, named)}, bodies
 
         def before() -> Any:
@@ -140,7 +140,9 @@ class TimeTravel:
             tracers[0].stop()
             return capture()
 
-        (old_timers, old), (new_timers, new), outputs, _ = self._around(position, before, after)
+        (old_timers, old), (new_timers, new), outputs, _ = self._run(
+            entry, position[1], before, after
+        )
         described = [describe(slot, self.machine.app) for slot in outputs]
         changes: list[Row] = []
         for (actor, key, name), was, now in zip(large, old, new, strict=True):
@@ -171,29 +173,10 @@ class TimeTravel:
             "timers": [self._timer(*change) for change in timers[: values.ROWS_MAX]],
         }
 
-    def used_actors(self, position: Position) -> Row:
-        """The actors that a step read or changed, as [type id, key in hex]."""
-        entry, used = self._advance(position[0]), set[Any]()
-
-        def before() -> None:
-            self.machine.observe(reads=used, changed=used)
-
-        self._strict = True
-        step = self._run(entry, position[1], before, lambda: self.machine.observe()).step
-        if step is not None and step.route is not None:
-            used.add((step.route.actor.id, step.key))  # A guard reads it without touching it.
-        types = self.machine.app.actor_types
-        used = {actor for actor in used if not types[actor[0]].is_keyless}
-        return {
-            "actors": [
-                (id, key.hex())
-                for id, key in sorted(actor for actor in used if actor[1] is not None)
-            ]
-        }
-
-    def pytest(self, position: Position, actors: list[tuple[int, str]]) -> Row:
-        """A test that sets up these actors, and takes a step."""
-        entry, used = self._advance(position[0]), [(id, bytes.fromhex(key)) for id, key in actors]
+    def pytest(self, position: Position) -> Row:
+        """A test that sets up the actors that a step uses, and takes that step."""
+        entry = self._advance(position[0])
+        used = self._used_actors(entry, position[1])
         build = self.machine.build
         archive = SourceArchive.unpack(build.sources) if build and self._sources() else None
         test = Reproduction(self.machine, self.app_name, entry, position[1], used, archive)
@@ -204,6 +187,21 @@ class TimeTravel:
 
         run = self._run(entry, position[1], before, test.after)
         return {"source": test.source(run.step, run.outputs)}
+
+    def _used_actors(self, entry: Entry, ordinal: int) -> list[Actor]:
+        """The actors that a step of the next entry reads or changes."""
+
+        def run() -> Row:
+            used, self._strict = set[Any](), True
+            before = lambda: self.machine.observe(reads=used, changed=used)
+            step = self._run(entry, ordinal, before, lambda: self.machine.observe()).step
+            if step is not None and step.route is not None:
+                used.add((step.route.actor.id, step.key))  # A guard reads it without touching it.
+            types = self.machine.app.actor_types
+            keyed = ((id, key) for id, key in used if key is not None and not types[id].is_keyless)
+            return {"actors": [(id, key.hex()) for id, key in sorted(keyed)]}
+
+        return [(id, bytes.fromhex(key)) for id, key in in_fork(run)["actors"]]
 
     def _around(
         self, position: Position | None, before: Callable[[], Any], after: Callable[[], Any]

@@ -156,6 +156,24 @@ def test_checkpoints_of_a_large_state_are_thinned_only_if_much_of_it_changes(
     assert len(forks.pids) == kept
 
 
+@pytest.mark.parametrize("route", ["explain", "pytest"])
+def test_a_step_is_reached_by_one_replay(tmp_path, monkeypatch, route):
+    """This one has touched no actor, so both routes must find out which ones it has used."""
+    replays = []
+    monkeypatch.setattr(checkpoints, "ask", lambda *asked: replays.append(asked) or {"changes": []})
+    create_index(tmp_path)
+    with closing(sqlite3.connect(tmp_path / DATABASE)) as database:
+        database.executescript("""
+            insert into steps values
+                (1, 1, 0, 1, 'command', 'Deposit', 'Account', 'a', null, 'OK', x'', '', '', null, 0);
+            insert into metadata values ('steps', 1);
+            insert into checkpoints values (0);
+        """)
+        getattr(Queries(database, tmp_path), route)(1)
+
+    assert len(replays) == 1
+
+
 def test_the_grid_orders_tuples_by_part_and_counts_follow_deletions(tmp_path: Path):
     fold = Folded(app)
     for number in (10, 9, 2, 11):
