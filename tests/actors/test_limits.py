@@ -238,9 +238,9 @@ def test_the_warning_about_commands_for_leaving(fold, monkeypatch):
 
 def test_sessions_warn_after_half_and_a_client_without_one_is_told_what_to_do():
     fold = Folded(app, limits=Limits(sessions_max=4))
+    fold.ask(1, Customer.say(0), caller="ann")
     with pytest.warns(AppWarning, match="3 sessions.*Share one client"):
-        for caller in "ann", "bob":
-            fold.ask(1, Customer.say(0), caller=caller)
+        fold.ask(1, Customer.say(0), caller="bob")
     assert "share one client" in str(failure(Status.TOO_MANY_SESSIONS, b"too many sessions", 1, 0))
 
 
