@@ -274,7 +274,7 @@ def test_events_match_the_python_implementation(
         data = EVENT.pack(EVENT.size + len(key) + len(body), *fields) + key + body
         assert session.take(bytearray(data), 0) == len(data)
         (frame,) = session.subscriptions.next_events(subscription)
-        assert frame == frames.decode(data)
+        assert frame == frames.decode(data) and frame.position in {(index << 40, 2, 3)}
         expected = attempt(lambda f: [wanted.event(f)] if wanted.wants(f) else [], frame)
         assert attempt(list, wanted.events([frame])) == expected
         assert attempt(list, wanted.events([frames.decode(data)])) == expected
