@@ -89,6 +89,8 @@ def test_a_wrong_output_quarantines_only_its_actor(cluster, wrong):
     (index,) = re.findall(r"Walker\.step at index (\d+), ordinal 3: \S+ had", reason)
     assert keys_in(cluster[1], int(index))[3] == b"d"
     assert cluster.complete(step("abcefg")) == [3] * 6
+    cluster.converge()
+    assert len(cluster.running) == 3
 
 
 @pytest.mark.parametrize("role", ["follower", "leader"])
