@@ -1306,6 +1306,7 @@ class Raft:
             self._new_damage = Damage(last + 1, message.commit, self.term)
             self._damage_sequence = self._sequence + 1
             self._repair = Repair(self._new_damage)
+            self._repaired = False  # An unreported end of the last repair would erase the record.
             self._adopt_membership()
         last_term = self.log.last_term
         agreed_up_to = last if last_term == self.term else max(self.commit, self._matched)
@@ -1689,6 +1690,8 @@ class Raft:
         if progress is None:
             return
         progress.spoke()
+        if not message.success and not message.index:
+            return  # It answers a message of an earlier term, and says nothing about the log.
         was_counted = not progress.repairing
         progress.repairing = message.repairing
         if message.success:

@@ -8,6 +8,7 @@ them.
 from typing import Any
 
 import pytest
+from attrs import evolve
 from simulated_raft.cluster import SimulatedCluster
 from simulated_raft.samples import ELECTION_TICKS, append, entry, lead, raft_with, take
 
@@ -258,6 +259,33 @@ def test_a_leader_resends_lost_entries_that_no_heartbeat_commits() -> None:
         raft.step(AppendEntriesReply(2, 1, 2, False, refused, 1, 1))
         ready = raft.ready()
     assert [fetch.first for fetch in ready.fetch] == [2]
+
+
+@pytest.mark.parametrize("match", [0, 1])
+def test_the_answer_to_a_message_of_an_earlier_term_says_nothing_about_the_log(match: int) -> None:
+    """The same replica led then, and its message was delayed. The peer has lost its disk."""
+    raft = raft_with([], term=1)
+    lead(raft, 2)
+    take(raft)
+    if match:
+        raft.step(AppendEntriesReply(2, 1, 2, True, match, repairing=True))
+    before = evolve(raft.progress[2], active=True, spoken=True)
+
+    raft.step(AppendEntriesReply(2, 1, 2, False, 0))
+
+    assert raft.progress[2] == before
+    raft.persisted(1)
+    assert raft.commit == 0
+
+
+def test_the_end_of_one_repair_does_not_erase_the_record_of_the_next() -> None:
+    raft = raft_with([1, 1], term=1, damage=Damage(3, 2, 1))
+    raft.step(append(1, 2, 1))
+    raft.step(Heartbeat(2, 1, 1, 3))
+
+    ready = raft.ready()
+    assert ready.persist is not None and ready.persist.damage == Damage(3, 3, 1)
+    assert not ready.repaired
 
 
 def test_a_heartbeat_does_not_commit_the_rest_of_a_damaged_log() -> None:
