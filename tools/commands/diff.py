@@ -85,9 +85,9 @@ def diff(
     """
     a, b = _sides(directory or stored_directory(), other, app_a, app_b, path_a, path_b)
     if other is None and (a.app, a.sources, a.is_from_log) == (b.app, b.sources, b.is_from_log):
-        report = _between_positions(a, from_, to)
+        report = _between_positions(a, from_, to, json)
     else:
-        report = _between_replays(a, b, from_, to)
+        report = _between_replays(a, b, from_, to, json)
     _warn_of_differences(report["state"])
     if json:
         sys.stdout.buffer.write(json_for_terminals(msgspec.json.encode(report)) + b"\n")
@@ -129,7 +129,9 @@ def _position_text(position: Position) -> str:
 # Two positions of one log
 
 
-def _between_positions(side: Side, from_: str | None, to: str | None) -> dict[str, Any]:
+def _between_positions(
+    side: Side, from_: str | None, to: str | None, with_digests: bool
+) -> dict[str, Any]:
     if from_ is None:
         raise OperatorError(
             "There is nothing to compare with: give --from, a second directory, --app-b "
@@ -140,13 +142,16 @@ def _between_positions(side: Side, from_: str | None, to: str | None) -> dict[st
     for index, _ in (earlier, later):
         check_index(side.history, index)
     report = _sides_of(side, side) | {"compared": None, "log": None, "outputs": None}
-    return report | {"state": _states(side, side, earlier, later)}
+    since = min(index - (ordinal is not None) for index, ordinal in (earlier, later))
+    return report | {"state": _states(side, side, earlier, later, with_digests, since)}
 
 
 # Two replays
 
 
-def _between_replays(a: Side, b: Side, from_: str | None, to: str | None) -> dict[str, Any]:
+def _between_replays(
+    a: Side, b: Side, from_: str | None, to: str | None, with_digests: bool
+) -> dict[str, Any]:
     first = parse_position(from_)[0] if from_ else _first_common_index(a, b)
     last = min(a.history.last, b.history.last)
     last = min(last, parse_position(to)[0]) if to else last
@@ -167,7 +172,7 @@ def _between_replays(a: Side, b: Side, from_: str | None, to: str | None) -> dic
     position: Position = (last, None)
     if outputs_differ is not None:
         report["outputs"], position = _outputs(a, b, outputs_differ)
-    return report | {"state": _states(a, b, position, position)}
+    return report | {"state": _states(a, b, position, position, with_digests)}
 
 
 def _first_common_index(a: Side, b: Side) -> int:
@@ -246,12 +251,16 @@ def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
 # The states
 
 
-def _states(a: Side, b: Side, at_a: Position, at_b: Position) -> dict[str, Any]:
-    """How the states at two positions differ."""
+def _states(
+    a: Side, b: Side, at_a: Position, at_b: Position, with_digests: bool, since: int = 0
+) -> dict[str, Any]:
+    """How the states at two positions differ. Both sides are equal at the entry `since`, unless it
+    is 0. A digest reads every actor."""
     # Within a cluster, an actor type keeps its id through a rename. Other clusters assign other ids.
     is_one_cluster = a.history.identity.cluster_id == b.history.identity.cluster_id
     operation = "state_by_id" if is_one_cluster else "state"
-    with a.trace(operation, *at_a) as left, b.trace(operation, *at_b) as right:
+    options = int(with_digests), since
+    with a.trace(operation, *options, *at_a) as left, b.trace(operation, *options, *at_b) as right:
         left_lines, right_lines = left.lines(), right.lines()
         heads = {"a": decode(next(left_lines)), "b": decode(next(right_lines))}
         differences = StateDifferences()

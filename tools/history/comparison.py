@@ -112,7 +112,7 @@ class WorkerOutput:
         self._finish()
 
     def changed(self) -> set[actor_digests.Actor] | None:
-        """The actors that an upgrade check's side has changed; None if any may differ."""
+        """The actors that this side has changed; None if any may differ."""
         line = b64decode(next(self.lines()))
         return msgspec.msgpack.decode(line, type=set[actor_digests.Actor] | None)
 
@@ -164,7 +164,10 @@ Actor = tuple[str, str]
 
 
 def differing_actors(a: WorkerOutput, b: WorkerOutput) -> Iterator[tuple[Line | None, Line | None]]:
-    """`pairs` for two workers whose next lines are the digests of their actors."""
+    """`pairs` for two workers whose next lines name the actors that they have changed."""
+    by_a, by_b = a.changed(), b.changed()
+    for output in a, b:
+        output.narrow_to(None if by_a is None or by_b is None else by_a | by_b)
     keys = differing(a.digests(), b.digests())
     a.ask_for(keys)
     b.ask_for(keys)

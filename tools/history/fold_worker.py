@@ -11,9 +11,10 @@ python -P -m leftfold.tools.history.fold_worker answers DIRECTORY APP SOURCES FI
     as JSON, separated by tabs
 python -P -m leftfold.tools.history.fold_worker build DIRECTORY APP SOURCES
     the names of the app's build, one per line
-python -P -m leftfold.tools.history.fold_worker state DIRECTORY APP SOURCES INDEX [ORDINAL]
-    a JSON line about the state, then one for each actor, sorted by type name and key
-python -P -m leftfold.tools.history.fold_worker state_by_id DIRECTORY APP SOURCES INDEX [ORDINAL]
+python -P -m leftfold.tools.history.fold_worker state DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
+    a JSON line about the state, with its digest if DIGEST is 1; the actors that have changed after
+    entry SINCE, unless that is 0; then a line for each actor, sorted by type name and key
+python -P -m leftfold.tools.history.fold_worker state_by_id DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
     the same, sorted by type id, which a rename does not change
 python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
     a line for each entry that could have changed the build, but did not (refused_builds.py)
@@ -194,18 +195,29 @@ def outputs_by_command(
 
 
 def actors(
-    history: History, builds: Builds, index: int, ordinal: int | None = None, by_id: bool = False
+    history: History,
+    builds: Builds,
+    with_digest: int,
+    since: int,
+    index: int,
+    ordinal: int | None = None,
+    by_id: bool = False,
 ) -> Iterator[bytes]:
     """The state at a position: first a summary, then every actor, sorted by type and key."""
     check_index(history, index)
-    machine = fold(history, builds.app, index, ordinal, builds.load)
+    if since and _only_handlers_run(history, since, index):
+        machine = fold(history, builds.app, since, load=builds.load)
+        changed = None if machine.state.quarantined else _observed(machine)
+        advance_to(machine, history, index, ordinal)
+    else:
+        machine, changed = fold(history, builds.app, index, ordinal, builds.load), None
     state = machine.state
     yield _line(
         {
             "index": index,
             "ordinal": ordinal,
             "time_ns": state.time_ns,
-            "state_digest": machine.state_digest().hex(),
+            "state_digest": machine.state_digest().hex() if with_digest else None,
             "outputs_digest": f"{machine.digest:08x}",
             "sessions": len(state.sessions),
             "timers": len(state.timers.by_id),
@@ -213,7 +225,16 @@ def actors(
             "difference": machine.difference() or None,
         }
     )
-    yield from _wanted_actors(machine, by_id)
+    only = yield from _narrowed(changed)
+    yield from _wanted_actors(machine, by_id, only)
+
+
+def _only_handlers_run(history: History, since: int, index: int) -> bool:
+    """Whether a replay up to `index` passes `since` anyway, and can tell what changes after it."""
+    return not any(since < at <= index for at in history.snapshots) and all(
+        entry.kind not in (*BUILD_KINDS, EntryKind.QUARANTINE)
+        for entry, _ in history.entries(since + 1, index)
+    )
 
 
 def _wanted_actors(

@@ -185,9 +185,6 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
                 if result.answers <= SHOWN_MAX:
                     result.shown.append(difference)
         with waiting("comparing the states"):
-            by_old, by_new = old.changed(), new.changed()
-            for output in old, new:
-                output.narrow_to(None if by_old is None or by_new is None else by_old | by_new)
             actors = differing_actors(old, new)
             conversion = msgspec.json.decode(next(activation.lines()), type=Conversion)
             for old_line, new_line in actors:

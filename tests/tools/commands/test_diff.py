@@ -347,7 +347,7 @@ def test_a_worker_process_exits_with_the_comparison(
     assert trace.process.poll() is not None
     with (
         pytest.raises(OperatorError, match="the side cannot be replayed"),
-        side.trace("state", 99) as trace,
+        side.trace("state", 0, 0, 99) as trace,
     ):
         list(trace.lines())
 

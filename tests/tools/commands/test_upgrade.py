@@ -51,6 +51,7 @@ if "_worker" in " ".join(sys.orig_argv):
     count(fold, "restore_nearest")
     count(actor_digests, "encode")
     count(machine.Machine, "describe")
+    count(machine.Machine, "state_digest")
     count(machine.TransactionExecutor, "migrate")
 """
 
@@ -476,14 +477,19 @@ def test_a_large_migration_is_counted_by_class_and_field(tmp_path: Path) -> None
     assert re.search(r"User +1499 +age +0 +7", output) and output.count("Rome") == 5
 
 
-def _check_and_count(sources: Path, directory: Path) -> tuple[Any, Counter[str]]:
-    """The report on the last command, and how often the workers called what takes long."""
+def _run_and_count(sources: Path, directory: Path, *arguments: object) -> tuple[str, Counter[str]]:
+    """A command's output, and how often its workers called what takes long."""
     calls = directory.parent / "calls"
     (directory.parent / "sitecustomize.py").write_text(COUNTS_WORK.format(file=str(calls)))
     variables = NO_BYTECODE | {"PYTHONPATH": str(directory.parent)}
-    arguments = "--check", NAME, "--dir", directory, "--last", 1, "--json"
-    report = json.loads(leftfold("upgrade", *arguments, cwd=sources, variables=variables).stdout)
-    return report, Counter(calls.read_text().split())
+    output = leftfold(*arguments, cwd=sources, variables=variables).stdout
+    return output, Counter(calls.read_text().split())
+
+
+def _check_and_count(sources: Path, directory: Path) -> tuple[Any, Counter[str]]:
+    arguments = "upgrade", "--check", NAME, "--dir", directory, "--last", 1, "--json"
+    output, work = _run_and_count(sources, directory, *arguments)
+    return json.loads(output), work
 
 
 CROWD_UPCAST = (
@@ -618,6 +624,16 @@ def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
     assert report["different_answers"] == 0
     assert [row["key"] for row in report["state"]["differences"]] == ["a"]
     assert work["restore_nearest"] == 1
+
+
+@pytest.mark.campaign
+def test_a_diff_of_two_positions_reads_only_the_actors_that_have_changed(tmp_path: Path) -> None:
+    directory = _log_of_three_tills(tmp_path)
+
+    output, work = _run_and_count(tmp_path / "old", directory, "diff", directory, "--from", 3)
+
+    assert re.search(r"Till +c +cents +1 +2", output)
+    assert (work["encode"], work["state_digest"]) == (2, 0)
 
 
 def test_a_rollback_says_so() -> None:
