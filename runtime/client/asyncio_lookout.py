@@ -12,6 +12,7 @@ from ..protocol import client_frames as frames
 from .asyncio_connection import set_done
 from .codec import ATTEMPT_S
 from .failover import CLOSED, Departure, on_exception
+from .liveness import SILENCE_S
 from .lookout import SCOUT_S, Lookout, Scout
 from .reconnect import Address
 
@@ -47,12 +48,13 @@ class Watcher:
         on_connected: Callable[[], None] = lambda: None,
     ) -> None:
         """Connect to the next address, and watch the connection until it ends. It then has a
-        departure. `connect_s` applies if there is no other address to try."""
+        departure. `connect_s` applies, up to SILENCE_S, if there is no other address to try."""
         address, pause_s = lookout.next(asyncio.get_running_loop().time())
         if pause_s:
             await asyncio.sleep(pause_s)
+        attempt_s = ATTEMPT_S if lookout.addresses.several else min(connect_s, SILENCE_S)
         try:
-            async with asyncio.timeout(ATTEMPT_S if lookout.addresses.several else connect_s):
+            async with asyncio.timeout(attempt_s):
                 await self._connect(cast(asyncio.BaseProtocol, connection), address)
                 on_connected()
                 await connection.greeted

@@ -37,6 +37,7 @@ from .blocking_socket import Wait, open_socket, waiter
 from .cluster_client import NOT_SENT, ClusterClient, Link
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
 from .errors import ClientClosed, Disconnected, NotApplied, TimedOut, Unknown
+from .liveness import SILENCE_S
 from .outcomes import attach
 from .positions import ClusterPosition
 from .request import Request
@@ -538,7 +539,7 @@ class BlockingClient(ClusterClient):
             return False
         if deadline <= time.monotonic():
             return False
-        attempt_s = ATTEMPT_S if self._addresses.several else self.connect_s
+        attempt_s = ATTEMPT_S if self._addresses.several else min(self.connect_s, SILENCE_S)
         self._socket = open_socket(address, self._tls, attempt_s, deadline)
         if self._closing:  # `close` may have given up waiting for this turn.
             self._drop()

@@ -256,3 +256,16 @@ def test_a_client_with_one_address_notices_a_power_cut_soon_after_the_restart():
         cluster.run(0.5)
         replica.start()
         assert timed_s(cluster, call) < 2
+
+
+def test_a_long_connect_timeout_does_not_keep_a_client_on_a_dead_connection():
+    """The only replica loses power between accepting the connection and greeting it."""
+    with Cluster(tallies(), 1) as cluster:
+        (replica,) = cluster
+        client = cluster.open_client(connect_s=3600)
+        replica.pause("gateway")
+        client._link.close()
+        cluster.run(1)
+        replica.cut_power()
+        replica.start()
+        assert cluster.complete(client.ask(0, tallies().Tally.add(0, b""), deadline_s=20)) == 1
