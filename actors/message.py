@@ -176,8 +176,11 @@ def make_message(
     if inherits:
         _set_by_position(defined)
     defined.__message_id__, defined.__message_names__ = id, names  # type: ignore[attr-defined]
-    check_fields(defined, defined.__qualname__)
-    (check_types if checks_types else prepare_annotations)(defined)
+    if checks_types:
+        check_fields(defined, defined.__qualname__)
+        check_types(defined)
+    else:
+        prepare_annotations(defined)
     defined.__versions__ = versions_of(defined, version, oldest)  # type: ignore[attr-defined]
     return defined
 

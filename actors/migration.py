@@ -14,6 +14,7 @@ from types import FunctionType
 from typing import Any, ClassVar, Protocol, TypeVar, cast, overload
 
 import attrs
+import msgspec
 
 from . import _native
 from .errors import ContextMisuse, DefinitionError
@@ -22,8 +23,7 @@ from .plain.methods import command
 F = TypeVar("F", bound=Callable[..., None])
 
 
-@attrs.frozen
-class MigrationMark:
+class MigrationMark(msgspec.Struct, frozen=True):
     """What `@migration` notes on the message class of its function."""
 
     source: str

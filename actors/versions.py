@@ -122,8 +122,7 @@ def _call(upcaster: Lift, fields: Fields) -> Fields:
     return _native.with_sorted_sets(upcaster, fields | typed)
 
 
-@frozen(eq=False)
-class Versions:
+class Versions(msgspec.Struct, frozen=True, eq=False):
     """The versions of one class that can be read."""
 
     name: str

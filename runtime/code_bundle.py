@@ -18,6 +18,7 @@ from types import CodeType
 from typing import Any, ClassVar
 
 STEM = cache_from_source(__file__).removesuffix("pyc")
+SUFFIX = os.path.basename(cache_from_source("_.py")).removeprefix("_")
 PACKAGES = ("leftfold.", "cyclopts.", "attr.", "attrs.", "msgspec.")
 """Only submodules are bundled, since nothing on `sys.path` can take their place."""
 
@@ -56,15 +57,20 @@ class Bundle:
         """Find a source file of PACKAGES. Everything else is left to Python's finders."""
         if not path or not name.startswith(PACKAGES):
             return None
-        stem = f"{path[0]}/{name.rpartition('.')[2]}"
+        last = name.rpartition(".")[2]
+        stem = f"{path[0]}/{last}"
         for filename, inside in ((f"{stem}.py", None), (f"{stem}/__init__.py", [stem])):
-            with suppress(OSError):
+            try:
                 status = os.stat(filename)
-                loader = BundleLoader(name, filename)
-                loader.stamp = status.st_size, status.st_mtime_ns, status.st_ctime_ns
-                spec = ModuleSpec(name, loader, origin=filename)
-                spec.has_location, spec.submodule_search_locations = True, inside
-                return spec
+            except OSError:
+                continue
+            loader = BundleLoader(name, filename)
+            loader.stamp = status.st_size, status.st_mtime_ns, status.st_ctime_ns
+            spec = ModuleSpec(name, loader, origin=filename)
+            spec.has_location, spec.submodule_search_locations = True, inside
+            if sys.pycache_prefix is None and not inside:  # Python is slow to work this out.
+                spec.cached = f"{path[0]}/__pycache__/{last}{SUFFIX}"
+            return spec
         return None
 
     def save(self) -> None:

@@ -12,15 +12,14 @@ from types import NoneType
 from typing import Any, Final, Literal, cast
 from uuid import UUID
 
-import attrs
+import msgspec
 from msgspec import inspect
 
 from ..table import Table, table_hint
 from .containers import DequeType, MappingType, NamedTupleType, TypedDictType
 
 
-@attrs.frozen
-class FieldType:
+class FieldType(msgspec.Struct, frozen=True):
     """A supported type, or a family of them, such as all enums."""
 
     name: str

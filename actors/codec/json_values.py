@@ -44,8 +44,7 @@ _TOO_LOW_TO_READ = re.compile(rb"-[0-9]{%d}" % INTEGER_CHARACTERS_MAX)
 """msgspec counts the sign when it reads an integer, but not when it writes one."""
 
 
-@attrs.frozen
-class JsonFormat:
+class JsonFormat(msgspec.Struct, frozen=True):
     """The points on which the released formats differ."""
 
     bytes_text: Callable[[bytes], str]

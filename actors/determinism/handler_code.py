@@ -14,10 +14,12 @@ import dis
 import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any, cast
 
 import attrs
+import msgspec
 
 from .. import _native
 from ..errors import DefinitionError
@@ -59,8 +61,7 @@ STORE_GLOBAL = dis.opmap["STORE_GLOBAL"]
 UNKNOWN = object()
 
 
-@attrs.frozen
-class Unloaded:
+class Unloaded(msgspec.Struct, frozen=True):
     """A name that a handler imports from a module that is not loaded yet."""
 
     module: str
@@ -174,6 +175,12 @@ def _is_calendar(value: object) -> bool:
     return isinstance(value, type) and value.__module__ == "datetime"
 
 
+@lru_cache(maxsize=64)
+def _instructions(code: CodeType) -> tuple[dis.Instruction, ...]:
+    """Cached, since a function is checked for each method that calls it, and again by the App."""
+    return tuple(dis.get_instructions(code))
+
+
 def _referenced(
     code: CodeType,
     names: dict[str, Any],
@@ -183,7 +190,7 @@ def _referenced(
 ) -> Iterator[tuple[object, int | None]]:
     """The objects that the code refers to, each with its line: `a`, `a.b` and `a.b.c`."""
     value: Any = UNKNOWN
-    for instruction in dis.get_instructions(code):
+    for instruction in _instructions(code):
         operation = instruction.opname
         # Python 3.13 has operations for two variables at once.
         both = cast(

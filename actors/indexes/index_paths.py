@@ -11,7 +11,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from attrs import define
+import msgspec
 
 from .. import _native
 from .criteria import AMONG, Condition, Cursor, Order, comparable, incomparable
@@ -39,8 +39,7 @@ class Exhausted(Exception):
     """A walk has used up its budget, and the index has more."""
 
 
-@define
-class Path:
+class Path(msgspec.Struct):
     """Some ranges of an index, in which the same number of fields are fixed."""
 
     keys: KeyOrder

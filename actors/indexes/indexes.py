@@ -15,6 +15,7 @@ from types import NoneType
 from typing import Any, TypeVar, cast, overload
 
 import attrs
+import msgspec
 from msgspec import inspect
 
 from .. import _native
@@ -85,8 +86,7 @@ class Index:
         object.__setattr__(self, "unique", unique)
 
 
-@attrs.frozen
-class IndexedField:
+class IndexedField(msgspec.Struct, frozen=True):
     """One field of an index."""
 
     name: str
@@ -116,8 +116,7 @@ class IndexedField:
         return encoded, prefix_end(encoded)
 
 
-@attrs.frozen
-class DeclaredIndex:
+class DeclaredIndex(msgspec.Struct, frozen=True):
     """One index of an actor class."""
 
     fields: tuple[IndexedField, ...]

@@ -10,6 +10,7 @@ from itertools import chain, islice
 from typing import Any, NamedTuple, cast
 
 import attrs
+import msgspec
 from attrs import define
 
 from .. import _native
@@ -440,8 +441,7 @@ def _with_ties(
     return taken
 
 
-@define
-class CombinedLookup:
+class CombinedLookup(msgspec.Struct):
     """The lookups of a base class that the App does not list: those of its subclasses, merged."""
 
     parts: list[Lookup]

@@ -5,7 +5,7 @@ object that refers back to it would wait for a garbage collection, which never v
 objects.
 """
 
-from attrs import define
+import msgspec
 
 from .. import _native
 from ..machine_state.state import State
@@ -26,8 +26,7 @@ REFUSALS = {
 """The bodies of the replies that no handler has a part in."""
 
 
-@define(eq=False)
-class SessionSlots:
+class SessionSlots(msgspec.Struct, eq=False):
     """What command_loop.c calls for each slot that is not a command."""
 
     state: State

@@ -15,7 +15,8 @@ from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Any
 
-from attrs import Factory, define, frozen
+import msgspec
+from attrs import Factory, define
 
 from ..codec.field_types import BY_NAME
 from ..codec.unions import TAG
@@ -30,8 +31,7 @@ DROPPED = "is gone, and what was written in it is dropped"
 FLOAT_EXACT_MAX = 1 << 53
 
 
-@frozen
-class Fault:
+class Fault(msgspec.Struct, frozen=True):
     """A field, or a part of one, that cannot read old bytes, or not all of them."""
 
     problem: str

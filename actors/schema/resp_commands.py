@@ -16,7 +16,7 @@ from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 import attrs
-from attrs import frozen
+import msgspec
 
 from ..errors import DefinitionError
 from ..message import message_id
@@ -36,8 +36,7 @@ KINDS: dict[object, Value] = {
 }
 
 
-@frozen
-class RespCommand:
+class RespCommand(msgspec.Struct, frozen=True):
     """One command for Redis clients."""
 
     name: str

@@ -15,7 +15,7 @@ from types import GenericAlias
 from typing import Any, cast, get_args, get_origin, get_type_hints
 
 import attrs
-from attrs import define, frozen
+import msgspec
 
 from ..codec.integers import decode_untyped, encode
 from ..fields.hooks import state_decoder
@@ -27,8 +27,7 @@ SPLIT_ITEMS = 4_096
 Container = dict[Any, Any] | Table[Any, Any] | list[Any]
 
 
-@frozen(eq=False)
-class LargeField:
+class LargeField(msgspec.Struct, frozen=True, eq=False):
     """A field that holds a dict or a list, in an actor class or in a class inside it."""
 
     path: str
@@ -49,8 +48,7 @@ class LargeField:
         return value if class_of(value) is self.kind and len(value) > SPLIT_ITEMS else None
 
 
-@define(eq=False)
-class Part:
+class Part(msgspec.Struct, eq=False):
     """Some items of a dict or list, and their bytes."""
 
     keys: list[Any]

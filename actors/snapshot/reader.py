@@ -81,8 +81,7 @@ def read_actors(app: App, state: State, written: Iterable[bytes]) -> None:
     Reader(app, 0, state, is_upgrade=True).read_actors(written)
 
 
-@define(eq=False)
-class OutdatedActors:
+class OutdatedActors(msgspec.Struct, eq=False):
     """Actors of an older version, whose large fields may follow in other records."""
 
     codec: ActorCodec

@@ -11,6 +11,7 @@ from types import UnionType
 from typing import Any, Union, get_args, get_origin
 
 import attrs
+import msgspec
 
 from ..codec.message_codec import KINDS, row_codec
 from ..codec.unions import tag_of
@@ -18,8 +19,7 @@ from ..table import KEYS, POSITIONS, VALUES, Table
 from .batching import BYTES_MAX, P, cut
 
 
-@attrs.define(eq=False)
-class Run:
+class Run(msgspec.Struct, eq=False):
     """Some items, encoded. They are known to survive serialization."""
 
     count: int

@@ -13,6 +13,7 @@ A quarantined actor that would not survive serialization is written as a new one
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+import msgspec
 from attrs import Factory, define
 
 from ..app import App
@@ -110,8 +111,7 @@ class Actors:
         return len(self.keys)
 
 
-@define(eq=False)
-class Items:
+class Items(msgspec.Struct, eq=False):
     """A run of anything else, encoded."""
 
     payload: bytes

@@ -30,7 +30,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ...actors.app import App
 from ...actors.clock import schedules
@@ -124,8 +125,7 @@ def matches_first_release(app: App) -> bool:
 # Finding modules
 
 
-@frozen
-class ImportRoot:
+class ImportRoot(msgspec.Struct, frozen=True):
     """A directory that is searched for an app's modules."""
 
     directory: Path
@@ -154,8 +154,7 @@ def _root_of(name: str, file: Path) -> ImportRoot:
     return ImportRoot([module, *module.parents][len(parts) - 1], parts[0])
 
 
-@frozen
-class Source:
+class Source(msgspec.Struct, frozen=True):
     """A module of the app."""
 
     name: str

@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Generator
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-from attrs import frozen
+import msgspec
 
 from ...shm import die_with_parent
 
@@ -81,8 +81,7 @@ def _share_metrics() -> None:
     registry.register = register
 
 
-@frozen
-class DjangoState:
+class DjangoState(msgspec.Struct, frozen=True):
     """Django's global state for a project. The default is its state before any is loaded."""
 
     variable: str | None = None

@@ -88,8 +88,7 @@ class Extras(Environment):
         return blake2b(files, digest_size=6).hexdigest() if self.files else ""
 
 
-@frozen
-class Module:
+class Module(msgspec.Struct, frozen=True):
     """One module of an application."""
 
     text: str

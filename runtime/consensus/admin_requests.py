@@ -10,7 +10,8 @@ lose the change, and its successor would then give the same id to another replic
 import json
 from typing import Any
 
-from attrs import asdict, define, field, frozen
+import msgspec
+from attrs import asdict, define, field
 
 from ...raft import Change, Progress, Raft, Refused, Role
 from ..errors import OperatorError
@@ -35,8 +36,7 @@ from .snapshot_schedule import SnapshotSchedule
 from .upgrades import Upgrades
 
 
-@frozen
-class Addition:
+class Addition(msgspec.Struct, frozen=True):
     """A new member, and the operator who waits for its id."""
 
     control: slots.Control

@@ -8,7 +8,8 @@ client is left waiting.
 
 from typing import TYPE_CHECKING
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ...shm import Consumer
 from .._native import ffi, lib
@@ -29,8 +30,7 @@ REFUSED_BYTES: int = lib.WIRE_REFUSED_BYTES
 TEXT_BYTES_MAX = 512
 
 
-@define
-class IngressSplit:
+class IngressSplit(msgspec.Struct):
     """`body` is the body of an entry, with `count` slots; `queries` goes to logic without the log;
     `controls` is for consensus itself. The class is not frozen, which would cost 0.6 µs for each
     batch."""
@@ -111,8 +111,7 @@ class IngressSplitter:
         return (call.body_bytes + call.queries_bytes) // (call.body_count + call.queries_count)
 
 
-@frozen
-class Refusal:
+class Refusal(msgspec.Struct, frozen=True):
     """Why commands are refused, in bytes that fit a slot of a ring."""
 
     reason: int

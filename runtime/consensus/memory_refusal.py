@@ -12,7 +12,6 @@ This looks at each command in Python, but only while memory is full.
 from functools import cache
 
 import msgspec
-from attrs import frozen
 
 from ...actors.machine.requests.system import inner_command
 from ...actors.protocol.slot_layout import COMMAND, SlotType
@@ -36,8 +35,7 @@ class _Execute(msgspec.Struct):
 _decode_execute = msgspec.msgpack.Decoder(_Execute).decode
 
 
-@frozen
-class Run:
+class Run(msgspec.Struct, frozen=True):
     """Padded slots, and their number."""
 
     body: bytes

@@ -14,6 +14,7 @@ import signal
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
 from attrs import define, field
 
 from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
@@ -49,8 +50,7 @@ def skips_to_write(
     return tuple(position for position in requested if position[0] > snapshot)
 
 
-@define(eq=False)
-class Request:
+class Request(msgspec.Struct, eq=False):
     """An operator's request for which logic was stopped."""
 
     control: slots.Control

@@ -17,7 +17,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ..errors import OperatorError
 
@@ -29,8 +30,7 @@ HYSTERESIS_SHARE = 4
 SEGMENTS_MIN = 4
 
 
-@frozen
-class DiskLimits:
+class DiskLimits(msgspec.Struct, frozen=True):
     """The operator's limits. By default the replica may use all of the disk but the reserve."""
 
     disk_bytes_max: int = 0
@@ -48,8 +48,7 @@ class DiskLimits:
             )
 
 
-@frozen
-class DiskUse:
+class DiskUse(msgspec.Struct, frozen=True):
     """The space that the replica uses on disk, and what the log will need next."""
 
     used_bytes: int

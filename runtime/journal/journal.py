@@ -39,7 +39,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Protocol
 
-from attrs import define, evolve, field, frozen
+import msgspec
+from attrs import define, evolve, field
 
 from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal, OperatorError
 from ..protocol import slots
@@ -87,8 +88,7 @@ class Owner(Protocol):
     def replica_id(self) -> int: ...
 
 
-@frozen
-class ClosedSegment:
+class ClosedSegment(msgspec.Struct, frozen=True):
     """A segment that is complete."""
 
     header: SegmentHeader

@@ -24,6 +24,7 @@ import struct
 from collections import deque
 from collections.abc import Iterator
 
+import msgspec
 from attrs import define, evolve, field
 
 from ...shm import Consumer, Counters, Inputs, Producer, Waiter
@@ -77,8 +78,7 @@ PERSIST, SNAPSHOT = 1, 2
 """The two input rings, as bits of `Inputs.ready`."""
 
 
-@define
-class Request:
+class Request(msgspec.Struct):
     """A READ that is not yet complete. `next` is the next entry to send."""
 
     next: int

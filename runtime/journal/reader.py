@@ -10,7 +10,8 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ..errors import OTHER_FAILURE, CorruptJournal, JournalFailed
 from ..protocol import slots
@@ -21,8 +22,7 @@ WINDOW_BYTES = 256 * 1024
 _INDEX = struct.Struct("<Q")
 
 
-@frozen
-class Extent:
+class Extent(msgspec.Struct, frozen=True):
     """A segment's file, its crc seed, and the end of its records."""
 
     path: Path

@@ -23,7 +23,8 @@ from collections.abc import Callable, Generator
 from functools import partial
 from pathlib import Path
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ..errors import CorruptSnapshot, OperatorError, SnapshotFailed
 from ..protocol.snapshot_file import (
@@ -57,8 +58,7 @@ def list_snapshots(directory: Path) -> list[tuple[int, Path]]:
     return sorted((int(name[1]), path) for name, path in named if name is not None)
 
 
-@frozen
-class StoredSnapshot:
+class StoredSnapshot(msgspec.Struct, frozen=True):
     """A valid snapshot."""
 
     header: SnapshotHeader

@@ -37,7 +37,8 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ..errors import SnapshotFailed
 from ..protocol import slots
@@ -52,8 +53,7 @@ PAUSE_SHARE = 2
 PAUSE_NS_MAX = 50_000_000
 
 
-@frozen
-class Outcome:
+class Outcome(msgspec.Struct, frozen=True):
     """The result for the snapshot of `index`: `kept` if it is valid, else the `reason` it failed."""
 
     index: int
@@ -132,25 +132,21 @@ class CheckPacer:
         self._resumed_ns = self.cpu_time_ns()
 
 
-@frozen
-class _Begin:
+class _Begin(msgspec.Struct, frozen=True):
     index: int
 
 
-@frozen
-class _Ended:
+class _Ended(msgspec.Struct, frozen=True):
     index: int
     status: int
 
 
-@frozen
-class _Adopt:
+class _Adopt(msgspec.Struct, frozen=True):
     index: int
     path: Path
 
 
-@frozen
-class _Remove:
+class _Remove(msgspec.Struct, frozen=True):
     paths: Sequence[Path]
 
 

@@ -143,8 +143,7 @@ def _write(child: SnapshotChild, machine: Machine, request: slots.TakeSnapshot) 
     return EXIT_DONE
 
 
-@define
-class _Packets:
+class _Packets(msgspec.Struct):
     socket: socket.socket
     index: int
 

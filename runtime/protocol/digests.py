@@ -33,7 +33,7 @@ from array import array
 from collections.abc import Iterator
 from enum import IntEnum
 
-from attrs import frozen
+import msgspec
 
 from . import slots
 
@@ -73,8 +73,7 @@ def unpack_digests(slot: memoryview) -> tuple[int, bytes]:
     return _DIGESTS.unpack_from(slot)[3], bytes(slot[_DIGESTS.size :])
 
 
-@frozen
-class Digests:
+class Digests(msgspec.Struct, frozen=True):
     """The source's digests after the entries from `first` on, four bytes each."""
 
     source: int
@@ -99,8 +98,7 @@ def unpack_state_digest(slot: memoryview) -> tuple[int, int]:
     return index, digest
 
 
-@frozen
-class StateDigest:
+class StateDigest(msgspec.Struct, frozen=True):
     """The digest of the source's whole state after entry `index`."""
 
     source: int
@@ -110,8 +108,7 @@ class StateDigest:
     digest: int
 
 
-@frozen
-class Diverged:
+class Diverged(msgspec.Struct, frozen=True):
     """Tells the target that its digest differs from the majority's after entry `index`.
 
     `actual` is the target's digest and `expected` the majority's: of the state if `state` is set,
@@ -172,8 +169,7 @@ class Source(IntEnum):
     """And all higher values, which depend on the timer's actor."""
 
 
-@frozen
-class AskCulprit:
+class AskCulprit(msgspec.Struct, frozen=True):
     """Asks logic which actor differs at this ordinal."""
 
     difference: Difference
@@ -226,8 +222,7 @@ def unpack_settled(slot: memoryview) -> int:
     return index
 
 
-@frozen
-class AskOrdinals:
+class AskOrdinals(msgspec.Struct, frozen=True):
     """Asks the target for the digest of its outputs after each command of entry `index`."""
 
     source: int
@@ -236,8 +231,7 @@ class AskOrdinals:
     index: int
 
 
-@frozen
-class OrdinalDigests:
+class OrdinalDigests(msgspec.Struct, frozen=True):
     """The answer to AskOrdinals: four bytes for each command of the entry, from `first` on.
 
     `last` marks the last part of the answer. `knows` is false if the source no longer has them.

@@ -11,7 +11,7 @@ before cluster version 8 close a connection that carries the message, and never 
 from enum import IntEnum
 from struct import Struct
 
-from attrs import frozen
+import msgspec
 
 from .build_slots import BUILD_PREPARATION, TEXT_MAX, pack_build
 from .slots import HEADER_BYTES
@@ -44,8 +44,7 @@ class Goal(IntEnum):
     """The previous build, at an operator's request. It has its own cluster version."""
 
 
-@frozen
-class Progress:
+class Progress(msgspec.Struct, frozen=True):
     """A replica's reply."""
 
     stage: Stage = Stage.PREPARING
@@ -53,8 +52,7 @@ class Progress:
     failure: str = ""
 
 
-@frozen
-class Preparation:
+class Preparation(msgspec.Struct, frozen=True):
     """A request to prepare for a build, or the reply to one."""
 
     source: int

@@ -23,7 +23,7 @@ from operator import attrgetter
 from struct import Struct
 from typing import TYPE_CHECKING, Any
 
-from attrs import frozen
+import msgspec
 
 from ...raft.messages import (
     AppendEntries,
@@ -61,8 +61,7 @@ class Malformed(LeftfoldError):
     """These bytes are not a valid message. The error says what is wrong."""
 
 
-@frozen
-class Layout:
+class Layout(msgspec.Struct, frozen=True):
     """The layout of one kind of message."""
 
     tag: int
@@ -162,8 +161,7 @@ def entry_slot(entry: Entry, tag: int = 0) -> bytes:
     return head + body + bytes(-len(body) % 8)
 
 
-@frozen
-class Envelope:
+class Envelope(msgspec.Struct, frozen=True):
     """The kind of a message, its receiver and its sender."""
 
     tag: int

@@ -10,6 +10,7 @@ Replicas that do not know cluster version 6 close a connection that carries one 
 import struct
 from enum import IntEnum
 
+import msgspec
 from attrs import frozen
 
 from . import slots
@@ -60,8 +61,7 @@ class ReplayVerdict:
         return cls(Finding(tag), index, message, advice)
 
 
-@frozen
-class AskSnapshot:
+class AskSnapshot(msgspec.Struct, frozen=True):
     """Requests the bytes, starting at `offset`, of a snapshot that includes entry `through`."""
 
     source: int
@@ -71,8 +71,7 @@ class AskSnapshot:
     offset: int
 
 
-@frozen
-class SnapshotPart:
+class SnapshotPart(msgspec.Struct, frozen=True):
     """Bytes of the snapshot of entry `index`, whose file has `size` bytes. An empty chunk means
     that the source has found nothing wrong with its own state, but has no such snapshot yet."""
 

@@ -40,6 +40,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import BinaryIO, Protocol, Self
 
+import msgspec
 from attrs import define, evolve, field, frozen
 
 from ..errors import CorruptSnapshot, ForeignSnapshot, NewerFormat, OperatorError
@@ -189,8 +190,7 @@ class SnapshotHeader:
             )
 
 
-@frozen
-class Trailer:
+class Trailer(msgspec.Struct, frozen=True):
     """The length, the number of chunks and the digest of the whole content."""
 
     content_bytes: int

@@ -17,6 +17,7 @@ back. Then its log continues after the snapshot (RESTART), and logic loads the s
 
 import struct
 
+import msgspec
 from attrs import frozen
 
 from . import slots
@@ -41,8 +42,7 @@ def pack_read_done(tag: int) -> bytes:
     return slots.HEADER.pack(slots.HEADER_BYTES, slots.READ_DONE, tag)
 
 
-@frozen
-class ReadChunk:
+class ReadChunk(msgspec.Struct, frozen=True):
     """A request for bytes of the snapshot of `index`, to send them to `peer`."""
 
     peer: int
@@ -113,8 +113,7 @@ def unpack_restart(slot: memoryview) -> tuple[int, int, bool]:
     return index, term, tag == KEEP_SUFFIX
 
 
-@frozen
-class ReceivedSnapshot:
+class ReceivedSnapshot(msgspec.Struct, frozen=True):
     """The header of the snapshot that came in chunks, or the `reason` it is damaged."""
 
     index: int

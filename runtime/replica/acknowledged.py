@@ -13,7 +13,8 @@ import os
 import threading
 from pathlib import Path
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ...shm import Counters, Schema, ShmError
 from .durable_files import sync_directory
@@ -25,8 +26,7 @@ IDLE_S = 1.0
 _LOW = 0xFFFFFFFF
 
 
-@frozen
-class Acknowledged:
+class Acknowledged(msgspec.Struct, frozen=True):
     """The word: the low 32 bits of the index, then the digest. entry_io.c writes it too."""
 
     word: int = 0

@@ -50,7 +50,8 @@ from collections.abc import Collection, Mapping
 from operator import sub
 from pathlib import Path
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ...shm import Counters, request_slice
 from ..errors import OperatorError
@@ -170,8 +171,7 @@ def spare_time_ns(cores: Collection[int]) -> int:
     return ticks * NS_PER_S // os.sysconf("SC_CLK_TCK")
 
 
-@frozen
-class Traffic:
+class Traffic(msgspec.Struct, frozen=True):
     """What gateway and journal have handled since the last check."""
 
     bytes_in: int = 0

@@ -12,7 +12,8 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define, field
 
 from ... import shm
 from ...shm import Consumer, Doorbell, Producer, Segment, Waiter
@@ -90,8 +91,7 @@ class SharedMemory:
             self.eventfd = -1
 
 
-@frozen
-class Attachment:
+class Attachment(msgspec.Struct, frozen=True):
     """One process's side: its own doorbell, and by name the rings that it reads and writes."""
 
     bell: Waiter

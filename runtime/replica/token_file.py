@@ -31,8 +31,7 @@ ROLES = {
 NAME = re.compile(r"[\w.@-]{1,32}", re.ASCII)
 HAS_FIELDS = re.compile(r"(^|\s)(name|role|token)\s*=\s*[^=\s]")
 COMMENT = re.compile(r"^\s*#.*|\s+#(\s.*|$)")
-NOT_A_SECRET = re.compile(
-    r"""
+NOT_A_SECRET = r"""(?x)
       [\W_]+ (\s.*)?                              # a rule, or text after a marker: ---, // note
     | (//+|;+|--+|==+|\*\*+|/\*|<!--|```) (\S*\s.* | [A-Za-z][a-z]*[\W_]*)  # the same: //note
     | \[ [\w\s."\[\]-]* \] (\s.*)? | </? [\w\s-]+ >  # a section, or a placeholder
@@ -41,9 +40,8 @@ NOT_A_SECRET = re.compile(
     | [A-Za-z][A-Za-z\s_-]* :                     # a heading
     | (?i: (\W* (names?|roles?|tokens)\b)+ (\W+ (tokens?|secrets?))? \W* )  # the names of columns
     | (?i: (.*[\W_])? (name|role|token) ["']? \s* (=\s*[^=\s] | :[\s"']) .* )  # fields, miswritten
-    """,
-    re.VERBOSE,
-)
+    """
+"""Compiled on first use, since that takes a millisecond."""
 """Random secrets may begin with // or --, so a marker alone does not make a comment."""
 
 
@@ -70,7 +68,7 @@ def read_token_file(path: Path, warn: Callable[[str], None] = lambda _: None) ->
     for number, line in enumerate(lines, 1):
         if not (line := COMMENT.sub("", line).strip()):
             continue
-        if not HAS_FIELDS.search(line) and NOT_A_SECRET.fullmatch(line):
+        if not HAS_FIELDS.search(line) and re.fullmatch(NOT_A_SECRET, line):
             warn(
                 f"{path}, line {number} does not look like a token, and grants nothing. Begin a "
                 "comment with #, and write a token as name=NAME role=ROLE token=SECRET."

@@ -10,15 +10,14 @@ import hashlib
 import os
 from pathlib import Path
 
-from attrs import frozen
+import msgspec
 
 from .config import TransportLimits
 
 GATEWAY, CONSENSUS, JOURNAL, LOGIC = PROCESSES = ("gateway", "consensus", "journal", "logic")
 
 
-@frozen
-class RingRow:
+class RingRow(msgspec.Struct, frozen=True):
     """One ring, with its only producer and its only consumer."""
 
     name: str

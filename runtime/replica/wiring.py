@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from attrs import frozen
+import msgspec
 
 from ...shm import Consumer, Counters, Producer, Waiter
 from .clock import Clock
@@ -17,8 +17,7 @@ from .config import ReplicaConfig
 from .identity import Identity
 
 
-@frozen(kw_only=True)
-class Wiring:
+class Wiring(msgspec.Struct, frozen=True, kw_only=True):
     """The surroundings of one process."""
 
     config: ReplicaConfig

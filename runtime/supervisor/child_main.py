@@ -22,7 +22,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from attrs import define
+import msgspec
 from setproctitle import setproctitle
 
 from ...actors import App
@@ -58,8 +58,7 @@ NO_ENVIRONMENT = (
 )
 
 
-@define
-class ProcessContext:
+class ProcessContext(msgspec.Struct):
     """What the supervisor passes to a process, and a pipe for reports to the supervisor."""
 
     config: ReplicaConfig

@@ -11,7 +11,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from attrs import Factory, define, field, frozen
+import msgspec
+from attrs import Factory, define, field
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
@@ -26,8 +27,7 @@ if TYPE_CHECKING:
 PLAIN_PROGRESS_S = 1.0
 
 
-@frozen
-class ProgressKind:
+class ProgressKind(msgspec.Struct, frozen=True):
     """A kind of progress event, and how it is worded."""
 
     label: str

@@ -6,7 +6,7 @@ Reading them costs the replica nothing, and works after a kill -9 too.
 import time
 from pathlib import Path
 
-from attrs import frozen
+import msgspec
 
 from ...shm import Counters, ShmError, Snapshot
 
@@ -15,8 +15,7 @@ FINAL_STATES = ("stopped", "failed", "parked")
 """The states of a replica that exited by itself. One that is gone in any other state was killed."""
 
 
-@frozen
-class Sample:
+class Sample(msgspec.Struct, frozen=True):
     """All metrics at one moment."""
 
     at_s: float

@@ -5,14 +5,13 @@ A number outside the range, or NaN, is rejected with a message that gives the ra
 
 from typing import Annotated, Any
 
-from attrs import frozen
+import msgspec
 from cyclopts import Parameter
 
 DAY_S = 86_400.0
 
 
-@frozen
-class Range:
+class Range(msgspec.Struct, frozen=True):
     """From `minimum` to `maximum`, inclusive."""
 
     minimum: float

@@ -14,7 +14,8 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice, zip_longest
 from typing import Any, TypeVar
 
-from attrs import define, evolve
+import msgspec
+from attrs import evolve
 
 from ...app import App
 from ...effect import Cancelled, GaveUp, options_of
@@ -49,8 +50,7 @@ def _round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
     return (item for item in chain.from_iterable(zip_longest(*groups)) if item is not None)
 
 
-@define(eq=False)
-class Effects:
+class Effects(msgspec.Struct, eq=False):
     """Handles requests about effects, and fires their timers."""
 
     app: App

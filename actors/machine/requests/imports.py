@@ -12,7 +12,8 @@ Posts are also counted by their sender, so one that arrives again through anothe
 
 from zlib import crc32
 
-from attrs import define, evolve
+import msgspec
+from attrs import evolve
 from msgspec import UNSET
 
 from ...app import App
@@ -58,8 +59,7 @@ def check_name(name: str) -> None:
         raise Rejected(f"a name has 1 to {STREAM_NAME_BYTES_MAX} bytes")
 
 
-@define(eq=False)
-class Imports:
+class Imports(msgspec.Struct, eq=False):
     """Handles the requests of importers."""
 
     app: App

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from attrs import define
+import msgspec
 
 from ...app import App
 from ...errors import Rejected
@@ -21,8 +21,7 @@ from .operator_commands import FORBIDDEN_BY_THE_APP, check_action
 ROWS_MAX = 16
 
 
-@define(eq=False)
-class JobRequests:
+class JobRequests(msgspec.Struct, eq=False):
     """Lists, starts, cancels, retries and discards them."""
 
     app: App

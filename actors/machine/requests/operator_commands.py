@@ -7,7 +7,7 @@ terminal_queries.py prepares them.
 
 from typing import Any, cast
 
-from attrs import define
+import msgspec
 
 from ...app import App
 from ...errors import Rejected
@@ -32,8 +32,7 @@ def check_action(attribution: requests.Attribution, action: str) -> None:
         raise Rejected(f"the audit log would not show that this is `{action}`")
 
 
-@define(eq=False)
-class OperatorCommands:
+class OperatorCommands(msgspec.Struct, eq=False):
     """An instance lives for one request."""
 
     app: App

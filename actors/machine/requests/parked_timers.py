@@ -9,7 +9,8 @@ author meant, so no new build retries it, and it does not keep a build from remo
 
 from collections.abc import Collection, Iterable
 
-from attrs import define, evolve
+import msgspec
+from attrs import evolve
 
 from ...app import App
 from ...errors import Rejected
@@ -31,8 +32,7 @@ ABOUT_TIMERS = (
 )
 
 
-@define(eq=False)
-class ParkedTimers:
+class ParkedTimers(msgspec.Struct, eq=False):
     """Lists, retries and discards them."""
 
     app: App

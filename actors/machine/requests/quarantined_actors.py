@@ -8,7 +8,6 @@ decides whether the actor continues with the state that it has, or is deleted.
 from typing import cast
 
 import msgspec
-from attrs import define
 
 from ...app import App
 from ...codec.json_values import STATE, to_plain
@@ -25,8 +24,7 @@ from ..transaction_context import TransactionContext
 from .pages import page_of
 
 
-@define(eq=False)
-class QuarantinedActors:
+class QuarantinedActors(msgspec.Struct, eq=False):
     """Lists and releases them."""
 
     app: App

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import attrs
 import msgspec
-from attrs import evolve, fields, frozen
+from attrs import evolve, fields
 
 from ...app import App
 from ...errors import Rejected
@@ -48,8 +48,7 @@ WRAPPERS = (
 """The requests that hold a command of the application."""
 
 
-@frozen
-class Refusal:
+class Refusal(msgspec.Struct, frozen=True):
     """The answer to a request that exists only to be refused."""
 
     status: Status

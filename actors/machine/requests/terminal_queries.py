@@ -15,7 +15,6 @@ from itertools import islice
 from typing import Any, cast
 
 import msgspec
-from attrs import define
 from msgspec import inspect
 
 from ...app import App
@@ -46,8 +45,7 @@ NAMED = re.compile(r"([^\W\d]\w*)=(.*)", re.DOTALL)
 BARE_LABEL = re.compile(r"\.([^.\[=]+)|\[([^\]\"\[{]*)\]")
 
 
-@define(eq=False)
-class TerminalQueries:
+class TerminalQueries(msgspec.Struct, eq=False):
     """An instance lives for one request."""
 
     app: App
@@ -334,8 +332,7 @@ def _spliced(encoded: bytes, labels: list[Any], value: bytes) -> bytes:
     return msgspec.msgpack.encode(parts)
 
 
-@define
-class _Edits:
+class _Edits(msgspec.Struct):
     """Collects the changes of one correction."""
 
     instance: object

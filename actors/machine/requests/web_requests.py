@@ -4,7 +4,8 @@ from functools import cache
 from typing import Any
 from zlib import crc32
 
-from attrs import define, evolve
+import msgspec
+from attrs import evolve
 
 from ...app import App
 from ...context import Context
@@ -38,8 +39,7 @@ NOT_RUN = (
 """No handler has seen the command, so a retry with the same key may still run it."""
 
 
-@define(eq=False)
-class WebRequests:
+class WebRequests(msgspec.Struct, eq=False):
     """An instance lives for one request."""
 
     app: App

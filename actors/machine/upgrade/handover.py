@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import cached_property
 
 import msgspec
-from attrs import Factory, define, evolve, frozen
+from attrs import Factory, define, evolve
 
 from ...app import App
 from ...context import CancelTimer, Lifetime, Output
@@ -39,8 +39,7 @@ ABORTED = "an operator has aborted its activation"
 ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"
 
 
-@frozen
-class PendingTimer:
+class PendingTimer(msgspec.Struct, frozen=True):
     """A timer, with what the state holds besides it."""
 
     timer: Timer
@@ -48,8 +47,7 @@ class PendingTimer:
     schedule: Schedule | None
 
 
-@frozen
-class Loss:
+class Loss(msgspec.Struct, frozen=True):
     """Stored values that a build drops."""
 
     problem: str

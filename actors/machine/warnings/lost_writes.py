@@ -8,7 +8,8 @@ from collections.abc import Iterable, Sized
 from contextlib import suppress
 from typing import cast
 
-from attrs import Factory, define, frozen
+import msgspec
+from attrs import Factory, define
 
 from ... import _native
 from ...app_warnings import Listener, running_line, warn
@@ -68,8 +69,7 @@ def _may_change(value: object) -> bool:
     return is_record(type(value)) or isinstance(value, CONTAINERS)
 
 
-@frozen(eq=False)
-class Deletion:
+class Deletion(msgspec.Struct, frozen=True, eq=False):
     """An actor as it was when it deleted itself."""
 
     actor: ActorType

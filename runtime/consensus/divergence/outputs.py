@@ -14,6 +14,7 @@ may begin at any entry. Missing digests therefore prove nothing, and the newest 
 
 from struct import Struct
 
+import msgspec
 from attrs import define, field, frozen
 
 from ....actors.machine_state.jobs import read_batch
@@ -30,8 +31,7 @@ REPEAT_AFTER_POLLS = 5
 _VALUE = Struct("<I")
 
 
-@frozen
-class Mismatch:
+class Mismatch(msgspec.Struct, frozen=True):
     """The first ordinal at which a replica differs, and the digests there; see
     first_difference.py."""
 
