@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections import Counter
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -44,6 +45,19 @@ class Counter(Actor[str]):
 
 app = App(actors=[Counter])
 """
+NOTE_IMPORTS = """
+import os, sys
+
+def load(spec, original=sys.modules["_frozen_importlib"]._load_unlocked):
+    file = os.open("imports", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+    os.write(file, f"{spec.name}\\n".encode())
+    os.close(file)
+    return original(spec)
+
+sys.modules["_frozen_importlib"]._load_unlocked = load
+"""
+OWN_MODULES_MAX = 450
+"""A little more than a restart needs. Each costs it about half a millisecond."""
 SCRIPT = Path(sys.executable).with_name("leftfold")
 
 
@@ -179,3 +193,20 @@ def test_a_mistake_in_the_settings_is_left_to_the_command(text, monkeypatch):
     monkeypatch.setattr(shared_interpreter, "_can_start_again", lambda: True)
     monkeypatch.setattr(os, "execve", lambda *_: pytest.fail("it started again"))
     assert not shared_interpreter.share_interpreter()
+
+
+@pytest.mark.campaign
+def test_a_restart_imports_little_and_nothing_costly_twice(tmp_path):
+    Path("site").mkdir()
+    Path("site/sitecustomize.py").write_text(NOTE_IMPORTS)
+    with replica() as ready:
+        ready()
+    with replica(PYTHONPATH=str(tmp_path / "site")) as ready:
+        ready()
+        counts = Counter(Path("imports").read_text().split())
+
+    own = [name for name in counts.elements() if name.startswith("leftfold")]
+    assert len(own) <= OWN_MODULES_MAX and len(own) - len({*own}) <= 10
+    assert [counts[name] for name in ("shop", "attr", "msgspec", "cyclopts")] == [1] * 4
+    unneeded = ("ssl", "asyncio", "rich", "tomllib", "cyclopts.completion")
+    assert counts.keys().isdisjoint((*unneeded, "leftfold.runtime.client"))
