@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-if "LEFTFOLD_PROCESSES" in os.environ:
+if sys.orig_argv[-1] == "leftfold.runtime.supervisor.template":
     _words: list[memoryview] = []
 
     def _begin() -> None:
