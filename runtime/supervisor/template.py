@@ -24,7 +24,7 @@ from ..code_bundle import bundled
 from ..start_time import cache_methods
 
 MODULES = (
-    "supervisor.child_main",
+    *("supervisor.child_main", "supervisor.forked_process"),  # The early template has both.
     *("gateway.process", "gateway.listeners"),
     *("consensus.startup", "consensus.fast_path.switch"),
     *("journal.startup", "logic.startup", "logic.handler_logs", "logic.muting"),

@@ -8,6 +8,7 @@ The options have not been parsed by then, so the seed is a guess. A wrong one on
 supervisor then starts another template, as it does after a crash.
 """
 
+import marshal
 import os
 import sys
 import time
@@ -17,8 +18,9 @@ from ...runtime.replica.environment import clean_environment
 
 NAME = "_LEFTFOLD_NAME"
 """Marks the second interpreter, and holds the name that `ps` showed for the first."""
-SAVED = "_LEFTFOLD_SAVED_"
-"""The prefix under which the first interpreter's variables are passed on."""
+SAVED = "_LEFTFOLD_SAVED"
+"""Holds the descriptor of a pipe with the first interpreter's variables. Some are secrets, and the
+four would keep whatever was in the environment or in memory when their template was forked."""
 AT_START = ("PYTHON", "LD_", "OPENSSL_")
 """Prefixes of variables that act when a process starts, and so cannot be restored later."""
 RESTORABLE = (
@@ -84,11 +86,20 @@ def _option(name: str, *aliases: str) -> str | None:
 
 
 def _start_again(hash_seed: int) -> None:
-    saved = {SAVED + name: value for name, value in os.environ.items()}
+    """Returns if the variables do not fit into a pipe."""
     with open("/proc/self/comm", encoding="utf-8") as name:
         added = {NAME: name.read().strip(), "PYTHONSAFEPATH": "1"}
     arguments = [sys.executable, *sys.orig_argv[1:]]
-    os.execve(sys.executable, arguments, clean_environment(hash_seed) | added | saved)
+    saved = marshal.dumps(dict(os.environ))
+    reading, writing = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        if os.write(writing, saved) == len(saved):
+            os.set_inheritable(reading, True)
+            added[SAVED] = str(reading)
+            os.execve(sys.executable, arguments, clean_environment(hash_seed) | added)
+    finally:
+        os.close(reading)
+        os.close(writing)
 
 
 def _fork_template() -> None:
@@ -97,9 +108,10 @@ def _fork_template() -> None:
     with suppress(OSError), open("/proc/self/comm", "w", encoding="utf-8") as name:
         name.write(os.environ[NAME])
     del os.environ[NAME], os.environ["PYTHONSAFEPATH"]
-    saved = [name for name in os.environ if name.startswith(SAVED)]
-    own = {name.removeprefix(SAVED): os.environ.pop(name) for name in saved}
+    reading = int(os.environ.pop(SAVED))
     fork_early()
+    with open(reading, "rb") as saved:
+        own: dict[str, str] = marshal.loads(saved.read())
     os.environ.clear()
     os.environ.update(own)
     time.tzset()

@@ -37,6 +37,7 @@ with open(f"{os.getpid()}.facts", "w") as file:
         "descriptors": len(os.listdir("/proc/self/fd")),
         "signals": [str(signal.getsignal(number))[:20] for number in range(1, 32)],
         "has_cli": "cyclopts" in sys.modules,
+        "loaded": [name in sys.modules for name in ("locale", "subprocess", "tomllib")],
     }
     json.dump(facts, file)
 
@@ -107,6 +108,8 @@ def test_an_app_sees_the_same_in_the_early_template_as_in_a_separate_one():
         assert Path(f"/proc/{first['supervisor']}/comm").read_text() == "leftfold\n"
         title = Path(f"/proc/{first['logic']}/cmdline").read_text().rstrip("\0")
         assert title == f"leftfold: logic {DEFAULT_DIRECTORY}"
+        for name in first.keys() - {"supervisor"}:
+            assert b"SHOP_COLOUR" not in Path(f"/proc/{first[name]}/environ").read_bytes()
         os.kill(first["logic"], signal.SIGKILL)
         second = ready()
 
@@ -184,6 +187,15 @@ def test_only_a_plain_start_of_its_own_program_is_repeated(
         for name in ("stdin", "stdout", "stderr"):
             patch.setattr(sys, name, stream)
         assert shared_interpreter._can_start_again() == expected
+
+
+def test_variables_that_do_not_fit_into_a_pipe_are_kept_by_not_starting_again(monkeypatch):
+    for number in range(20):
+        monkeypatch.setenv(f"SHOP_{number}", str(number) * 60_000)
+    monkeypatch.setattr(os, "execve", lambda *_: pytest.fail("it started again"))
+    descriptors = len(os.listdir("/proc/self/fd"))
+    shared_interpreter._start_again(1)
+    assert len(os.listdir("/proc/self/fd")) <= descriptors
 
 
 @pytest.mark.parametrize("text", ["[run", "run = 1", "run.dir = 1", "\xff"])
