@@ -43,6 +43,7 @@ from .data_files import files_read, name_within
 from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
 from .libraries import changes_since
+from .load_app import import_of
 from .source_archive import BYTES_MAX, NAMES_BYTES, DecimalContext, SourceArchive
 
 
@@ -103,7 +104,7 @@ class BuildLoader:
 
         If `tried`, a child process loads the App from its packed sources, since what fails there
         must not fail when the log needs it. The file `last_trial` notes a success, so that a restart
-        with the same sources and libraries need not repeat it.
+        need not repeat it if the sources, the libraries and the files that they read are the same.
         """
         build = build_of(app, name.partition(":")[0])
         loader = cls(app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch)
@@ -120,8 +121,9 @@ class BuildLoader:
             return loader
         _resolve_annotations(app, archive.modules)
         if tried:
+            inputs = packed + ascii((build.text, import_of(app).files)).encode()
             loader.unkept = _unless_passed(
-                lambda: in_child(lambda: loader._try(build, archive)), packed, last_trial
+                lambda: in_child(lambda: loader._try(build, archive)), inputs, last_trial
             )
         if not loader.unkept:
             names = build.with_data(archive.extras.files_hash).text
@@ -317,12 +319,12 @@ def _restore_modules(modules: dict[str, ModuleType]) -> None:
             setattr(sys.modules[package], last, module)
 
 
-def _unless_passed(trial: Callable[[], str], packed: bytes, note: Path | None) -> str:
-    """Why the trial fails. It is not run if the note says that these sources have passed it."""
+def _unless_passed(trial: Callable[[], str], inputs: bytes, note: Path | None) -> str:
+    """Why the trial fails. It is not run if the note says that these inputs have passed it."""
     if note is None:
         return trial()
     passed = (
-        f"{VERSION} {sys.hexversion:x} {blake2b(packed, digest_size=16).hexdigest()}\n".encode()
+        f"{VERSION} {sys.hexversion:x} {blake2b(inputs, digest_size=16).hexdigest()}\n".encode()
     )
     with suppress(OSError):
         if note.read_bytes() == passed:

@@ -616,3 +616,17 @@ def test_only_a_trial_that_the_same_sources_have_passed_is_skipped(tmp_path, mon
     assert start(new, "") == ("", True)
     monkeypatch.setattr(build_loader, "VERSION", "9.0.0")
     assert start(new, "") == ("", True)
+
+
+def test_the_trial_is_repeated_when_the_same_sources_read_another_file(tmp_path) -> None:
+    def unkept() -> str:
+        with imports_undone():
+            app = load_app("bank:app", sources)
+            return BuildLoader.of(app, "bank:app", sources, last_trial=tmp_path / "tried").unkept
+
+    rates = tmp_path / "rates.txt"
+    reading = f"from pathlib import Path\nif (p := Path({str(rates)!r})).exists(): p.read_text()\n"
+    sources = write(tmp_path / "app", {"bank.py": reading + bank("pass")})
+    assert not unkept()
+    rates.write_text("1")
+    assert f"read {rates} while" in unkept()
