@@ -75,7 +75,7 @@ class Bundle:
 
     def save(self) -> None:
         """Replace the file atomically, if that is allowed."""
-        temporary = f"{self.path}.{os.getpid()}"
+        temporary = f"{self.path}.{os.urandom(8).hex()}"  # Containers may have the same pid.
         try:
             with open(temporary, "wb") as file:
                 file.write(marshal.dumps(self.entries) + MAGIC_NUMBER)
