@@ -289,6 +289,8 @@ class Queries:
 
     def _corrected(self, grid: Grid, kept: Sorted, at: int, count: int) -> Sorted | None:
         """The order after another step, from the actors that the steps in between have touched."""
+        if kept.step > self._last_step():  # A request that sees more of the index has kept it.
+            return None
         statement = f"select actor from touches where step > ? and step <= ? limit {TOUCHES_MAX}"
         if len(touches := self._column(statement, *sorted((kept.step, at)))) == TOUCHES_MAX:
             return None

@@ -135,6 +135,26 @@ def test_a_kept_order_is_right_at_any_step_and_page(tmp_path, monkeypatch, actor
             assert keys_by_cents(queries, at, skip=skip, descending=descending) == expected
 
 
+def test_a_request_does_not_use_an_order_that_is_newer_than_its_view(tmp_path: Path):
+    create_index(tmp_path)
+    with (
+        closing(sqlite3.connect(tmp_path / DATABASE)) as earlier,
+        closing(sqlite3.connect(tmp_path / DATABASE)) as later,
+    ):
+        write_steps(later, [{0: 1, 2: 2}])
+        later.commit()
+        slow = Queries(earlier, tmp_path)
+        earlier.execute("begin")
+        assert keys_by_cents(slow, 1) == [0, 2]
+        later.execute("insert into touches values (2, 0)")
+        later.executemany("insert into changes values (0, ?, 2, x'')", [(EXISTS,), ("cents",)])
+        later.execute("update metadata set value = 2 where name = 'steps'")
+        later.commit()
+
+        assert keys_by_cents(Queries(later, tmp_path, slow.orders), 2) == [2]
+        assert keys_by_cents(slow, 1) == [0, 2]
+
+
 @pytest.mark.parametrize(("written_pages", "kept"), [(10, 30), (10**6, 2)])
 def test_checkpoints_of_a_large_state_are_thinned_only_if_much_of_it_changes(
     tmp_path, monkeypatch, written_pages, kept
