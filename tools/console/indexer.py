@@ -1,8 +1,7 @@
 """The indexer: replays a log once, records each step and what it changed, then follows the log.
 
-    python -P -m leftfold.tools.console.indexer DIRECTORY WORK APP PARENT [--json]
-
-It runs with the replica's hash seed (history/worker.py) and only reads the replica's directory.
+Its arguments are DIRECTORY WORK APP PARENT [--json]. It runs with the replica's hash seed
+(history/worker.py) and only reads the replica's directory.
 """
 
 import gc

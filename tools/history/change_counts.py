@@ -1,7 +1,7 @@
 """What an upgrade does to the stored actors: counts by class and field, and a few examples.
 
-Upcasters and migrations may change millions of actors, and describing one costs far more than encoding it. So only
-the first actors and the examples are described. The others are counted by their encodings.
+Upcasters and migrations may change millions of actors, and describing one costs far more than encoding
+it. So only the first actors and the examples are described. The others are counted by their encodings.
 """
 
 import re

@@ -61,9 +61,8 @@ class _Starts:
         machine, load = self._loaded.pop(self.snapshot_for(index), None), self.builds.load
         if machine is None:
             machine = begin(self.history, self.builds.app, index, load=load)
-        elif (
-            load is not None
-        ):  # Handlers import from the modules of the build that was loaded last.
+        elif load is not None:
+            # Handlers import from the modules of the build that was loaded last.
             load(machine.build or self.builds.start)
         return never_freed(machine)
 
