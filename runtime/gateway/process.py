@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from attrs import Factory, define, field, frozen
 
+from ...actors.limit_warnings import NEAR_LIMIT
 from ...shm import Consumer, Counters, Histogram, Producer, Waiter
 from .._native import ffi, lib
 from ..metrics.definitions import GATEWAY_COUNTERS
@@ -49,6 +50,11 @@ if TYPE_CHECKING:
     from .tls_clients import TlsClients
     from .tls_renewal import Certificates
 
+REMEDIES = {
+    "connections": "Share one client in each process",
+    "subscriptions": "Subscribe to a whole class instead of each key",
+}
+"""For the gateway's limits that a growing app can reach. Logic warns about sessions."""
 SLEEP_MS = 100
 """The longest sleep, so that signals and timeouts are noticed. No wakeup depends on it."""
 
@@ -114,6 +120,9 @@ class Gateway:
         default=Factory(lambda self: Tokens(unnamed(self.identity.tokens)), takes_self=True)
     )
     """The identity's tokens, plus those from the token file."""
+    warn: Callable[[str], None] = lambda _: None
+    _half_used: set[str] = field(init=False, factory=set[str])
+    """The names in REMEDIES that it has warned about."""
     _listeners: dict[int, socket.socket] = field(init=False)
     """The listening sockets by the number of their protocol."""
     _tls_clients: "TlsClients | None" = field(init=False, default=None)
@@ -336,8 +345,19 @@ class Gateway:
         self.tokens.poll(self._native, now_ns)
         if self.certificates is not None and self.certificates.poll(now_ns):
             self._use_certificates(self.certificates)
+        self._warn_of_limits()
         if self.counters is not None:
             self._publish(self.counters)
+
+    def _warn_of_limits(self) -> None:
+        for name, remedy in REMEDIES.items():
+            used, limit = getattr(self._report, name), getattr(self.limits, f"{name}_max")
+            if used > limit // 2 and name not in self._half_used:
+                self._half_used.add(name)
+                self.warn(
+                    f"{NEAR_LIMIT} This replica has reached {used:,} {name}, over half of the "
+                    f"limit of {limit:,}. {remedy}."
+                )
 
     def _use_certificates(self, certificates: "Certificates") -> None:
         assert self._tls_clients is not None
@@ -355,6 +375,7 @@ class Gateway:
             counters.counters["tls_failed"].set(self._tls_clients.failed)
         if self.certificates is not None:
             counters.counters["certificate_end_s"].set(self.certificates.valid.end_s)
+        counters.counters["limits_half_used"].set(len(self._half_used))
         counters.counters["pauses"].set(self.pauses)
         counters.counters["turns"].set(self.turns)
         rings = {"egress": self.egress, "send": self.send}

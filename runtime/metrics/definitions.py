@@ -51,6 +51,7 @@ _SCHEMAS = {
             *PEER_COUNTERS,
             "tls_failed",
             "certificate_end_s",
+            "limits_half_used",
             "pauses",
             "turns",
         ),

@@ -220,6 +220,7 @@ def _run_gateway(context: ProcessContext) -> int:
             Path(config.token_file) if config.token_file else None,
             context.report,
         ),
+        warn=lambda message: context.report({"warning": message}),
     )
     signal.signal(signal.SIGTERM, lambda number, frame: process.drain())
     host, port = process.address

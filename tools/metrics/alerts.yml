@@ -62,7 +62,7 @@ groups:
           summary: "{{ $value }} invariants of the app did not hold in the last snapshot of {{ $labels.instance }}."
           runbook: docs/operations/monitoring.md#leftfoldinvariantbroken
       - alert: LeftfoldLimitHalfUsed
-        expr: max by (job) (leftfold_logic_limits_half_used) > 0
+        expr: max by (job) (leftfold_logic_limits_half_used > 0 or leftfold_gateway_limits_half_used > 0)
         labels: {severity: warning}
         annotations:
           summary: "The app of {{ $labels.job }} has used more than half of a limit."

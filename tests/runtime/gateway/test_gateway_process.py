@@ -154,6 +154,26 @@ def test_a_thousand_connections_are_served_and_cleaned_up(served: RunningGateway
     until(lambda: report.sessions == 0, "all sessions are forgotten")
 
 
+def test_it_warns_once_of_each_limit_that_is_over_half_used() -> None:
+    with RunningGateway(Echo(), connections_max=4, subscriptions_max=2) as served:
+        warnings = []
+        served.gateway.warn = warnings.append
+        with connect(served) as client, connect(served), connect(served):
+            until(lambda: warnings, "the first warning")
+            client.sendall(b"".join(subscribe(session_id(1), n) for n in (1, 2)))
+            until(lambda: len(warnings) > 1, "the second warning")
+    assert warnings == [
+        (
+            "W501 This replica has reached 3 connections, over half of the limit of 4. "
+            "Share one client in each process."
+        ),
+        (
+            "W501 This replica has reached 2 subscriptions, over half of the limit of 2. "
+            "Subscribe to a whole class instead of each key."
+        ),
+    ]
+
+
 def test_a_client_over_the_connection_limit_gets_an_error() -> None:
     with RunningGateway(Echo(), connections_max=3) as served:
         clients = [connect(served) for _ in range(3)]

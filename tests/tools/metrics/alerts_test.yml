@@ -21,6 +21,8 @@ tests:
       - {series: 'leftfold_logic_quarantined{job="bank", instance="1"}', values: "2x40"}
       - {series: 'leftfold_logic_broken_invariants{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_limits_half_used{job="bank", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_logic_limits_half_used{job="shop", instance="1"}', values: "0x40"}
+      - {series: 'leftfold_gateway_limits_half_used{job="shop", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_build_refused{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_backup_failures{job="bank", instance="1"}', values: "3x40"}
       - {series: 'leftfold_backup_age_seconds{job="bank", instance="1"}', values: "9500+30x40"}
@@ -62,6 +64,7 @@ tests:
           - {labels: '{alertname="LeftfoldActorsQuarantined", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldInvariantBroken", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldLimitHalfUsed", job="bank"}', value: 1}
+          - {labels: '{alertname="LeftfoldLimitHalfUsed", job="shop"}', value: 1}
           - {labels: '{alertname="LeftfoldBuildRefused", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupFailing", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupOverdue", job="bank"}', value: 1}

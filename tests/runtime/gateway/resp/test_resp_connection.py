@@ -350,7 +350,9 @@ def test_a_connection_over_the_limit_gets_an_error_in_resp() -> None:
     clients.connect()
     other_client = clients.connect()
 
-    assert clients.take(other_client) == b"-ERR too many connections on this replica\r\n"
+    assert clients.take(other_client) == (
+        b"-ERR too many connections on this replica: share one client in each process\r\n"
+    )
 
 
 def test_no_command_is_lost_when_the_ring_is_full() -> None:
