@@ -18,6 +18,7 @@ from leftfold.actors import App  # noqa: F401 - or a test might be the first to 
 from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec import set_order
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY, EntryRules
+from leftfold.runtime.builds.archive_finder import ArchiveFinder
 from leftfold.runtime.start_time import shorten_start
 
 MAY_SKIP_ON_CI = {
@@ -112,12 +113,19 @@ def pytest_collection_finish() -> None:
 
 
 @pytest.fixture(autouse=True, scope="module")
-def restored_bundled_apps() -> Generator[None]:
-    """A tool that loads a build from a log replaces the modules of the bundled apps in it."""
+def unloaded_builds() -> Generator[None]:
+    """A tool that loads a build from a log makes `import` find that build's modules, which also
+    replace those of the bundled apps in it."""
     modules = {
         name: sys.modules[name] for name in [*sys.modules] if name.startswith("leftfold.actors.")
     }
+    finders = [*sys.meta_path]
     yield
+    for finder in [*sys.meta_path]:
+        if isinstance(finder, ArchiveFinder) and finder not in finders:
+            sys.meta_path.remove(finder)
+            for name in finder.imported:
+                sys.modules.pop(name, None)
     for name, module in modules.items():
         if sys.modules.get(name) is not module:
             package, _, last = name.rpartition(".")

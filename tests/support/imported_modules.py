@@ -14,12 +14,12 @@ def imports_undone() -> Iterator[None]:
     """Forget every module that was imported within the block."""
     for name in SHARED_NAMES & sys.modules.keys():  # These belong to another test.
         del sys.modules[name]
-    modules, path = dict(sys.modules), list(sys.path)
+    modules, path, finders = dict(sys.modules), list(sys.path), list(sys.meta_path)
     writes, sys.dont_write_bytecode = sys.dont_write_bytecode, True
     try:
         yield
     finally:
-        sys.path[:] = path
+        sys.path[:], sys.meta_path[:] = path, finders
         sys.dont_write_bytecode = writes
         for name in sys.modules.keys() - modules.keys():
             del sys.modules[name]

@@ -233,7 +233,7 @@ def test_a_follower_is_asked_for_its_leader_and_without_one_for_whom_it_lacks(
             assert state_json("Counter", "a", *place, cwd=APPS)["state"]["value"] == 5
 
         others = sorted(running.replicas.keys() - {follower})
-        for id in others:
+        for id in sorted(others, key=lambda id: id == leader):  # Or the follower may be elected.
             running.kill(id)
         monkeypatch.setattr(find_leader, "ELECTION_WAIT_S", 0.2)
         missing = " or ".join(f"{id} at {running.peers[id]}" for id in others)
