@@ -140,8 +140,10 @@ def run(
             for name, replica in releases.items()
         }
         for count, load in enumerate(runs * list(rows), 1):
-            for name, measure in clients.items():
-                rows[load].setdefault(name, []).append(measure(load))
+            # The one that goes second finds warmer caches, so they take turns at it.
+            is_odd_run = (count - 1) // len(rows) % 2 == 1
+            for name in reversed(clients) if is_odd_run else clients:
+                rows[load].setdefault(name, []).append(clients[name](load))
             done(count)
     return {"machine": machine(), "accounts": accounts, "loads": rows}
 
@@ -162,8 +164,9 @@ def show(report: dict[str, Any]) -> None:
             for name, template in formats.items()
         ]
         if row.get("other", [None])[0]:
-            rates = [median(results["per_s"] for results in row[name]) for name in row]
-            cells.append(f"{rates[0] / rates[1]:.2f}")
+            # A machine's speed drifts, so each run is compared with its neighbor.
+            pairs = zip(runs, row["other"], strict=True)
+            cells.append(f"{median(ours['per_s'] / other['per_s'] for ours, other in pairs):.2f}")
         table.add_row(LOADS[load], *cells)
     stdout_console().print(table)
 
