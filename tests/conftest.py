@@ -134,6 +134,18 @@ def unloaded_builds() -> Generator[None]:
 
 
 @pytest.fixture(autouse=True, scope="module")
+def unloaded_apps(tmp_path_factory: pytest.TempPathFactory) -> Generator[None]:
+    """Forget the apps that tests wrote and imported, since others use the same names."""
+    yield
+    base = f"{tmp_path_factory.getbasetemp()}/"
+    sys.path[:] = [path for path in sys.path if not str(path).startswith(base)]
+    for name, module in [*sys.modules.items()]:
+        # Unlike `getattr`, this does not make a lazy module import itself.
+        if str(inspect.getattr_static(module, "__file__", "")).startswith(base):
+            del sys.modules[name]
+
+
+@pytest.fixture(autouse=True, scope="module")
 def collected_garbage() -> Generator[None]:
     """Collect after each module, and exempt what survives. Otherwise a full collection comes to take
     seconds, in the middle of any test, and reports a leaked socket long after the test that leaked it."""
