@@ -41,8 +41,8 @@ NOT_A_SECRET = r"""(?x)
     | (?i: (\W* (names?|roles?|tokens)\b)+ (\W+ (tokens?|secrets?))? \W* )  # the names of columns
     | (?i: (.*[\W_])? (name|role|token) ["']? \s* (=\s*[^=\s] | :[\s"']) .* )  # fields, miswritten
     """
-"""Compiled on first use, since that takes a millisecond."""
-"""Random secrets may begin with // or --, so a marker alone does not make a comment."""
+"""Random secrets may begin with // or --, so a marker alone does not make a comment. The pattern is
+compiled on first use, since that takes a millisecond."""
 
 
 @frozen

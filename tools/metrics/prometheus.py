@@ -62,7 +62,8 @@ HELP = {
         "tls_failed": "Failed TLS handshakes with clients.",
         "certificate_end_s": "When the TLS certificate expires, as a Unix timestamp; 0 without "
         "TLS.",
-        "limits_half_used": "Limits of connections and subscriptions that have been over half used.",
+        "limits_half_used": "Warnings since the start that connections or subscriptions have passed "
+        "half of their limit.",
         "pauses": "How often clients had to wait because the replica was busy.",
         "turns": "Iterations of the event loop.",
         "latency_ns": "Time from a command's arrival to its reply.",
