@@ -20,7 +20,6 @@ from math import isfinite
 from typing import Any, Generic, TypeVar, dataclass_transform, overload
 
 import attrs
-import msgspec
 
 from .errors import DefinitionError
 from .limits import SECOND_NS
@@ -138,7 +137,8 @@ class Retry:
         return min(doubled, round(max(self.first_s, self.most_s) * SECOND_NS))
 
 
-class EffectOptions(msgspec.Struct, frozen=True):
+@attrs.frozen
+class EffectOptions:
     """What `@effect` knows about its class, stored on the class as `__effect__`."""
 
     retry: Retry

@@ -14,7 +14,6 @@ from types import FunctionType
 from typing import Any, ClassVar, Protocol, TypeVar, cast, overload
 
 import attrs
-import msgspec
 
 from . import _native
 from .errors import ContextMisuse, DefinitionError
@@ -23,7 +22,8 @@ from .plain.methods import command
 F = TypeVar("F", bound=Callable[..., None])
 
 
-class MigrationMark(msgspec.Struct, frozen=True):
+@attrs.frozen
+class MigrationMark:
     """What `@migration` notes on the message class of its function."""
 
     source: str

@@ -122,7 +122,8 @@ def _call(upcaster: Lift, fields: Fields) -> Fields:
     return _native.with_sorted_sets(upcaster, fields | typed)
 
 
-class Versions(msgspec.Struct, frozen=True, eq=False):
+@frozen(eq=False)
+class Versions:
     """The versions of one class that can be read."""
 
     name: str

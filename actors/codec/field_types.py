@@ -12,14 +12,15 @@ from types import NoneType
 from typing import Any, Final, Literal, cast
 from uuid import UUID
 
-import msgspec
+import attrs
 from msgspec import inspect
 
 from ..table import Table, table_hint
 from .containers import DequeType, MappingType, NamedTupleType, TypedDictType
 
 
-class FieldType(msgspec.Struct, frozen=True):
+@attrs.frozen
+class FieldType:
     """A supported type, or a family of them, such as all enums."""
 
     name: str

@@ -44,7 +44,8 @@ _TOO_LOW_TO_READ = re.compile(rb"-[0-9]{%d}" % INTEGER_CHARACTERS_MAX)
 """msgspec counts the sign when it reads an integer, but not when it writes one."""
 
 
-class JsonFormat(msgspec.Struct, frozen=True):
+@attrs.frozen
+class JsonFormat:
     """The points on which the released formats differ."""
 
     bytes_text: Callable[[bytes], str]

@@ -19,7 +19,6 @@ from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any, cast
 
 import attrs
-import msgspec
 
 from .. import _native
 from ..errors import DefinitionError
@@ -61,7 +60,8 @@ STORE_GLOBAL = dis.opmap["STORE_GLOBAL"]
 UNKNOWN = object()
 
 
-class Unloaded(msgspec.Struct, frozen=True):
+@attrs.frozen
+class Unloaded:
     """A name that a handler imports from a module that is not loaded yet."""
 
     module: str

@@ -11,7 +11,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-import msgspec
+from attrs import define
 
 from .. import _native
 from .criteria import AMONG, Condition, Cursor, Order, comparable, incomparable
@@ -39,7 +39,8 @@ class Exhausted(Exception):
     """A walk has used up its budget, and the index has more."""
 
 
-class Path(msgspec.Struct):
+@define
+class Path:
     """Some ranges of an index, in which the same number of fields are fixed."""
 
     keys: KeyOrder

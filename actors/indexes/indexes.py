@@ -15,7 +15,6 @@ from types import NoneType
 from typing import Any, TypeVar, cast, overload
 
 import attrs
-import msgspec
 from msgspec import inspect
 
 from .. import _native
@@ -86,7 +85,8 @@ class Index:
         object.__setattr__(self, "unique", unique)
 
 
-class IndexedField(msgspec.Struct, frozen=True):
+@attrs.frozen
+class IndexedField:
     """One field of an index."""
 
     name: str
@@ -116,7 +116,8 @@ class IndexedField(msgspec.Struct, frozen=True):
         return encoded, prefix_end(encoded)
 
 
-class DeclaredIndex(msgspec.Struct, frozen=True):
+@attrs.frozen
+class DeclaredIndex:
     """One index of an actor class."""
 
     fields: tuple[IndexedField, ...]

@@ -10,7 +10,6 @@ from itertools import chain, islice
 from typing import Any, NamedTuple, cast
 
 import attrs
-import msgspec
 from attrs import define
 
 from .. import _native
@@ -441,7 +440,8 @@ def _with_ties(
     return taken
 
 
-class CombinedLookup(msgspec.Struct):
+@define
+class CombinedLookup:
     """The lookups of a base class that the App does not list: those of its subclasses, merged."""
 
     parts: list[Lookup]

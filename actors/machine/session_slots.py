@@ -5,7 +5,7 @@ object that refers back to it would wait for a garbage collection, which never v
 objects.
 """
 
-import msgspec
+from attrs import define
 
 from .. import _native
 from ..machine_state.state import State
@@ -26,7 +26,8 @@ REFUSALS = {
 """The bodies of the replies that no handler has a part in."""
 
 
-class SessionSlots(msgspec.Struct, eq=False):
+@define(eq=False)
+class SessionSlots:
     """What command_loop.c calls for each slot that is not a command."""
 
     state: State

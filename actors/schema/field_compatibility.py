@@ -15,8 +15,7 @@ from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Any
 
-import msgspec
-from attrs import Factory, define
+from attrs import Factory, define, frozen
 
 from ..codec.field_types import BY_NAME
 from ..codec.unions import TAG
@@ -31,7 +30,8 @@ DROPPED = "is gone, and what was written in it is dropped"
 FLOAT_EXACT_MAX = 1 << 53
 
 
-class Fault(msgspec.Struct, frozen=True):
+@frozen
+class Fault:
     """A field, or a part of one, that cannot read old bytes, or not all of them."""
 
     problem: str

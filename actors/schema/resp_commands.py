@@ -16,7 +16,7 @@ from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 import attrs
-import msgspec
+from attrs import frozen
 
 from ..errors import DefinitionError
 from ..message import message_id
@@ -36,7 +36,8 @@ KINDS: dict[object, Value] = {
 }
 
 
-class RespCommand(msgspec.Struct, frozen=True):
+@frozen
+class RespCommand:
     """One command for Redis clients."""
 
     name: str

@@ -15,7 +15,7 @@ from types import GenericAlias
 from typing import Any, cast, get_args, get_origin, get_type_hints
 
 import attrs
-import msgspec
+from attrs import define, frozen
 
 from ..codec.integers import decode_untyped, encode
 from ..fields.hooks import state_decoder
@@ -27,7 +27,8 @@ SPLIT_ITEMS = 4_096
 Container = dict[Any, Any] | Table[Any, Any] | list[Any]
 
 
-class LargeField(msgspec.Struct, frozen=True, eq=False):
+@frozen(eq=False)
+class LargeField:
     """A field that holds a dict or a list, in an actor class or in a class inside it."""
 
     path: str
@@ -48,7 +49,8 @@ class LargeField(msgspec.Struct, frozen=True, eq=False):
         return value if class_of(value) is self.kind and len(value) > SPLIT_ITEMS else None
 
 
-class Part(msgspec.Struct, eq=False):
+@define(eq=False)
+class Part:
     """Some items of a dict or list, and their bytes."""
 
     keys: list[Any]

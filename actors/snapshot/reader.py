@@ -81,7 +81,8 @@ def read_actors(app: App, state: State, written: Iterable[bytes]) -> None:
     Reader(app, 0, state, is_upgrade=True).read_actors(written)
 
 
-class OutdatedActors(msgspec.Struct, eq=False):
+@define(eq=False)
+class OutdatedActors:
     """Actors of an older version, whose large fields may follow in other records."""
 
     codec: ActorCodec

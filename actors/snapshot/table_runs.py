@@ -11,7 +11,6 @@ from types import UnionType
 from typing import Any, Union, get_args, get_origin
 
 import attrs
-import msgspec
 
 from ..codec.message_codec import KINDS, row_codec
 from ..codec.unions import tag_of
@@ -19,7 +18,8 @@ from ..table import KEYS, POSITIONS, VALUES, Table
 from .batching import BYTES_MAX, P, cut
 
 
-class Run(msgspec.Struct, eq=False):
+@attrs.define(eq=False)
+class Run:
     """Some items, encoded. They are known to survive serialization."""
 
     count: int

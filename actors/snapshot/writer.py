@@ -13,7 +13,6 @@ A quarantined actor that would not survive serialization is written as a new one
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-import msgspec
 from attrs import Factory, define
 
 from ..app import App
@@ -111,7 +110,8 @@ class Actors:
         return len(self.keys)
 
 
-class Items(msgspec.Struct, eq=False):
+@define(eq=False)
+class Items:
     """A run of anything else, encoded."""
 
     payload: bytes

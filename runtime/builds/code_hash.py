@@ -30,8 +30,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ...actors.app import App
 from ...actors.clock import schedules
@@ -125,7 +124,8 @@ def matches_first_release(app: App) -> bool:
 # Finding modules
 
 
-class ImportRoot(msgspec.Struct, frozen=True):
+@frozen
+class ImportRoot:
     """A directory that is searched for an app's modules."""
 
     directory: Path
@@ -154,7 +154,8 @@ def _root_of(name: str, file: Path) -> ImportRoot:
     return ImportRoot([module, *module.parents][len(parts) - 1], parts[0])
 
 
-class Source(msgspec.Struct, frozen=True):
+@frozen
+class Source:
     """A module of the app."""
 
     name: str

@@ -22,7 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-import msgspec
+from attrs import frozen
 
 from ..replica.identity import IDENTITY_NAME
 from .code_hash import INSTALLED, Source
@@ -60,7 +60,8 @@ FOLDER_FILES_MAX = 1_000
 WORD_MAX = 255
 
 
-class DataFiles(msgspec.Struct, frozen=True):
+@frozen
+class DataFiles:
     """Paths by their names in a build, which are relative to where its modules are imported from."""
 
     wanted: dict[str, Path]

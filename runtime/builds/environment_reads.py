@@ -6,6 +6,7 @@ handlers, are not detected.
 
 import os
 import sys
+import sysconfig
 from collections.abc import Generator
 from contextlib import contextmanager
 from pathlib import Path
@@ -24,7 +25,7 @@ def variables_read(app: str) -> Generator[dict[str, str]]:
     package = app.partition(":")[0].partition(".")[0]
     environ: Any = type(os.environ)
     original = environ.__getitem__
-    standard = ("<", os.path.dirname(os.__file__))
+    standard = ("<", sysconfig.get_path("stdlib"))
 
     def recording_getitem(self: object, key: str) -> str:
         frame = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]

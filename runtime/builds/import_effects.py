@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Generator
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-import msgspec
+from attrs import frozen
 
 from ...shm import die_with_parent
 
@@ -81,7 +81,8 @@ def _share_metrics() -> None:
     registry.register = register
 
 
-class DjangoState(msgspec.Struct, frozen=True):
+@frozen
+class DjangoState:
     """Django's global state for a project. The default is its state before any is loaded."""
 
     variable: str | None = None

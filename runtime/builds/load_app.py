@@ -9,8 +9,8 @@ The application is imported with its settings (actors/settings.py): the given on
 
 import difflib
 import importlib
-import os
 import sys
+import sysconfig
 import traceback
 from collections.abc import Mapping
 from pathlib import Path
@@ -18,7 +18,7 @@ from types import FrameType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-import msgspec
+from attrs import frozen
 
 from ...actors import App
 from ...actors.app_warnings import NOT_THE_APP
@@ -39,7 +39,8 @@ def settings_of(app: App) -> AppSettings:
     return next((settings for known, settings in _settings if known is app), AppSettings())
 
 
-class Import(msgspec.Struct, frozen=True):
+@frozen
+class Import:
     """What happened while an App was imported."""
 
     files: tuple[Path, ...] = ()
@@ -169,5 +170,5 @@ def _is_of_the_app(frame: FrameType) -> bool:
     if file.startswith("<"):  # Generated or frozen.
         return False
     if package in sys.stdlib_module_names:  # An app may have the name of a standard module.
-        return not file.startswith(os.path.dirname(os.__file__))
+        return not file.startswith(sysconfig.get_path("stdlib"))
     return package not in NOT_THE_APP

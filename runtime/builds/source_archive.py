@@ -88,7 +88,8 @@ class Extras(Environment):
         return blake2b(files, digest_size=6).hexdigest() if self.files else ""
 
 
-class Module(msgspec.Struct, frozen=True):
+@frozen
+class Module:
     """One module of an application."""
 
     text: str

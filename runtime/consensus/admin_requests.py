@@ -10,8 +10,7 @@ lose the change, and its successor would then give the same id to another replic
 import json
 from typing import Any
 
-import msgspec
-from attrs import asdict, define, field
+from attrs import asdict, define, field, frozen
 
 from ...raft import Change, Progress, Raft, Refused, Role
 from ..errors import OperatorError
@@ -36,7 +35,8 @@ from .snapshot_schedule import SnapshotSchedule
 from .upgrades import Upgrades
 
 
-class Addition(msgspec.Struct, frozen=True):
+@frozen
+class Addition:
     """A new member, and the operator who waits for its id."""
 
     control: slots.Control

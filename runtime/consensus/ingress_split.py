@@ -8,8 +8,7 @@ client is left waiting.
 
 from typing import TYPE_CHECKING
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ...shm import Consumer
 from .._native import ffi, lib
@@ -30,7 +29,8 @@ REFUSED_BYTES: int = lib.WIRE_REFUSED_BYTES
 TEXT_BYTES_MAX = 512
 
 
-class IngressSplit(msgspec.Struct):
+@define
+class IngressSplit:
     """`body` is the body of an entry, with `count` slots; `queries` goes to logic without the log;
     `controls` is for consensus itself. The class is not frozen, which would cost 0.6 µs for each
     batch."""
@@ -111,7 +111,8 @@ class IngressSplitter:
         return (call.body_bytes + call.queries_bytes) // (call.body_count + call.queries_count)
 
 
-class Refusal(msgspec.Struct, frozen=True):
+@frozen
+class Refusal:
     """Why commands are refused, in bytes that fit a slot of a ring."""
 
     reason: int

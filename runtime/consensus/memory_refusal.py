@@ -12,6 +12,7 @@ This looks at each command in Python, but only while memory is full.
 from functools import cache
 
 import msgspec
+from attrs import frozen
 
 from ...actors.machine.requests.system import inner_command
 from ...actors.protocol.slot_layout import COMMAND, SlotType
@@ -35,7 +36,8 @@ class _Execute(msgspec.Struct):
 _decode_execute = msgspec.msgpack.Decoder(_Execute).decode
 
 
-class Run(msgspec.Struct, frozen=True):
+@frozen
+class Run:
     """Padded slots, and their number."""
 
     body: bytes

@@ -14,7 +14,6 @@ import signal
 from collections.abc import Callable
 from typing import Any
 
-import msgspec
 from attrs import define, field
 
 from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
@@ -50,7 +49,8 @@ def skips_to_write(
     return tuple(position for position in requested if position[0] > snapshot)
 
 
-class Request(msgspec.Struct, eq=False):
+@define(eq=False)
+class Request:
     """An operator's request for which logic was stopped."""
 
     control: slots.Control

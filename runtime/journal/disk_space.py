@@ -17,8 +17,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ..errors import OperatorError
 
@@ -30,7 +29,8 @@ HYSTERESIS_SHARE = 4
 SEGMENTS_MIN = 4
 
 
-class DiskLimits(msgspec.Struct, frozen=True):
+@frozen
+class DiskLimits:
     """The operator's limits. By default the replica may use all of the disk but the reserve."""
 
     disk_bytes_max: int = 0
@@ -48,7 +48,8 @@ class DiskLimits(msgspec.Struct, frozen=True):
             )
 
 
-class DiskUse(msgspec.Struct, frozen=True):
+@frozen
+class DiskUse:
     """The space that the replica uses on disk, and what the log will need next."""
 
     used_bytes: int

@@ -39,8 +39,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Protocol
 
-import msgspec
-from attrs import define, evolve, field
+from attrs import define, evolve, field, frozen
 
 from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal, OperatorError
 from ..protocol import slots
@@ -88,7 +87,8 @@ class Owner(Protocol):
     def replica_id(self) -> int: ...
 
 
-class ClosedSegment(msgspec.Struct, frozen=True):
+@frozen
+class ClosedSegment:
     """A segment that is complete."""
 
     header: SegmentHeader

@@ -24,7 +24,6 @@ import struct
 from collections import deque
 from collections.abc import Iterator
 
-import msgspec
 from attrs import define, evolve, field
 
 from ...shm import Consumer, Counters, Inputs, Producer, Waiter
@@ -78,7 +77,8 @@ PERSIST, SNAPSHOT = 1, 2
 """The two input rings, as bits of `Inputs.ready`."""
 
 
-class Request(msgspec.Struct):
+@define
+class Request:
     """A READ that is not yet complete. `next` is the next entry to send."""
 
     next: int

@@ -10,8 +10,7 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ..errors import OTHER_FAILURE, CorruptJournal, JournalFailed
 from ..protocol import slots
@@ -22,7 +21,8 @@ WINDOW_BYTES = 256 * 1024
 _INDEX = struct.Struct("<Q")
 
 
-class Extent(msgspec.Struct, frozen=True):
+@frozen
+class Extent:
     """A segment's file, its crc seed, and the end of its records."""
 
     path: Path

@@ -39,7 +39,6 @@ import struct
 import zlib
 from collections.abc import Iterator, Sequence
 
-import msgspec
 from attrs import define, field, frozen
 
 from .._native import ffi, lib
@@ -154,7 +153,8 @@ _ZEROS = bytes(64 * 1024)
 RECORD_MAGIC = encode_record_header(0, 0, [], 0, 0, 0, 0)[:8]
 
 
-class RecordHeader(msgspec.Struct, frozen=True):
+@frozen
+class RecordHeader:
     """A valid record header. The body is checked separately."""
 
     body_crc: int
@@ -186,7 +186,8 @@ def decode_record_header(content: Buffer, at: int, seed: int, offset: int) -> Re
     )
 
 
-class Record(msgspec.Struct, frozen=True):
+@frozen
+class Record:
     """A valid record: its offset, its header, and its body as a view into the file's content."""
 
     offset: int

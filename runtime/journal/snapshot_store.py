@@ -23,8 +23,7 @@ from collections.abc import Callable, Generator
 from functools import partial
 from pathlib import Path
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ..errors import CorruptSnapshot, OperatorError, SnapshotFailed
 from ..protocol.snapshot_file import (
@@ -58,7 +57,8 @@ def list_snapshots(directory: Path) -> list[tuple[int, Path]]:
     return sorted((int(name[1]), path) for name, path in named if name is not None)
 
 
-class StoredSnapshot(msgspec.Struct, frozen=True):
+@frozen
+class StoredSnapshot:
     """A valid snapshot."""
 
     header: SnapshotHeader

@@ -37,8 +37,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ..errors import SnapshotFailed
 from ..protocol import slots
@@ -53,7 +52,8 @@ PAUSE_SHARE = 2
 PAUSE_NS_MAX = 50_000_000
 
 
-class Outcome(msgspec.Struct, frozen=True):
+@frozen
+class Outcome:
     """The result for the snapshot of `index`: `kept` if it is valid, else the `reason` it failed."""
 
     index: int
@@ -132,21 +132,25 @@ class CheckPacer:
         self._resumed_ns = self.cpu_time_ns()
 
 
-class _Begin(msgspec.Struct, frozen=True):
+@frozen
+class _Begin:
     index: int
 
 
-class _Ended(msgspec.Struct, frozen=True):
+@frozen
+class _Ended:
     index: int
     status: int
 
 
-class _Adopt(msgspec.Struct, frozen=True):
+@frozen
+class _Adopt:
     index: int
     path: Path
 
 
-class _Remove(msgspec.Struct, frozen=True):
+@frozen
+class _Remove:
     paths: Sequence[Path]
 
 

@@ -143,7 +143,8 @@ def _write(child: SnapshotChild, machine: Machine, request: slots.TakeSnapshot) 
     return EXIT_DONE
 
 
-class _Packets(msgspec.Struct):
+@define
+class _Packets:
     socket: socket.socket
     index: int
 

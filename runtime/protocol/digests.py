@@ -33,7 +33,7 @@ from array import array
 from collections.abc import Iterator
 from enum import IntEnum
 
-import msgspec
+from attrs import frozen
 
 from . import slots
 
@@ -73,7 +73,8 @@ def unpack_digests(slot: memoryview) -> tuple[int, bytes]:
     return _DIGESTS.unpack_from(slot)[3], bytes(slot[_DIGESTS.size :])
 
 
-class Digests(msgspec.Struct, frozen=True):
+@frozen
+class Digests:
     """The source's digests after the entries from `first` on, four bytes each."""
 
     source: int
@@ -98,7 +99,8 @@ def unpack_state_digest(slot: memoryview) -> tuple[int, int]:
     return index, digest
 
 
-class StateDigest(msgspec.Struct, frozen=True):
+@frozen
+class StateDigest:
     """The digest of the source's whole state after entry `index`."""
 
     source: int
@@ -108,7 +110,8 @@ class StateDigest(msgspec.Struct, frozen=True):
     digest: int
 
 
-class Diverged(msgspec.Struct, frozen=True):
+@frozen
+class Diverged:
     """Tells the target that its digest differs from the majority's after entry `index`.
 
     `actual` is the target's digest and `expected` the majority's: of the state if `state` is set,
@@ -169,7 +172,8 @@ class Source(IntEnum):
     """And all higher values, which depend on the timer's actor."""
 
 
-class AskCulprit(msgspec.Struct, frozen=True):
+@frozen
+class AskCulprit:
     """Asks logic which actor differs at this ordinal."""
 
     difference: Difference
@@ -222,7 +226,8 @@ def unpack_settled(slot: memoryview) -> int:
     return index
 
 
-class AskOrdinals(msgspec.Struct, frozen=True):
+@frozen
+class AskOrdinals:
     """Asks the target for the digest of its outputs after each command of entry `index`."""
 
     source: int
@@ -231,7 +236,8 @@ class AskOrdinals(msgspec.Struct, frozen=True):
     index: int
 
 
-class OrdinalDigests(msgspec.Struct, frozen=True):
+@frozen
+class OrdinalDigests:
     """The answer to AskOrdinals: four bytes for each command of the entry, from `first` on.
 
     `last` marks the last part of the answer. `knows` is false if the source no longer has them.

@@ -11,7 +11,7 @@ before cluster version 8 close a connection that carries the message, and never 
 from enum import IntEnum
 from struct import Struct
 
-import msgspec
+from attrs import frozen
 
 from .build_slots import BUILD_PREPARATION, TEXT_MAX, pack_build
 from .slots import HEADER_BYTES
@@ -44,7 +44,8 @@ class Goal(IntEnum):
     """The previous build, at an operator's request. It has its own cluster version."""
 
 
-class Progress(msgspec.Struct, frozen=True):
+@frozen
+class Progress:
     """A replica's reply."""
 
     stage: Stage = Stage.PREPARING
@@ -52,7 +53,8 @@ class Progress(msgspec.Struct, frozen=True):
     failure: str = ""
 
 
-class Preparation(msgspec.Struct, frozen=True):
+@frozen
+class Preparation:
     """A request to prepare for a build, or the reply to one."""
 
     source: int

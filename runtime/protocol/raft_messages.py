@@ -23,7 +23,7 @@ from operator import attrgetter
 from struct import Struct
 from typing import TYPE_CHECKING, Any
 
-import msgspec
+from attrs import frozen
 
 from ...raft.messages import (
     AppendEntries,
@@ -61,7 +61,8 @@ class Malformed(LeftfoldError):
     """These bytes are not a valid message. The error says what is wrong."""
 
 
-class Layout(msgspec.Struct, frozen=True):
+@frozen
+class Layout:
     """The layout of one kind of message."""
 
     tag: int
@@ -161,7 +162,8 @@ def entry_slot(entry: Entry, tag: int = 0) -> bytes:
     return head + body + bytes(-len(body) % 8)
 
 
-class Envelope(msgspec.Struct, frozen=True):
+@frozen
+class Envelope:
     """The kind of a message, its receiver and its sender."""
 
     tag: int

@@ -10,7 +10,6 @@ Replicas that do not know cluster version 6 close a connection that carries one 
 import struct
 from enum import IntEnum
 
-import msgspec
 from attrs import frozen
 
 from . import slots
@@ -61,7 +60,8 @@ class ReplayVerdict:
         return cls(Finding(tag), index, message, advice)
 
 
-class AskSnapshot(msgspec.Struct, frozen=True):
+@frozen
+class AskSnapshot:
     """Requests the bytes, starting at `offset`, of a snapshot that includes entry `through`."""
 
     source: int
@@ -71,7 +71,8 @@ class AskSnapshot(msgspec.Struct, frozen=True):
     offset: int
 
 
-class SnapshotPart(msgspec.Struct, frozen=True):
+@frozen
+class SnapshotPart:
     """Bytes of the snapshot of entry `index`, whose file has `size` bytes. An empty chunk means
     that the source has found nothing wrong with its own state, but has no such snapshot yet."""
 

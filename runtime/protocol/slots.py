@@ -14,7 +14,6 @@ import json
 import struct
 from collections.abc import Iterator, Mapping
 
-import msgspec
 from attrs import define, field, frozen
 
 from .._native import lib
@@ -487,7 +486,8 @@ def unpack_restore(slot: memoryview) -> tuple[int, int, str]:
     return index, content_bytes, bytes(slot[_RESTORE.size :]).decode()
 
 
-class TakeSnapshot(msgspec.Struct, frozen=True):
+@frozen
+class TakeSnapshot:
     """Consensus tells logic to take a snapshot of its state after `index`.
 
     `index` is the last entry that logic was given before.
@@ -512,7 +512,8 @@ def unpack_take_snapshot(slot: memoryview) -> TakeSnapshot:
     return TakeSnapshot(index, term, reason, bytes(slot[_TAKE_SNAPSHOT.size :]))
 
 
-class SnapshotState(msgspec.Struct, frozen=True):
+@frozen
+class SnapshotState:
     """The journal tells consensus whether the snapshot of `index` is complete or has failed.
 
     `keep_from` is the first log entry after the oldest snapshot that is kept, or 0 if all entries
@@ -596,7 +597,8 @@ def text_of(slot: memoryview) -> str:
     return bytes(slot[HEADER_BYTES:]).decode(errors="replace")
 
 
-class Control(msgspec.Struct, frozen=True):
+@frozen
+class Control:
     """An operator's request to consensus; `body` is JSON."""
 
     operation: int

@@ -40,7 +40,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import BinaryIO, Protocol, Self
 
-import msgspec
 from attrs import define, evolve, field, frozen
 
 from ..errors import CorruptSnapshot, ForeignSnapshot, NewerFormat, OperatorError
@@ -190,7 +189,8 @@ class SnapshotHeader:
             )
 
 
-class Trailer(msgspec.Struct, frozen=True):
+@frozen
+class Trailer:
     """The length, the number of chunks and the digest of the whole content."""
 
     content_bytes: int

@@ -17,7 +17,6 @@ back. Then its log continues after the snapshot (RESTART), and logic loads the s
 
 import struct
 
-import msgspec
 from attrs import frozen
 
 from . import slots
@@ -42,7 +41,8 @@ def pack_read_done(tag: int) -> bytes:
     return slots.HEADER.pack(slots.HEADER_BYTES, slots.READ_DONE, tag)
 
 
-class ReadChunk(msgspec.Struct, frozen=True):
+@frozen
+class ReadChunk:
     """A request for bytes of the snapshot of `index`, to send them to `peer`."""
 
     peer: int
@@ -113,7 +113,8 @@ def unpack_restart(slot: memoryview) -> tuple[int, int, bool]:
     return index, term, tag == KEEP_SUFFIX
 
 
-class ReceivedSnapshot(msgspec.Struct, frozen=True):
+@frozen
+class ReceivedSnapshot:
     """The header of the snapshot that came in chunks, or the `reason` it is damaged."""
 
     index: int

@@ -13,8 +13,7 @@ import os
 import threading
 from pathlib import Path
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ...shm import Counters, Schema, ShmError
 from .durable_files import sync_directory
@@ -26,7 +25,8 @@ IDLE_S = 1.0
 _LOW = 0xFFFFFFFF
 
 
-class Acknowledged(msgspec.Struct, frozen=True):
+@frozen
+class Acknowledged:
     """The word: the low 32 bits of the index, then the digest. entry_io.c writes it too."""
 
     word: int = 0

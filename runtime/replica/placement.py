@@ -50,8 +50,7 @@ from collections.abc import Collection, Mapping
 from operator import sub
 from pathlib import Path
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ...shm import Counters, request_slice
 from ..errors import OperatorError
@@ -171,7 +170,8 @@ def spare_time_ns(cores: Collection[int]) -> int:
     return ticks * NS_PER_S // os.sysconf("SC_CLK_TCK")
 
 
-class Traffic(msgspec.Struct, frozen=True):
+@frozen
+class Traffic:
     """What gateway and journal have handled since the last check."""
 
     bytes_in: int = 0

@@ -12,8 +12,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-import msgspec
-from attrs import define, field
+from attrs import define, field, frozen
 
 from ... import shm
 from ...shm import Consumer, Doorbell, Producer, Segment, Waiter
@@ -91,7 +90,8 @@ class SharedMemory:
             self.eventfd = -1
 
 
-class Attachment(msgspec.Struct, frozen=True):
+@frozen
+class Attachment:
     """One process's side: its own doorbell, and by name the rings that it reads and writes."""
 
     bell: Waiter

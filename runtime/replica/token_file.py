@@ -31,7 +31,8 @@ ROLES = {
 NAME = re.compile(r"[\w.@-]{1,32}", re.ASCII)
 HAS_FIELDS = re.compile(r"(^|\s)(name|role|token)\s*=\s*[^=\s]")
 COMMENT = re.compile(r"^\s*#.*|\s+#(\s.*|$)")
-NOT_A_SECRET = r"""(?x)
+NOT_A_SECRET = re.compile(
+    r"""
       [\W_]+ (\s.*)?                              # a rule, or text after a marker: ---, // note
     | (//+|;+|--+|==+|\*\*+|/\*|<!--|```) (\S*\s.* | [A-Za-z][a-z]*[\W_]*)  # the same: //note
     | \[ [\w\s."\[\]-]* \] (\s.*)? | </? [\w\s-]+ >  # a section, or a placeholder
@@ -40,9 +41,10 @@ NOT_A_SECRET = r"""(?x)
     | [A-Za-z][A-Za-z\s_-]* :                     # a heading
     | (?i: (\W* (names?|roles?|tokens)\b)+ (\W+ (tokens?|secrets?))? \W* )  # the names of columns
     | (?i: (.*[\W_])? (name|role|token) ["']? \s* (=\s*[^=\s] | :[\s"']) .* )  # fields, miswritten
-    """
-"""Random secrets may begin with // or --, so a marker alone does not make a comment. The pattern is
-compiled on first use, since that takes a millisecond."""
+    """,
+    re.VERBOSE,
+)
+"""Random secrets may begin with // or --, so a marker alone does not make a comment."""
 
 
 @frozen
@@ -68,7 +70,7 @@ def read_token_file(path: Path, warn: Callable[[str], None] = lambda _: None) ->
     for number, line in enumerate(lines, 1):
         if not (line := COMMENT.sub("", line).strip()):
             continue
-        if not HAS_FIELDS.search(line) and re.fullmatch(NOT_A_SECRET, line):
+        if not HAS_FIELDS.search(line) and NOT_A_SECRET.fullmatch(line):
             warn(
                 f"{path}, line {number} does not look like a token, and grants nothing. Begin a "
                 "comment with #, and write a token as name=NAME role=ROLE token=SECRET."

@@ -10,14 +10,15 @@ import hashlib
 import os
 from pathlib import Path
 
-import msgspec
+from attrs import frozen
 
 from .config import TransportLimits
 
 GATEWAY, CONSENSUS, JOURNAL, LOGIC = PROCESSES = ("gateway", "consensus", "journal", "logic")
 
 
-class RingRow(msgspec.Struct, frozen=True):
+@frozen
+class RingRow:
     """One ring, with its only producer and its only consumer."""
 
     name: str

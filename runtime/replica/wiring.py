@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
-import msgspec
+from attrs import frozen
 
 from ...shm import Consumer, Counters, Producer, Waiter
 from .clock import Clock
@@ -17,7 +17,8 @@ from .config import ReplicaConfig
 from .identity import Identity
 
 
-class Wiring(msgspec.Struct, frozen=True, kw_only=True):
+@frozen(kw_only=True)
+class Wiring:
     """The surroundings of one process."""
 
     config: ReplicaConfig

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import msgspec
+from attrs import define
 from setproctitle import setproctitle
 
 from ...actors import App
@@ -58,7 +58,8 @@ NO_ENVIRONMENT = (
 )
 
 
-class ProcessContext(msgspec.Struct):
+@define
+class ProcessContext:
     """What the supervisor passes to a process, and a pipe for reports to the supervisor."""
 
     config: ReplicaConfig

@@ -31,7 +31,6 @@ from pathlib import Path
 from typing import Any
 
 import attrs
-import msgspec
 from attrs import define, field
 
 from ...actors.limits import Limits
@@ -108,7 +107,8 @@ def _per_second(count: int, elapsed_s: float) -> float:
     return count / elapsed_s if elapsed_s >= MEASURED_S_MIN else 0.0
 
 
-class Child(msgspec.Struct):
+@define
+class Child:
     """One of the four processes, with the supervisor's descriptors for it."""
 
     name: str

@@ -11,8 +11,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import msgspec
-from attrs import Factory, define, field
+from attrs import Factory, define, field, frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
@@ -27,7 +26,8 @@ if TYPE_CHECKING:
 PLAIN_PROGRESS_S = 1.0
 
 
-class ProgressKind(msgspec.Struct, frozen=True):
+@frozen
+class ProgressKind:
     """A kind of progress event, and how it is worded."""
 
     label: str

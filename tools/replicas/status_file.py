@@ -6,7 +6,7 @@ Reading them costs the replica nothing, and works after a kill -9 too.
 import time
 from pathlib import Path
 
-import msgspec
+from attrs import frozen
 
 from ...shm import Counters, ShmError, Snapshot
 
@@ -15,7 +15,8 @@ FINAL_STATES = ("stopped", "failed", "parked")
 """The states of a replica that exited by itself. One that is gone in any other state was killed."""
 
 
-class Sample(msgspec.Struct, frozen=True):
+@frozen
+class Sample:
     """All metrics at one moment."""
 
     at_s: float

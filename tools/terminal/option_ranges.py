@@ -5,13 +5,14 @@ A number outside the range, or NaN, is rejected with a message that gives the ra
 
 from typing import Annotated, Any
 
-import msgspec
+from attrs import frozen
 from cyclopts import Parameter
 
 DAY_S = 86_400.0
 
 
-class Range(msgspec.Struct, frozen=True):
+@frozen
+class Range:
     """From `minimum` to `maximum`, inclusive."""
 
     minimum: float

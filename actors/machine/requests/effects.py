@@ -14,8 +14,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice, zip_longest
 from typing import Any, TypeVar
 
-import msgspec
-from attrs import evolve
+from attrs import define, evolve
 
 from ...app import App
 from ...effect import Cancelled, GaveUp, options_of
@@ -50,7 +49,8 @@ def _round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
     return (item for item in chain.from_iterable(zip_longest(*groups)) if item is not None)
 
 
-class Effects(msgspec.Struct, eq=False):
+@define(eq=False)
+class Effects:
     """Handles requests about effects, and fires their timers."""
 
     app: App

@@ -12,8 +12,7 @@ Posts are also counted by their sender, so one that arrives again through anothe
 
 from zlib import crc32
 
-import msgspec
-from attrs import evolve
+from attrs import define, evolve
 from msgspec import UNSET
 
 from ...app import App
@@ -59,7 +58,8 @@ def check_name(name: str) -> None:
         raise Rejected(f"a name has 1 to {STREAM_NAME_BYTES_MAX} bytes")
 
 
-class Imports(msgspec.Struct, eq=False):
+@define(eq=False)
+class Imports:
     """Handles the requests of importers."""
 
     app: App

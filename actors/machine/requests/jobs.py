@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-import msgspec
+from attrs import define
 
 from ...app import App
 from ...errors import Rejected
@@ -21,7 +21,8 @@ from .operator_commands import FORBIDDEN_BY_THE_APP, check_action
 ROWS_MAX = 16
 
 
-class JobRequests(msgspec.Struct, eq=False):
+@define(eq=False)
+class JobRequests:
     """Lists, starts, cancels, retries and discards them."""
 
     app: App

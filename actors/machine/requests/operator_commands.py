@@ -7,7 +7,7 @@ terminal_queries.py prepares them.
 
 from typing import Any, cast
 
-import msgspec
+from attrs import define
 
 from ...app import App
 from ...errors import Rejected
@@ -32,7 +32,8 @@ def check_action(attribution: requests.Attribution, action: str) -> None:
         raise Rejected(f"the audit log would not show that this is `{action}`")
 
 
-class OperatorCommands(msgspec.Struct, eq=False):
+@define(eq=False)
+class OperatorCommands:
     """An instance lives for one request."""
 
     app: App

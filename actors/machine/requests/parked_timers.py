@@ -9,8 +9,7 @@ author meant, so no new build retries it, and it does not keep a build from remo
 
 from collections.abc import Collection, Iterable
 
-import msgspec
-from attrs import evolve
+from attrs import define, evolve
 
 from ...app import App
 from ...errors import Rejected
@@ -32,7 +31,8 @@ ABOUT_TIMERS = (
 )
 
 
-class ParkedTimers(msgspec.Struct, eq=False):
+@define(eq=False)
+class ParkedTimers:
     """Lists, retries and discards them."""
 
     app: App

@@ -8,6 +8,7 @@ decides whether the actor continues with the state that it has, or is deleted.
 from typing import cast
 
 import msgspec
+from attrs import define
 
 from ...app import App
 from ...codec.json_values import STATE, to_plain
@@ -24,7 +25,8 @@ from ..transaction_context import TransactionContext
 from .pages import page_of
 
 
-class QuarantinedActors(msgspec.Struct, eq=False):
+@define(eq=False)
+class QuarantinedActors:
     """Lists and releases them."""
 
     app: App

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import attrs
 import msgspec
-from attrs import evolve, fields
+from attrs import evolve, fields, frozen
 
 from ...app import App
 from ...errors import Rejected
@@ -48,7 +48,8 @@ WRAPPERS = (
 """The requests that hold a command of the application."""
 
 
-class Refusal(msgspec.Struct, frozen=True):
+@frozen
+class Refusal:
     """The answer to a request that exists only to be refused."""
 
     status: Status

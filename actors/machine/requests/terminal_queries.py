@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Any, cast
 
 import msgspec
+from attrs import define
 from msgspec import inspect
 
 from ...app import App
@@ -45,7 +46,8 @@ NAMED = re.compile(r"([^\W\d]\w*)=(.*)", re.DOTALL)
 BARE_LABEL = re.compile(r"\.([^.\[=]+)|\[([^\]\"\[{]*)\]")
 
 
-class TerminalQueries(msgspec.Struct, eq=False):
+@define(eq=False)
+class TerminalQueries:
     """An instance lives for one request."""
 
     app: App
@@ -332,7 +334,8 @@ def _spliced(encoded: bytes, labels: list[Any], value: bytes) -> bytes:
     return msgspec.msgpack.encode(parts)
 
 
-class _Edits(msgspec.Struct):
+@define
+class _Edits:
     """Collects the changes of one correction."""
 
     instance: object

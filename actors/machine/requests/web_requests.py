@@ -4,8 +4,7 @@ from functools import cache
 from typing import Any
 from zlib import crc32
 
-import msgspec
-from attrs import evolve
+from attrs import define, evolve
 
 from ...app import App
 from ...context import Context
@@ -39,7 +38,8 @@ NOT_RUN = (
 """No handler has seen the command, so a retry with the same key may still run it."""
 
 
-class WebRequests(msgspec.Struct, eq=False):
+@define(eq=False)
+class WebRequests:
     """An instance lives for one request."""
 
     app: App

@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import cached_property
 
 import msgspec
-from attrs import Factory, define, evolve
+from attrs import Factory, define, evolve, frozen
 
 from ...app import App
 from ...context import CancelTimer, Lifetime, Output
@@ -39,7 +39,8 @@ ABORTED = "an operator has aborted its activation"
 ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"
 
 
-class PendingTimer(msgspec.Struct, frozen=True):
+@frozen
+class PendingTimer:
     """A timer, with what the state holds besides it."""
 
     timer: Timer
@@ -47,7 +48,8 @@ class PendingTimer(msgspec.Struct, frozen=True):
     schedule: Schedule | None
 
 
-class Loss(msgspec.Struct, frozen=True):
+@frozen
+class Loss:
     """Stored values that a build drops."""
 
     problem: str

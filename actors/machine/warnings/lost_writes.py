@@ -8,8 +8,7 @@ from collections.abc import Iterable, Sized
 from contextlib import suppress
 from typing import cast
 
-import msgspec
-from attrs import Factory, define
+from attrs import Factory, define, frozen
 
 from ... import _native
 from ...app_warnings import Listener, running_line, warn
@@ -69,7 +68,8 @@ def _may_change(value: object) -> bool:
     return is_record(type(value)) or isinstance(value, CONTAINERS)
 
 
-class Deletion(msgspec.Struct, frozen=True, eq=False):
+@frozen(eq=False)
+class Deletion:
     """An actor as it was when it deleted itself."""
 
     actor: ActorType

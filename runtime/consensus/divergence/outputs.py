@@ -14,7 +14,6 @@ may begin at any entry. Missing digests therefore prove nothing, and the newest 
 
 from struct import Struct
 
-import msgspec
 from attrs import define, field, frozen
 
 from ....actors.machine_state.jobs import read_batch
@@ -31,7 +30,8 @@ REPEAT_AFTER_POLLS = 5
 _VALUE = Struct("<I")
 
 
-class Mismatch(msgspec.Struct, frozen=True):
+@frozen
+class Mismatch:
     """The first ordinal at which a replica differs, and the digests there; see
     first_difference.py."""
 

@@ -67,7 +67,7 @@ def test_every_raft_message_has_a_layout() -> None:
     assert {*typing.get_args(messages.Message)} < {*KINDS}
     for layout in raft_messages.LAYOUTS:
         names = {*layout.numbers, layout.tail} - {""}
-        assert names == {*layout.kind.__match_args__}
+        assert names == {field.name for field in attrs.fields(layout.kind)}
 
 
 @given(any_message())
