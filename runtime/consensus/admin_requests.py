@@ -30,6 +30,7 @@ from .logic_feed import LogicFeed
 from .logic_lag import LagHandover
 from .memory_room import MemoryRoom
 from .peer_messages import PeerMessages
+from .preparations import Preparations
 from .skips import Skips
 from .snapshot_schedule import SnapshotSchedule
 from .upgrades import Upgrades
@@ -56,6 +57,7 @@ class AdminRequests:
     peers: PeerMessages
     compaction: LogCompaction
     upgrades: Upgrades
+    preparations: Preparations
     admin_replies: AdminReplies
     log_clock: LogClock
     skips: Skips | None = None
@@ -142,7 +144,7 @@ class AdminRequests:
             self._refuse(control, reason)
         else:
             rules = self.upgrades.common_version() or self.upgrades.offered.rules
-            is_over, refusal = self.peers.preparations.for_operator(rules, now_ns, goal)
+            is_over, refusal = self.preparations.for_operator(rules, now_ns, goal)
             fields = self.list() | {"is_over": is_over, "refusal": refusal}
             self.admin_replies.answer(control, self.feed.fed, fields)
 
@@ -247,7 +249,7 @@ class AdminRequests:
                     "applied": applied.get(id),
                     "state": self._state(progress),
                     "offers": str(offers[id].build) if id in offers else "",
-                    "preparation": self.peers.preparations.status(id),
+                    "preparation": self.preparations.status(id),
                     **asdict(releases.get(id, Release())),
                 }
             )
@@ -262,7 +264,7 @@ class AdminRequests:
             and not membership.joining
             and raft.commit >= raft.membership_index,
             "members": listed,
-            "preparation_failure": self.peers.preparations.failure,
+            "preparation_failure": self.preparations.failure,
             "is_switching": self.upgrades.proposed > raft.applied_index,
             "cluster": self.identity.cluster_id.hex(),
             "hash_seed": self.identity.hash_seed,

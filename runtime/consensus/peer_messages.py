@@ -29,7 +29,7 @@ from ..protocol import raft_messages, slots
 from ..protocol.build_offer import BuildOffer
 from ..protocol.condition import Condition
 from ..protocol.digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
-from ..protocol.preparation import Preparation
+from ..protocol.preparation import PreparationMessage
 from ..protocol.read_index import ReadIndex
 from ..protocol.release import UNNUMBERED, Release
 from ..protocol.replay_verdict import AskSnapshot, SnapshotPart
@@ -286,7 +286,7 @@ class PeerMessages:
         match message:
             case Condition():
                 self.clocks.received(message)
-            case Preparation():
+            case PreparationMessage():
                 self.preparations.received(message, now_ns)
             case AskSnapshot() | SnapshotPart():
                 self.repair.received(message, now_ns)

@@ -14,6 +14,7 @@ that is interrupted changes nothing.
 """
 
 from collections.abc import Callable, Mapping
+from enum import Enum, auto
 from typing import Any
 
 from attrs import define, field
@@ -21,7 +22,7 @@ from attrs import define, field
 from ...raft import Raft, Role
 from ...shm import Producer
 from ..protocol.build_offer import BuildOffer
-from ..protocol.preparation import Goal, Preparation, Progress, Stage, pack_request
+from ..protocol.preparation import Goal, PreparationMessage, Progress, Stage, pack_request
 from .memory_room import NEARLY_FULL, ROOMY, MemoryRoom
 
 FIRST_VERSION = 8
@@ -30,6 +31,8 @@ UNASKED_NS = 10_000_000_000
 """How long a copy is kept without a request; enough for an election or a restart."""
 OPERATOR_NS = 3_000_000_000
 """How long an operator's request holds back a rollout, which needs another copy."""
+RULES_MAX = 0xFFFF
+"""The largest cluster version that a build's record can hold."""
 MESSAGES = {
     Stage.PREPARING: ("notice", "Preparing the state for the {which} build of the app."),
     Stage.FAILED: (
@@ -50,51 +53,90 @@ MESSAGES = {
 }
 
 
+class CopyState(Enum):
+    """What consensus knows about logic's second copy of the state.
+
+        from       when                            to
+        NONE       the leader asks                 ASKED
+        ASKED      logic replies                   HELD
+        HELD       the leader asks again           ASKED
+        HELD       nobody asks for UNASKED_NS      FREEING
+        HELD       memory is nearly full           TOO_LARGE
+        FREEING    logic replies                   NONE
+
+    Requests are sent only in NONE and HELD. So at most one is unanswered, and requests do not pile
+    up in the ring of a logic process that is stuck.
+    """
+
+    NONE = auto()
+    ASKED = auto()
+    HELD = auto()
+    FREEING = auto()
+    TOO_LARGE = auto()
+    """A copy has filled the memory. Another would do the same, so this state is final."""
+
+
 @define(eq=False)
 class Preparations:
-    """See the module docstring."""
+    """A replica's part in preparing for a build. Every replica passes requests on to its logic, and
+    the leader also sends them and counts the replies."""
 
     raft: Raft
     offers: Mapping[int, BuildOffer]
     apply: Producer
     memory: MemoryRoom
-    send: Callable[[Preparation], None]
+    send: Callable[[PreparationMessage], None]
     report: Callable[[dict[str, Any]], None]
-    progress: dict[int, Progress] = field(factory=dict[int, Progress], init=False)
-    """On a leader that is asking: the last reply of each replica, including its own."""
+
+    # The leader's poll of the replicas
     _goal: Goal | None = field(default=None, init=False)
-    """What this leader is asking for. Late replies about anything else are ignored."""
+    """What this leader is asking for, if anything. Late replies about other goals are ignored."""
+    progress: dict[int, Progress] = field(factory=dict[int, Progress], init=False)
+    """Each replica's last reply about `_goal`, including the leader's. Empty without a goal."""
     _operator_until_ns: int = field(default=0, init=False)
+    """Until this time, an operator's request holds back a rollout."""
+
+    # This replica's copy
+    _copy: CopyState = field(default=CopyState.NONE, init=False)
     _asked_for: Goal = field(default=Goal.ROLLOUT, init=False)
     """The goal of the last request to logic."""
-    _asked_ns: int | None = field(default=None, init=False)
-    """When logic was last asked; None if it has no copy."""
-    _is_waiting: bool = field(default=False, init=False)
-    """Whether logic has yet to reply, so that one that is stuck gets no more requests."""
-    _was_short: bool = field(default=False, init=False)
-    """Whether a copy has filled the memory. Another would do the same."""
+    _asked_ns: int = field(default=0, init=False)
+    """The time of the last request to logic."""
     _reported: set[Stage] = field(factory=set[Stage], init=False)
+    """The stages of this copy that have been logged, so that each is logged once."""
 
     # The leader
 
     def is_ready(self, rules: int, now_ns: int, goal: Goal = Goal.ROLLOUT) -> bool:
-        """Whether that build can be activated with this cluster version. If not, ask again."""
-        raft, electors = self.raft, self.raft.membership.electors
+        """Whether the goal's build can be activated with this cluster version. If not, the replicas
+        are asked again."""
+        raft = self.raft
         if goal is not self._goal:
-            self._goal, self.progress = goal, {}
-        self.progress = {
-            id: each for id, each in self.progress.items() if id in {raft.id, *self.offers}
-        }
-        peers = [id for id, offer in self.offers.items() if offer.rules >= FIRST_VERSION]
-        ready = {*self.offers.keys() - peers} | {
-            id for id, each in self.progress.items() if each.stage in (Stage.READY, Stage.NO_MEMORY)
-        }
-        if raft.id in ready and 2 * len(ready & electors) > len(electors):
+            self._goal = goal
+            self.progress = {}
+        linked = {raft.id, *self.offers}
+        self.progress = {id: each for id, each in self.progress.items() if id in linked}
+
+        ready = {id for id in linked if self._counts_as_ready(id)}
+        electors = raft.membership.electors
+        has_quorum = 2 * len(ready & electors) > len(electors)
+        if raft.id in ready and has_quorum:
             return True
-        for id in peers:
-            self.send(Preparation(raft.id, id, raft.term, rules, goal=goal))
+
+        for id in filter(self._can_prepare, self.offers):
+            self.send(PreparationMessage(raft.id, id, raft.term, rules, goal=goal))
         self._ask_logic(rules, goal, now_ns)
         return False
+
+    def _counts_as_ready(self, replica: int) -> bool:
+        """A replica that cannot prepare counts as ready, since waiting for it would not help."""
+        if replica != self.raft.id and not self._can_prepare(replica):
+            return True
+        return self.progress.get(replica, Progress()).stage in (Stage.READY, Stage.NO_MEMORY)
+
+    def _can_prepare(self, peer: int) -> bool:
+        """Whether a peer is linked, and its release knows `PreparationMessage`."""
+        return peer in self.offers and self.offers[peer].rules >= FIRST_VERSION
 
     def for_operator(self, rules: int, now_ns: int, goal: Goal) -> tuple[bool, str]:
         """Whether an operator's command should stop waiting; and if so, why a rollback would fail.
@@ -102,84 +144,118 @@ class Preparations:
         It does not wait for what may never end: `--now` is the way out of a rollout's preparation.
         """
         is_rolling_out = self._goal is Goal.ROLLOUT and not self.failure
-        has_older = any(offer.rules < FIRST_VERSION for offer in self.offers.values())
-        if has_older or (goal is Goal.NOW and is_rolling_out):
+        has_older_peer = not all(map(self._can_prepare, self.offers))
+        if has_older_peer or (goal is Goal.NOW and is_rolling_out):
             return True, ""
         self._operator_until_ns = now_ns + OPERATOR_NS
-        own = self.progress.get(self.raft.id, Progress()) if goal is self._goal else Progress()
-        if own.stage in (Stage.FAILED, Stage.STOPPED):
-            self.forget()
-            return True, own.failure if goal is Goal.BACK else ""
-        return self.is_ready(rules, now_ns, goal), ""
+        own = self._own_progress(goal)
+        if own.stage not in (Stage.FAILED, Stage.STOPPED):
+            return self.is_ready(rules, now_ns, goal), ""
+        self.forget()
+        if goal is Goal.BACK:
+            return True, own.failure
+        return True, ""
+
+    def _own_progress(self, goal: Goal) -> Progress:
+        """How far this leader's logic has come toward a goal."""
+        if goal is not self._goal:
+            return Progress()
+        return self.progress.get(self.raft.id, Progress())
 
     def serves_operator(self, now_ns: int) -> bool:
         """Whether an operator's command is waiting for this leader's preparation."""
         return self.raft.role is Role.LEADER and now_ns < self._operator_until_ns
 
     def forget(self) -> None:
-        """This replica does not lead, or wants no other build."""
+        """Stop asking the replicas, because this one does not lead or wants no other build."""
+        self._goal = None
         self.progress.clear()
-        self._goal, self._operator_until_ns = None, 0
+        self._operator_until_ns = 0
 
     @property
     def failure(self) -> str:
         """Why this leader does not propose the offered build; empty if nothing is wrong."""
-        own = self.progress.get(self.raft.id, Progress())
-        return own.failure if self._goal is Goal.ROLLOUT else ""
+        return self._own_progress(Goal.ROLLOUT).failure
 
     def status(self, replica: int) -> dict[str, Any] | None:
         """How far a replica is, for the tools; None unless a build is being prepared."""
         progress = self.progress.get(replica)
-        return progress and {"stage": progress.stage.name.lower(), "percent": progress.percent}
+        if progress is None:
+            return None
+        return {"stage": progress.stage.name.lower(), "percent": progress.percent}
 
     # Every replica
 
-    def received(self, message: Preparation, now_ns: int) -> None:
+    def received(self, message: PreparationMessage, now_ns: int) -> None:
         """Pass the leader's request on to logic, or record a peer's reply."""
         raft = self.raft
         if message.term != raft.term or message.goal > max(Goal):
             return
-        if message.rules and message.source == raft.leader_id:
-            self._ask_logic(min(message.rules, 0xFFFF), Goal(message.goal), now_ns)
-        elif not message.rules and message.goal == self._goal and message.stage <= max(Stage):
-            self.progress[message.source] = Progress(
-                Stage(message.stage), min(message.percent, 100)
-            )
+        is_request = message.rules != 0
+        if is_request and message.source == raft.leader_id:
+            self._ask_logic(min(message.rules, RULES_MAX), Goal(message.goal), now_ns)
+        elif not is_request and message.goal == self._goal and message.stage <= max(Stage):
+            percent = min(message.percent, 100)
+            self.progress[message.source] = Progress(Stage(message.stage), percent)
 
     def answered(self, progress: Progress) -> None:
         """Take logic's reply."""
-        self._is_waiting = False
-        if self._asked_ns is not None:
+        if self._copy is CopyState.ASKED:
+            self._copy = CopyState.HELD
             self._publish(progress, self._asked_for)
+        elif self._copy is CopyState.FREEING:
+            self._copy = CopyState.NONE
 
     def poll(self, now_ns: int) -> None:
         """Have logic free a copy that is no longer wanted, or for which there is no room."""
-        if self._asked_ns is None or self._is_waiting:
+        if self._copy is not CopyState.HELD:
             return
-        is_unwanted = now_ns - self._asked_ns > UNASKED_NS
-        if (is_unwanted or self.memory.level == NEARLY_FULL) and self.apply.write(pack_request(0)):
-            self._asked_ns, self._is_waiting = None, True
+        if now_ns - self._asked_ns > UNASKED_NS:
+            self._free_copy(CopyState.FREEING)
+        elif self.memory.level == NEARLY_FULL:
+            self._free_copy(CopyState.TOO_LARGE)
+
+    def _free_copy(self, next_state: CopyState) -> None:
+        if self.apply.write(pack_request(0)):  # If the ring is full, the next poll tries again.
+            self._copy = next_state
             self._reported.clear()
-            self._was_short = not is_unwanted
 
     def _ask_logic(self, rules: int, goal: Goal, now_ns: int) -> None:
-        if self._asked_ns is None and (self._was_short or self.memory.level != ROOMY):
+        if self._lacks_memory():
             self._publish(Progress(Stage.NO_MEMORY), goal)
-        elif not self._is_waiting and self.apply.write(pack_request(rules, goal)):
-            if goal is not self._asked_for:
-                self._reported.clear()
-            self._asked_ns, self._asked_for, self._is_waiting = now_ns, goal, True
+            return
+        awaits_reply = self._copy in (CopyState.ASKED, CopyState.FREEING)
+        if awaits_reply or not self.apply.write(pack_request(rules, goal)):
+            return
+        if goal is not self._asked_for:
+            self._reported.clear()
+        self._copy = CopyState.ASKED
+        self._asked_for = goal
+        self._asked_ns = now_ns
+
+    def _lacks_memory(self) -> bool:
+        """Whether logic has no copy, and no room to begin one."""
+        if self._copy in (CopyState.ASKED, CopyState.HELD):
+            return False
+        return self._copy is CopyState.TOO_LARGE or self.memory.level != ROOMY
 
     def _publish(self, progress: Progress, goal: Goal) -> None:
-        raft, stage = self.raft, progress.stage
+        """Tell the leader and the operator how far this replica is."""
+        raft = self.raft
         if raft.role is Role.LEADER:
             if goal is self._goal:
                 self.progress[raft.id] = progress
-        elif self.offers.get(raft.leader_id, BuildOffer()).rules >= FIRST_VERSION:
-            percent = progress.percent
-            self.send(Preparation(raft.id, raft.leader_id, raft.term, 0, stage, percent, goal))
+        elif self._can_prepare(raft.leader_id):
+            reply = PreparationMessage(
+                raft.id, raft.leader_id, raft.term, 0, progress.stage, progress.percent, goal
+            )
+            self.send(reply)
+        self._log_stage(progress, goal)
+
+    def _log_stage(self, progress: Progress, goal: Goal) -> None:
+        stage = progress.stage
         if stage is Stage.FAILED and goal is not Goal.ROLLOUT:
-            return  # The command says why, and nothing takes effect later.
+            return  # The operator's command says why, and nothing takes effect later.
         if stage not in self._reported and stage in MESSAGES:
             level, message = MESSAGES[stage]
             which = "previous" if goal is Goal.BACK else "new"

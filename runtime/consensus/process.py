@@ -55,6 +55,7 @@ from .logic_lag import LagHandover, Work
 from .member_addresses import MemberAddresses
 from .memory_room import MemoryRoom
 from .peer_messages import PeerMessages
+from .preparations import Preparations
 from .proposals import Proposals
 from .queries import Queries
 from .readiness import Readiness
@@ -112,6 +113,7 @@ class Consensus:
     divergence: DivergenceMonitor
     standstill: Standstill
     upgrades: Upgrades
+    preparations: Preparations
     compaction: LogCompaction
     forgetting: ForgettingSchedule
     queries: Queries
@@ -381,7 +383,7 @@ class Consensus:
             elif kind == slots.FORGETTING:
                 self.forgetting.take(unpack_forgetting(slot))
             elif kind == slots.BUILD and tag == BUILD_PREPARATION:
-                self.peers.preparations.answered(unpack_progress(slot))
+                self.preparations.answered(unpack_progress(slot))
             elif kind == slots.BUILD:
                 self.upgrades.active = unpack_active_build(slot)
                 self.divergence.rules = self.upgrades.active.rules
@@ -448,7 +450,7 @@ class Consensus:
                 if body is not None:
                     self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
                     self._propose_entropy(now_ns)
-                    self.peers.preparations.forget()
+                    self.preparations.forget()
         self.draining = split.drain
         return split.consumed
 
@@ -530,7 +532,7 @@ class Consensus:
 
     def _upgrade(self, now_ns: int) -> None:
         """Activate the build that all voters offer, once the state is prepared for it."""
-        preparations = self.peers.preparations
+        preparations = self.preparations
         preparations.poll(now_ns)
         if preparations.serves_operator(now_ns):
             return

@@ -207,7 +207,8 @@ class Startup:
         ring_bytes = sum(ring.capacity_bytes(config.limits) for ring in RINGS)
         gauge = MemoryGauge(config.memory_bytes_max, ring_bytes)
         memory = MemoryRoom(gauge, self.running_command, apply, counters, report)
-        peers.preparations = Preparations(raft, peers.offers, apply, memory, peers.send_own, report)
+        preparations = Preparations(raft, peers.offers, apply, memory, peers.send_own, report)
+        peers.preparations = preparations
         journal_counters = Counters.attach(config.directory / "counters", JOURNAL)
         period_ns = config.forget_after_s and config.forget_after_s * NS_PER_S
         forgetting = ForgettingSchedule(
@@ -272,6 +273,7 @@ class Startup:
             lag_handover=lag_handover,
             memory=memory,
             upgrades=upgrades,
+            preparations=preparations,
             admin_requests=AdminRequests(
                 identity,
                 raft,
@@ -280,6 +282,7 @@ class Startup:
                 peers,
                 compaction,
                 upgrades,
+                preparations,
                 admin_replies,
                 log_clock,
                 skips,

@@ -10,6 +10,8 @@ interrupts one that is stuck (runtime/supervisor/stalls.py). None is then run un
 replica is restarted, and the old build goes on serving.
 """
 
+from enum import Enum, auto
+
 from attrs import define, evolve, field
 
 from ...actors.machine.machine import Machine
@@ -22,67 +24,113 @@ from ..protocol.preparation import Goal, Progress, Stage
 from ..replica.running_command import IDLE, ORDINAL, PREPARING, RUNNING
 from .query_guard import QueryInterrupted
 
-SLICE_ACTORS, SLICE_ACTORS_MAX = 500, 8_000
+SLICE_ACTORS = 500
+"""The size of a slice on an idle replica: a few milliseconds of work."""
+SLICE_ACTORS_MAX = 8_000
+"""How far a slice may grow to keep up with commands. Clients wait while it runs."""
 PASSES_MAX = 5
 """How much work a preparation may do before it counts as ready, as a multiple of its first backlog."""
 
 
+class Phase(Enum):
+    """What the preparer is doing.
+
+        from                     when                                    to
+        IDLE                     consensus asks, and the state is large  CONVERTING
+        CONVERTING               the backlog or the allowance ends       KEEPING_UP
+        CONVERTING, KEEPING_UP   the machine ends the preparation        IDLE
+        CONVERTING, KEEPING_UP   the supervisor interrupts a slice       STOPPED
+
+    A slice that fails leaves the phase as it is, since a command may yet correct the data.
+    """
+
+    IDLE = auto()
+    CONVERTING = auto()
+    KEEPING_UP = auto()
+    """The replica is ready, and converts the changed actors whenever they fill a slice."""
+    STOPPED = auto()
+    """A slice was interrupted, or has ended an earlier logic process. This phase is final."""
+
+
+@define(eq=False)
+class Attempt:
+    """One preparation, with the figures that pace its slices."""
+
+    preparation: Preparation
+    goal: Goal
+    backlog: int
+    """How many actors were left to convert after the last slice."""
+    allowance: int
+    """How many more changed actors may be converted before the replica counts as ready anyway."""
+    was_asked: bool = True
+    """Whether consensus has asked since the last slice. A failed slice is retried only then."""
+
+
 @define(eq=False)
 class Preparer:
-    """See the module docstring."""
+    """Decides when logic runs a slice of a preparation, and how large that is."""
 
     offered: BuildRecord
-    words: memoryview
-    """Those of the running command."""
-    is_stopped: bool = False
-    """Whether a slice was interrupted, or has ended an earlier logic process."""
-    _goal: Goal = field(default=Goal.ROLLOUT, init=False)
+    running_words: memoryview
+    """The shared words in which the supervisor sees what logic is running."""
+    phase: Phase = Phase.IDLE
+    _attempt: Attempt | None = field(default=None, init=False)
+    """There is an attempt exactly while the phase is CONVERTING or KEEPING_UP."""
     _slices: int = field(default=0, init=False)
-    _preparation: Preparation | None = field(default=None, init=False)
+    """Numbers the slices, so that the supervisor can tell a stuck one from a series of them."""
     _leftovers: Leftovers = field(factory=Leftovers, init=False)
-    _backlog: int = field(default=0, init=False)
-    """After the last slice."""
-    _allowance: int = field(default=0, init=False)
-    _is_ready: bool = field(default=False, init=False)
-    _may_retry: bool = field(default=False, init=False)
 
     def answer(self, machine: Machine, rules: int, goal: Goal) -> Progress:
         """Begin to prepare for this cluster version, or go on; with 0, stop."""
-        build = machine.state.previous_build
-        if goal is not Goal.BACK:
+        if goal is Goal.BACK:
+            build = machine.state.previous_build
+        else:
             build = evolve(self.offered, rules=rules).encode()
-        if machine.preparation and (machine.preparation.build, self._goal) != (build, goal):
+        attempt = self._attempt
+        if attempt and (attempt.preparation.build != build or attempt.goal is not goal):
             machine.stop_preparing()
-        self._goal = goal
         self._drop_if_ended(machine)
-        if self.is_stopped:
-            return Progress(Stage.STOPPED)
-        if rules and self._preparation is None and (begun := self._begin(machine, build)):
-            self._preparation, self._backlog, self._is_ready = begun, begun.backlog, False
-            self._allowance = PASSES_MAX * max(begun.backlog, SLICE_ACTORS_MAX)
-        preparation, self._may_retry = self._preparation, True
-        if preparation is None:
-            return Progress(Stage.READY, 100)
-        if preparation.failure:
-            if goal is not Goal.ROLLOUT:  # The next request must not get this old verdict.
-                machine.stop_preparing()
-                self._drop_if_ended(machine)
-            return Progress(Stage.FAILED, failure=preparation.failure)
-        if self._is_ready:
-            return Progress(Stage.READY, 100)
-        count = max(1, machine.state.actors_count)
-        return Progress(Stage.PREPARING, max(0, min(99, 100 - 100 * preparation.backlog // count)))
+        if rules and self.phase is Phase.IDLE:
+            self._begin(machine, build, goal)
+        if self._attempt:
+            self._attempt.was_asked = True
 
-    def _begin(self, machine: Machine, build: bytes) -> Preparation | None:
-        """An operator's entry gets its verdict on lost values at the switch, from the copy's counts,
-        so that it names lost timers too."""
+        progress = self._progress(machine)
+        if progress.stage is Stage.FAILED and goal is not Goal.ROLLOUT:
+            # The operator's next request must not get this old verdict.
+            machine.stop_preparing()
+            self._drop_if_ended(machine)
+        return progress
+
+    def _begin(self, machine: Machine, build: bytes, goal: Goal) -> None:
+        # An operator's entry is judged at the switch, so that its verdict names lost timers too.
+        may_drop = goal is not Goal.ROLLOUT
         try:
-            return machine.begin_preparing(build, may_drop=self._goal is not Goal.ROLLOUT)
+            preparation = machine.begin_preparing(build, may_drop=may_drop)
         except OperatorError:  # The previous build cannot be imported here; the entry reports that.
-            return None
+            return
+        if preparation is not None:
+            allowance = PASSES_MAX * max(preparation.backlog, SLICE_ACTORS_MAX)
+            self._attempt = Attempt(preparation, goal, preparation.backlog, allowance)
+            self.phase = Phase.CONVERTING
+
+    def _progress(self, machine: Machine) -> Progress:
+        if self.phase is Phase.STOPPED:
+            return Progress(Stage.STOPPED)
+        if self.phase is Phase.IDLE:  # There is nothing to prepare.
+            return Progress(Stage.READY, 100)
+        assert self._attempt is not None
+        preparation = self._attempt.preparation
+        if preparation.failure:
+            return Progress(Stage.FAILED, failure=preparation.failure)
+        if self.phase is Phase.KEEPING_UP:
+            return Progress(Stage.READY, 100)
+        percent_left = 100 * preparation.backlog // max(1, machine.state.actors_count)
+        # The backlog may count an actor twice, and 100 % is reserved for a replica that is ready.
+        return Progress(Stage.PREPARING, max(0, min(99, 100 - percent_left)))
 
     def retire(self, state: State, indexes: Indexes | None) -> None:
-        """Another build has taken over from this state."""
+        """Free this state in slices, now that another build has taken over from it."""
         for id, instances in state.actors.items():
             self._leftovers.add(instances, (indexes or {}).get(id, {}).values())
 
@@ -93,11 +141,12 @@ class Preparer:
 
     @property
     def _is_due(self) -> bool:
-        if (preparation := self._preparation) is None:
+        attempt = self._attempt
+        if attempt is None:
             return False
-        if preparation.failure:
-            return self._may_retry
-        return not self._is_ready or preparation.backlog >= SLICE_ACTORS
+        if attempt.preparation.failure:
+            return attempt.was_asked
+        return self.phase is Phase.CONVERTING or attempt.preparation.backlog >= SLICE_ACTORS
 
     def work(self, machine: Machine) -> bool:
         """Do one slice, if one is due."""
@@ -105,35 +154,46 @@ class Preparer:
         if self._leftovers:
             self._leftovers.free(SLICE_ACTORS)
             return True
-        if (preparation := self._preparation) is None or not self._is_due:
+        if self._attempt is None or not self._is_due:
             return False
-        growth = max(0, preparation.backlog - self._backlog)
+        self._convert(machine, self._attempt)
+        return True
+
+    def _convert(self, machine: Machine, attempt: Attempt) -> None:
+        """Run a slice that is large enough to gain on the commands."""
+        preparation = attempt.preparation
+        growth = max(0, preparation.backlog - attempt.backlog)
         budget = min(SLICE_ACTORS + growth, SLICE_ACTORS_MAX)
         self._run_slice(machine, budget)
         machine.collect_garbage(1)  # Otherwise one collection would meet all the new objects.
-        self._backlog, self._may_retry = preparation.backlog, False
-        if not preparation.failure:
-            # The first pass always ends, however large its actors are.
-            self._allowance -= min(growth, budget)
-            self._is_ready |= not self._backlog or self._allowance <= 0
-        return True
+        attempt.backlog = preparation.backlog
+        attempt.was_asked = False
+        if self.phase is Phase.CONVERTING and not preparation.failure:
+            # Only growth is charged, so the first pass always ends, however large its actors are.
+            attempt.allowance -= min(growth, budget)
+            if attempt.backlog == 0 or attempt.allowance <= 0:
+                self.phase = Phase.KEEPING_UP
 
     def _run_slice(self, machine: Machine, budget: int) -> None:
-        self.words[ORDINAL] = self._slices = self._slices + 1
-        self.words[RUNNING] = PREPARING
+        self._slices += 1
+        self.running_words[ORDINAL] = self._slices
+        self.running_words[RUNNING] = PREPARING
         try:
             machine.prepare_slice(budget)
         except QueryInterrupted:
-            self.is_stopped = True
             machine.stop_preparing()
-        self.words[RUNNING] = IDLE  # Not after another exception: the supervisor must see it.
+            self._drop_if_ended(machine)
+            self.phase = Phase.STOPPED
+        # Any other exception skips this line, so that the supervisor sees what ended the process.
+        self.running_words[RUNNING] = IDLE
 
     def _drop_if_ended(self, machine: Machine) -> None:
-        """A switch, a quarantine or a restored snapshot ends a preparation."""
-        preparation = self._preparation
-        if preparation is None or preparation is machine.preparation:
+        """Become idle if a switch, a quarantine or a restored snapshot has ended the preparation."""
+        attempt = self._attempt
+        if attempt is None or attempt.preparation is machine.preparation:
             return
-        self._preparation = None
-        for id, copy in preparation.copies.items():
+        self._attempt = None
+        self.phase = Phase.IDLE
+        for id, copy in attempt.preparation.copies.items():
             if copy.instances is not machine.state.actors.get(id):
                 self._leftovers.add(copy.instances, copy.indexes.values())

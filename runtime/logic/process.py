@@ -78,7 +78,7 @@ from .digest_child import DigestChild
 from .entry_io import EntryIO
 from .failure_reports import FailureReports
 from .jobs import JobDriver
-from .preparer import Preparer
+from .preparer import Phase, Preparer
 from .quarantine_reports import QuarantineReports
 from .query_guard import QueryGuard
 from .recent_outputs import RecentOutputs
@@ -185,7 +185,8 @@ class Logic:
         self.web_servers = WebServers(self.counters, self.clock_ns)
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
         is_stopped = PREPARATION in self.query_guard.crashed
-        self._preparer = Preparer(self.offered, self.running_command.words, is_stopped)
+        phase = Phase.STOPPED if is_stopped else Phase.IDLE
+        self._preparer = Preparer(self.offered, self.running_command.words, phase)
         self.watched = (self.apply,)
         self.watched_restoring = (self.restore,)
         for part in pack_offered_build(self.offered.encode(), self.applied.capacity // 8):

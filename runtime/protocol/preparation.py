@@ -1,8 +1,8 @@
 """The messages by which a leader has the replicas prepare their state for a new build.
 
-    links      Preparation    leader ⇄ each    a request, or its reply
-    apply      BUILD          the new build's cluster version (0 abandons it), and a `Goal`
-    applied    BUILD          logic's reply: a `Progress`
+    links      PreparationMessage    leader ⇄ each    a request, or its reply
+    apply      BUILD                 the new build's cluster version (0 abandons it), and a `Goal`
+    applied    BUILD                 logic's reply: a `Progress`
 
 The leader repeats its request until it proposes the build, so any of these may be lost. Replicas
 before cluster version 8 close a connection that carries the message, and never get it.
@@ -54,7 +54,7 @@ class Progress:
 
 
 @frozen
-class Preparation:
+class PreparationMessage:
     """A request to prepare for a build, or the reply to one."""
 
     source: int
@@ -68,7 +68,7 @@ class Preparation:
 
 
 def pack_request(rules: int, goal: Goal = Goal.ROLLOUT) -> bytes:
-    """Consensus asks logic."""
+    """Pack the request that consensus sends to logic."""
     return pack_build(f"{rules} {goal:d}", BUILD_PREPARATION)
 
 
@@ -79,7 +79,7 @@ def unpack_request(slot: memoryview) -> tuple[int, Goal]:
 
 
 def pack_progress(progress: Progress) -> bytes:
-    """Logic replies."""
+    """Pack logic's reply to a request."""
     failure = progress.failure.encode(errors="replace")[:TEXT_MAX]
     return pack_build(_PROGRESS.pack(progress.stage, progress.percent) + failure, BUILD_PREPARATION)
 

@@ -43,7 +43,7 @@ from ..errors import LeftfoldError
 from . import slots
 from .condition import Condition
 from .digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
-from .preparation import Preparation
+from .preparation import PreparationMessage
 from .read_index import ReadIndex
 from .replay_verdict import AskSnapshot, SnapshotPart
 
@@ -102,7 +102,7 @@ LAYOUTS = (
     _layout(16, AskSnapshot, "through offset"),
     _layout(17, SnapshotPart, "index size offset", tail="chunk"),
     _layout(18, ReadIndex, "token index"),
-    _layout(19, Preparation, "rules stage percent goal"),
+    _layout(19, PreparationMessage, "rules stage percent goal"),
 )
 _BY_KIND = {layout.kind: layout for layout in LAYOUTS}
 _BY_TAG = {layout.tag: layout for layout in LAYOUTS}
@@ -119,7 +119,7 @@ PeerMessage = (
     | AskSnapshot
     | SnapshotPart
     | ReadIndex
-    | Preparation
+    | PreparationMessage
 )
 """All messages between replicas."""
 

@@ -100,7 +100,7 @@ def operator(request, monkeypatch):
         monkeypatch.setattr(preparation, "SMALL_ACTORS", 10)
         monkeypatch.setattr(preparer, "SLICE_ACTORS", 8)
         is_due = preparer.Preparer._is_due.fget
-        paced = property(lambda self: self._may_retry and is_due(self))
+        paced = property(lambda self: is_due(self) and self._attempt.was_asked)
         monkeypatch.setattr(preparer.Preparer, "_is_due", paced)
         monkeypatch.setattr(command, "ask", operator.ask)
         monkeypatch.setattr(command, "find_leader", operator.find_leader)

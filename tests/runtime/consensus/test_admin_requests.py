@@ -26,6 +26,7 @@ class Operator:
             SimpleNamespace(addresses=dict, leader_serves="", may_list=bool),
             ignored,
             ignored,
+            ignored,
             self,
             ignored,
         )

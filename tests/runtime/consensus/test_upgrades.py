@@ -209,7 +209,7 @@ def test_an_operators_upgrade_is_refused_while_its_entry_has_no_room() -> None:
     refused: list[str] = []
     replies: Any = SimpleNamespace(refuse=lambda control, index, reason: refused.append(reason))
     parts: list[Any] = [None, leader.raft, None, SimpleNamespace(fed=1), None, None]
-    requests = AdminRequests(*parts, leader.upgrades, replies, cast("Any", None))
+    requests = AdminRequests(*parts, leader.upgrades, None, replies, cast("Any", None))
     control = Control(CONTROL_UPGRADE, bytes(16), 1, b'{"operation": "now"}')
 
     assert requests.execute(control, 0, 0) is None
