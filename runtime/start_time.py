@@ -5,28 +5,27 @@ Most of a start is imports, and two things slow these down needlessly:
 - With Python's threshold of 700 objects, garbage collections take a fifth of the time, and find
   nothing.
 - attrs compiles the methods of each class again in each process, which takes a quarter of the time.
-  So the code is cached in `__pycache__`, like that of modules: keyed by a hash of its source,
-  and not written where that is forbidden. attrs has no hook for this. If it ever stops calling
-  `compile` in `attr._make`, a start is slower, and nothing else changes.
+  So the code is cached, keyed by a hash of its source. attrs has no hook for this. If it ever stops
+  calling `compile` in `attr._make`, a start is slower, and nothing else changes.
 """
 
 import gc
 import marshal
 import os
+import stat
 import sys
 from contextlib import suppress
-from functools import partial
 from importlib import import_module
-from importlib.util import cache_from_source, source_hash
+from importlib.util import source_hash
 from io import FileIO
 from types import CodeType
 from typing import Any, cast
 
-from .code_bundle import Bundle
-
 COLLECT_OBJECTS = 50_000
 """The number of new objects that triggers a garbage collection."""
-CACHE = os.path.dirname(cache_from_source(__file__))
+CACHE = os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "leftfold")
+"""The cache is outside the package, where its files would outlive `pip uninstall`. A user without a
+cache directory, such as that of a service, goes without it."""
 PACKAGES = (" leftfold.", " cyclopts.")
 """The packages whose methods are cached. Their number is bounded, unlike applications' classes."""
 
@@ -39,8 +38,25 @@ def shorten_start() -> None:
 
 def cache_methods() -> None:
     """Let attrs take compiled methods from the cache."""
+    if not sys.dont_write_bytecode:
+        with suppress(OSError):
+            os.mkdir(CACHE, 0o700)
+    if not _is_private(CACHE):
+        return
     with suppress(ImportError):
         vars(import_module("attr._make"))["compile"] = compile_once
+
+
+def _is_private(directory: str) -> bool:
+    """Whether only this user can put code into the directory. Under sudo, it may be another's."""
+    if sys.platform == "win32" or not os.path.isabs(directory):
+        return False
+    try:
+        status = os.lstat(directory)
+    except OSError:
+        return False
+    is_shared = status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+    return status.st_uid == os.geteuid() and not is_shared
 
 
 def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: Any) -> CodeType:
@@ -55,11 +71,7 @@ def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: 
         source = source.replace(f" {hash(text)},", f" hash({text!r}),")
     # The hash differs between versions of Python whose bytecode differs.
     name = source_hash(f"{filename} {mode} {sys.flags.optimize} {source}".encode()).hex()
-    load = partial(_from_own_file, f"{CACHE}/{name}.methods", source, filename, mode)
-    return Bundle.active.code(filename, name, load) if Bundle.active else load()
-
-
-def _from_own_file(path: str, source: str, filename: str, mode: str) -> CodeType:
+    path = f"{CACHE}/{name}.methods"
     # Avoid `open`, which logic monitors to find the files that an app reads
     # (builds/build_loader.py).
     with suppress(OSError), FileIO(path) as file:

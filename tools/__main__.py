@@ -9,7 +9,6 @@ import gc
 import os
 import signal
 import sys
-from contextlib import nullcontext
 
 EXIT_INTERRUPTED = 130
 
@@ -22,23 +21,20 @@ def main() -> None:
         signal.signal(signal.SIGINT, _exit_immediately)
     code = EXIT_INTERRUPTED
     try:
-        is_shared = False
         if sys.argv[1:2] == ["run"] and sys.platform == "linux":
             from .replicas.shared_interpreter import share_interpreter
 
-            is_shared = share_interpreter()
+            share_interpreter()
         from .terminal.streams import prepare_streams
 
         prepare_streams()
-        from ..runtime.code_bundle import bundled
         from ..runtime.start_time import shorten_start
 
         shorten_start()
         gc.disable()  # These imports leave no garbage.
-        with bundled("supervisor") if is_shared else nullcontext():
-            from . import cli
+        from . import cli
 
-            cli.import_command(sys.argv[1:])
+        cli.import_command(sys.argv[1:])
         # Garbage collection at exit then skips leftfold's modules. The app's are imported later,
         # and must be collected so that their files are closed.
         gc.freeze()

@@ -20,7 +20,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NoReturn
 
-from ..code_bundle import bundled
 from ..start_time import cache_methods
 
 MODULES = (
@@ -39,11 +38,10 @@ SINGLE_DESCRIPTORS = ("printing", "reports", "eventfd", "position", "snapshot_so
 def import_modules() -> None:
     """Import what every replica needs."""
     gc.disable()
-    with bundled("replica"):
-        cache_methods()
-        for name in MODULES:
-            importlib.import_module(f"leftfold.runtime.{name}")
-        importlib.import_module("encodings.idna")  # `getaddrinfo` would, in each process.
+    cache_methods()
+    for name in MODULES:
+        importlib.import_module(f"leftfold.runtime.{name}")
+    importlib.import_module("encodings.idna")  # `getaddrinfo` would, in each process.
 
 
 def fork_early() -> None:
@@ -113,8 +111,7 @@ def fork_all(processes: dict[str, dict[str, Any]]) -> NoReturn:
     from .child_main import main
 
     if any(spec["config"]["peer_address"] for spec in processes.values()):
-        with bundled("peers"):
-            importlib.import_module(f"leftfold.runtime.{FOR_PEERS}")
+        importlib.import_module(f"leftfold.runtime.{FOR_PEERS}")
     gc.freeze()  # So collections do not copy the pages that the processes share.
     descriptors = {descriptor for spec in processes.values() for descriptor in spec["descriptors"]}
     template = os.getpid()

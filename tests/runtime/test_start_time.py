@@ -45,6 +45,12 @@ def test_a_second_start_compiles_no_methods_whatever_its_hash_seed(tmp_path):
     assert set(tmp_path.iterdir()) == files
 
 
+def test_a_cache_that_others_can_write_is_not_used(tmp_path):
+    tmp_path.chmod(0o777)
+    subprocess.check_output([sys.executable, "-P", "-c", COUNT, tmp_path])
+    assert not list(tmp_path.iterdir())
+
+
 def test_a_changed_class_and_a_damaged_file_are_compiled_again(cache):
     assert value_of("'old'") == "old"
     (file,) = cache.iterdir()

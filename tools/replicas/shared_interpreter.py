@@ -30,18 +30,15 @@ RESTORABLE = (
 """The exceptions. Python's container images set the last two."""
 
 
-def share_interpreter() -> bool:
-    """Call this before other imports. It returns True in the second interpreter, and False if there
-    is none."""
+def share_interpreter() -> None:
+    """Start the second interpreter, or fork the template in it. Call this before other imports."""
     if NAME in os.environ:
         _fork_template()
-        return True
-    if _can_start_again():
+    elif _can_start_again():
         # Whatever is wrong here, the command reports it.
         with suppress(OSError, ValueError, LookupError, TypeError):
             if (seed := _guess_seed()) is not None:
                 _start_again(seed)
-    return False
 
 
 def _can_start_again() -> bool:

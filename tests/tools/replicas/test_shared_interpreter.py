@@ -204,7 +204,7 @@ def test_a_mistake_in_the_settings_is_left_to_the_command(text, monkeypatch):
     monkeypatch.setattr(sys, "argv", ["leftfold", "run"])
     monkeypatch.setattr(shared_interpreter, "_can_start_again", lambda: True)
     monkeypatch.setattr(os, "execve", lambda *_: pytest.fail("it started again"))
-    assert not shared_interpreter.share_interpreter()
+    shared_interpreter.share_interpreter()
 
 
 @pytest.mark.campaign
