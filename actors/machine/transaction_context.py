@@ -41,6 +41,7 @@ from ..limit_warnings import (
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain.missing_actor import MissingActor
+from ..protocol.error_texts import is_nested_too_deeply
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
@@ -386,7 +387,7 @@ class TransactionContext(Context):
         try:
             depth = check_actor(self._app.shapes.classes[actor.cls], _named(actor, key), instance)
         except WrongValue as error:
-            if "levels deep" in str(error) and isinstance(error.__cause__, OverflowError):
+            if is_nested_too_deeply(str(error)) and isinstance(error.__cause__, OverflowError):
                 error.args = (self._with_remedy(str(error), LEVELS_REMEDY),)
             raise
         if depth <= limit // 2:  # One that stays just below half is not measured at each commit.

@@ -12,6 +12,7 @@ from ...actors.access import check_caller
 from ...actors.fields.text_keys import Key, key_as_sent
 from ...actors.message import Command, message_version
 from ...actors.post import KEY_TYPES, EncodedCommand, by_name
+from ...actors.protocol import error_texts
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import encode_body
 from ...actors.system_messages.operator_requests import AskAs, QueryAs
@@ -34,8 +35,10 @@ def encoded_caller(caller: str) -> bytes:
 @frozen
 class _CallFor(Call):
     def result(self, reply: frames.Reply | frames.Answer) -> Any:
-        if reply.status == Status.UNKNOWN_MESSAGE and b"system request" in reply.body:
-            raise failure_of(reply, "; `caller=` in a call needs cluster version 8")
+        if reply.status == Status.UNKNOWN_MESSAGE:
+            error = reply.body.decode(errors="replace")
+            if error_texts.is_unknown_system_request(error):
+                raise failure_of(reply, "; `caller=` in a call needs cluster version 8")
         return Call.result(self, reply)
 
 

@@ -20,7 +20,7 @@ from attrs import define, field
 from cyclopts import Parameter
 from rich.console import Console
 
-from ...actors.machine.upgrade.handover import DROPS
+from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.web.config import DEFAULT_WEB_PORT
@@ -265,7 +265,7 @@ class Session:
         )
         result: dict[str, Any] = json_module.loads(process.stdout or b"{}")
         self.offers_reset, self._is_dropping = bool(result.get("refused")), False
-        self.offers_drop = DROPS in (result.get("refused") or "")
+        self.offers_drop = error_texts.would_drop_values(result.get("refused") or "")
         if not result:
             reason = process.stderr.decode(errors="replace").strip().removeprefix("leftfold: ")
             self._say(f"Not reloaded. {reason}")

@@ -17,7 +17,7 @@ import msgspec
 from cyclopts import Parameter
 from rich.console import Console
 
-from ...actors.machine.upgrade.handover import DROPS
+from ...actors.protocol import error_texts
 from ...actors.protocol.rules import NEWEST
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
@@ -158,15 +158,15 @@ def _switch(
     if members["build"] == before["build"]:
         reason = reason or ask(leader, CONTROL_STATUS).get("build_refusal")
         reason = reason or "the replicas' output says why"  # A leader of an earlier release.
-        if reason.startswith(DROPS):
+        if error_texts.would_drop_values(reason):
             raise OperatorError(
                 f"Build {before['build']} stays active, since the other one would lose data: "
-                f"{reason.removeprefix(f'{DROPS}: ').partition('. ')[0]}. To lose it, run "
+                f"{error_texts.values_dropped(reason)}. To lose it, run "
                 f"`leftfold upgrade --{operation} --drop-values`; `leftfold backup` saves it first."
             )
         advice = "`leftfold upgrade --check` with its code shows more."
         if operation == "back":  # The reason's remedies are for code that can still be edited.
-            reason = re.sub(": start an App that has it[^;]*", "", reason)
+            reason = error_texts.without_advice_to_edit(reason)
             advice = "To undo the release, roll out new code that can read what is stored now."
         raise OperatorError(
             f"Build {before['build']} stays active, since the other one cannot load the state: "

@@ -14,6 +14,7 @@ from attrs import frozen
 from ...actors.errors import Rejected
 from ...actors.message import Command
 from ...actors.post import EncodedCommand
+from ...actors.protocol import error_texts
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import Status
@@ -123,7 +124,7 @@ def operator_client(addresses: str) -> Generator[OperatorClient]:
         try:
             yield client
         except UnknownMessage as error:
-            if "there is no system request" not in str(error):
+            if not error_texts.is_unknown_system_request(str(error)):
                 raise
             raise OperatorError(
                 "This needs cluster version 8: restart all replicas with this release first."

@@ -1,0 +1,38 @@
+"""Recognizes leftfold's own errors by their text, where nothing else tells them apart.
+
+Give a new error a class or a code instead. The texts here are replicated state, or come from
+replicas of older releases, so they can be neither reworded nor given a code. The refusals between
+replicas are part of their protocol, and are named in runtime/gateway/peers/handshake.py.
+"""
+
+import re
+
+DROPS = "it would drop stored values"
+"""How the refusal of a build begins if the operator's consent would lift it."""
+
+
+def would_drop_values(refusal: str) -> bool:
+    """Whether a build was refused because it would drop stored values."""
+    return DROPS in refusal
+
+
+def values_dropped(refusal: str) -> str:
+    """The values that such a refusal names, without the remedy that follows them."""
+    _, _, details = refusal.partition(f"{DROPS}: ")
+    values, _, _ = details.partition(". ")
+    return values
+
+
+def without_advice_to_edit(refusal: str) -> str:
+    """A build's refusal without the remedies that change its code, which a rollback cannot do."""
+    return re.sub(": start an App that has it[^;]*", "", refusal)
+
+
+def is_unknown_system_request(error: str) -> bool:
+    """Whether a request was refused because the cluster version is too old to know it."""
+    return "there is no system request" in error
+
+
+def is_nested_too_deeply(error: str) -> bool:
+    """Whether a value was refused for the depth of its nesting."""
+    return "levels deep" in error
