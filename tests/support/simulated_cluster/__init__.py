@@ -20,11 +20,13 @@ A campaign draws them instead: `PYTHONPATH=tests/support python -m simulated_clu
 cluster.py     what a scenario does: time, clients, the network, the operator's requests
 replica.py     one replica and its faults; stands in for the supervisor
 processes.py   consensus, journal and logic as steps, with their threads and forks
+costs.py       the time that an app's code takes
+rings.py       delays what a busy process writes
 gateway.py     stands in for the gateway
 builds.py      an app's successive builds
 services.py    workers and exporters
 loop.py        the clock, and the queue of events, which is also an asyncio loop
-network.py     connections, partitions and slow links
+network.py     connections, distances, bandwidth and partitions
 disk.py        lost and torn writes, and a full disk
 checks.py      the invariants
 interpreter.py what it takes to run many replicas in one interpreter

@@ -28,6 +28,7 @@ from leftfold.shm.waiting import Reason
 from . import interpreter
 from .builds import Build, build_of
 from .checks import Checks, require
+from .costs import Costs
 from .loop import SECOND, Loop
 from .network import CLIENTS, Network, Transport
 from .replica import Replica
@@ -59,6 +60,7 @@ class Cluster:
         self.seed, self.rng, self.loop = seed, random.Random(seed), Loop()
         self.loop.connect = self._connect
         self.network = Network(self.loop, self.rng)
+        self.costs = Costs()
         self.reached = Counter()
         """How often the run has taken each rare path."""
         self.checks = Checks(self.reached)

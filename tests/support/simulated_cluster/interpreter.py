@@ -15,6 +15,8 @@ _views = {}
 host = {}
 """The `host` of the replica whose logic is running. An app that must differ between replicas reads it,
 as a real one would read a file or a library."""
+logic = None
+"""The LogicProcess that is in a step, which pays for the app's work (costs.py)."""
 
 
 @contextlib.contextmanager

@@ -6,30 +6,53 @@ A host that has lost power sends nothing, not even the end of its connections.
 """
 
 import asyncio
-from collections import deque
+from collections import defaultdict, deque
 
-from .loop import MS, US
+from attrs import frozen
+
+from .loop import MS, SECOND, US
 
 CLIENTS = 0
 """The host on which all clients run."""
 RETRANSMISSION_NS = 200 * MS
 
 
+@frozen
+class Route:
+    """One direction of the link between two hosts, when nothing is wrong with it."""
+
+    delay_ns: int = 0
+    bytes_per_s: int | None = None
+
+
+LOOPBACK = Route()
+
+
 class Network:
     def __init__(self, loop, rng):
         self.loop, self.rng = loop, rng
         self.delay_ns = 200 * US
+        """The mean of the random delay that all data has."""
+        self.routes = {}
+        """The Route by (source, target), unless it is LOOPBACK. Healing leaves these as they are."""
         self.cuts = set()
         """The (source, target) pairs between which nothing passes."""
         self.slow = {}
-        """The extra delay by (source, target)."""
+        """The extra delay by (source, target), during a fault."""
         self.bytes_per_s = {}
-        """The bandwidth by (source, target), where it is limited."""
+        """The bandwidth by (source, target), where a fault limits it."""
         self.loss = 0
         """The share of all packets that are lost, and so arrive late."""
         self.dark = set()
         """The hosts that have no power."""
         self._holding = {}
+        self._sending = defaultdict(dict)
+        """By (source, target): when each connection will have sent all that it has been given."""
+
+    def link(self, first, second, *, round_trip_ns=0, bytes_per_s=None):
+        """Set the distance between two hosts, and the bandwidth of each direction."""
+        route = Route(round_trip_ns // 2, bytes_per_s)
+        self.routes[first, second] = self.routes[second, first] = route
 
     def passes(self, source, target):
         return (source, target) not in self.cuts and target not in self.dark
@@ -38,7 +61,24 @@ class Network:
         latency_ns = int(self.delay_ns * (0.5 + self.rng.random()))
         while self.loss and self.rng.random() < self.loss:
             latency_ns += RETRANSMISSION_NS
+        latency_ns += self.routes.get((source, target), LOOPBACK).delay_ns
         return latency_ns + self.slow.get((source, target), 0)
+
+    def transmit(self, end, size):
+        """Queue this many bytes, and return when the last of them leaves. Connections that send at
+        the same time share the bandwidth, so a small message does not wait for another's backlog."""
+        hosts = end.host, end.other.host
+        now_ns = self.loop.now_ns
+        bytes_per_s = self.bytes_per_s.get(hosts) or self.routes.get(hosts, LOOPBACK).bytes_per_s
+        if bytes_per_s is None:
+            return now_ns
+        sending = {other: ns for other, ns in self._sending[hosts].items() if ns > now_ns}
+        start_ns = sending.pop(end, now_ns)
+        alone_ns = size * SECOND // bytes_per_s
+        shared_ns = sum(min(alone_ns, max(0, ns - start_ns)) for ns in sending.values())
+        sending[end] = start_ns + alone_ns + shared_ns
+        self._sending[hosts] = sending
+        return sending[end]
 
     def pair(self, first, second):
         """The two ends of a new connection between these hosts."""
@@ -51,6 +91,7 @@ class Network:
 
     def forget(self):
         self._holding.clear()
+        self._sending.clear()
 
     def release(self):
         """Send on what waited for a direction that is now open."""
@@ -67,7 +108,7 @@ class End:
         self.other = self.receive = None
         self.is_closed = False
         self._unsent = deque()
-        self._sent_ns = self._arrival_ns = 0
+        self._arrival_ns = 0
 
     def send(self, data):
         if not self.is_closed:
@@ -87,10 +128,8 @@ class End:
             network.hold(self)
             return
         while self._unsent:
-            data, sent_ns = self._unsent.popleft(), network.loop.now_ns
-            if data and route in network.bytes_per_s:
-                duration_ns = len(data) * 10**9 // network.bytes_per_s[route]
-                sent_ns = self._sent_ns = max(sent_ns, self._sent_ns) + duration_ns
+            data = self._unsent.popleft()
+            sent_ns = network.transmit(self, len(data or b""))
             self._arrival_ns = max(self._arrival_ns, sent_ns + network.latency_ns(*route))
             network.loop.at(self._arrival_ns, self.other._arrive, data)
 

@@ -3,6 +3,8 @@
 A process sleeps as it does in production: until one of the ring ends that it watches is ready, or
 until its own timeout. Waking takes a random time, so the processes interleave differently in each
 seed. The journal's thread and logic's forks are steps as well.
+
+Syncs and the app's code take simulated time. The process is then busy, and its inputs pile up.
 """
 
 import signal
@@ -12,12 +14,15 @@ from leftfold.runtime._native import lib
 from leftfold.runtime.consensus.fast_path.switch import FastPath
 from leftfold.runtime.consensus.startup import start_consensus
 from leftfold.runtime.journal.startup import start_journal
+from leftfold.runtime.logic.query_guard import QueryInterrupted
 from leftfold.runtime.logic.startup import start_logic
+from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.duty_cycle import SLEEP_NS_MAX
+from leftfold.runtime.supervisor.stalls import STUCK_BUDGETS
 from leftfold.shm import Waiter
 from leftfold.shm._native import lib as shm_lib
 
-from . import interpreter
+from . import interpreter, rings
 from .checks import Violation
 from .loop import MS, US
 
@@ -25,6 +30,8 @@ NEVER = 1 << 63
 WAKE_NS = 60 * US
 TURNS_WITHOUT_SLEEP_MAX = 20_000
 ITERATIONS_PER_TURN = 4
+UNSYNCED_SLOTS = (slots.READ, slots.READ_CHUNK, slots.RESTORE, slots.DISCARD)
+"""What the journal takes from `persist` without a sync."""
 
 
 class Process:
@@ -36,6 +43,7 @@ class Process:
         self.bell = generation.bells[name]
         self.rng = self.replica.rng
         self.is_paused = False
+        self._busy_until_ns = 0
         self._due_ns = NEVER
         self._is_woken = False
         self._turns_awake = 0
@@ -43,6 +51,14 @@ class Process:
     def step(self):
         """Work, and return how long to sleep if no ring wakes it."""
         raise NotImplementedError
+
+    def step_at_once(self):
+        """Work even if it is busy, because logic cannot go on without that."""
+        self.step()
+
+    @property
+    def is_busy(self):
+        return self.loop.now_ns < self._busy_until_ns
 
     def wake_ns(self):
         return int(WAKE_NS * (0.3 + self.rng.random()))
@@ -62,6 +78,7 @@ class Process:
         self.wake()
 
     def _schedule(self, due_ns):
+        due_ns = max(due_ns, self._busy_until_ns)
         if due_ns < self._due_ns:
             self._due_ns = due_ns
             self.loop.at(due_ns, self._turn_if_due, due_ns)
@@ -69,7 +86,10 @@ class Process:
     def _turn_if_due(self, due_ns):
         if due_ns == self._due_ns:
             self._due_ns = NEVER
-            self.turn()
+            if self.is_busy:
+                self._schedule(due_ns)
+            else:
+                self.turn()
 
     def turn(self):
         generation = self.generation
@@ -79,6 +99,8 @@ class Process:
         sleep_ns = generation.guarded(self)
         if generation.has_ended:
             return
+        if self.is_busy:
+            self._turns_awake = 0
         if not sleep_ns:
             self.wake()
         for process in generation.processes:
@@ -96,6 +118,8 @@ class Process:
         for _ in range(ITERATIONS_PER_TURN):
             if not process.work() or not process.more:
                 return True
+            if self.is_busy:
+                break
         return False
 
     def _sleep(self, process):
@@ -161,21 +185,39 @@ class ConsensusProcess(Process):
 
 
 class JournalProcess(Process):
-    """The duration of a sync passes before the batch is written, and on the journal's own clock."""
+    """A batch is what `persist` holds when a sync begins. It is written and acknowledged when that
+    ends, and whatever has arrived in between waits for the next. The journal's own clock counts each
+    sync once more, so that it can measure them within a step."""
 
     def __init__(self, generation, packets):
         super().__init__(generation, "journal")
         self.disk, self._packets = self.replica.disk, packets
         self.process = None
         self._thread_due_ns = 0
-
-    def wake_ns(self):
-        return super().wake_ns() + int(self.disk.sync_ns * (0.5 + self.rng.random()))
+        self._batch_end = None
+        """While a sync runs, the position in `persist` at which its batch ends."""
 
     def monotonic_ns(self):
         return self.loop.now_ns + self.disk.synced_ns
 
     def step(self):
+        if self._batch_end is not None:
+            with rings.shown_up_to(self.process.persist, self._batch_end):
+                return self.step_at_once()
+        if self.process is None or not self._has_batch():
+            return self.step_at_once()
+        self._batch_end = rings.tail_of(self.process.persist)
+        self._busy_until_ns = self.loop.now_ns + int(self.disk.sync_ns * self.rng.uniform(0.5, 1.5))
+        return 0
+
+    def _has_batch(self):
+        persist = self.process.persist
+        run = memoryview(persist.peek_bytes())
+        is_wrapped = len(run) < persist.used()
+        return is_wrapped or any(kind not in UNSYNCED_SLOTS for kind, _, _ in slots.slots_of(run))
+
+    def step_at_once(self):
+        self._batch_end = None
         if self.process is None:
             wiring = self.generation.wiring("journal", clock=self)
             self.process = start_journal(wiring, self._packets, self.disk.calls, threaded=False)
@@ -208,26 +250,90 @@ class JournalProcess(Process):
 
 
 class LogicProcess(Process):
+    """The app's code moves logic's clock ahead of the simulation's. What logic writes to its rings
+    appears when the simulation has caught up."""
+
     def __init__(self, generation, loader, packets):
         super().__init__(generation, "logic")
         self._loader, self._packets = loader, packets
         self.logic = None
         self.children = []
         self._unsent = deque()
+        self._producers = list(generation.wiring("logic").producers.values())
+        self._written = []
+        """(time, the position of each producer), for each time in this step at which it wrote."""
+        self._interruptible = 0
+        self._interruptible_since_ns = 0
 
     def wake_ns(self):
         return super().wake_ns() + self.replica.logic_delay_ns
 
+    def monotonic_ns(self):
+        return max(self.loop.now_ns, self._busy_until_ns)
+
+    def spend(self, duration_ns):
+        self._note_written()
+        self._interrupt_if_overdue()
+        self._busy_until_ns = self.monotonic_ns() + duration_ns
+
+    def _interrupt_if_overdue(self):
+        """Do what the supervisor does to a query or a slice that seems to hang."""
+        running = self.generation.position
+        number = running.interruptible_number()
+        if number != self._interruptible:
+            self._interruptible = number
+            self._interruptible_since_ns = self.monotonic_ns()
+        if not number:
+            return
+        budget_ms = self.replica.config.query_budget_ms
+        if running.is_preparing():
+            budget_ms = STUCK_BUDGETS * self.replica.config.handler_budget_ms
+        if self.monotonic_ns() - self._interruptible_since_ns >= budget_ms * MS:
+            raise QueryInterrupted
+
     def step(self):
         interpreter.host = self.replica.host
         if self.logic is None:
-            wiring, position = self.generation.wiring("logic"), self.generation.position
+            wiring, position = self.generation.wiring("logic", clock=self), self.generation.position
             self.logic = start_logic(wiring, self._loader, position, self, self._child_for)
             self.logic.failure_reports.clock_ns = wiring.clock.monotonic_ns
             self.logic.quarantine_reports.clock_ns = wiring.clock.monotonic_ns
-        is_waiting = self._work(self.logic)
+        self._interruptible = 0
+        interpreter.logic = self
+        try:
+            is_waiting = self._work(self.logic)
+        finally:
+            interpreter.logic = None
+        self._delay_outputs()
         self.replica.cluster.checks.logic_ran(self.replica, self.logic)
         return self._sleep(self.logic) if is_waiting else 0
+
+    def _note_written(self):
+        positions = [producer.position for producer in self._producers]
+        if not self._written or positions != self._written[-1][1]:
+            self._written.append((self.monotonic_ns(), positions))
+
+    def show_outputs_at_once(self):
+        """Other processes are about to read its rings in the middle of this step."""
+        self._written.clear()
+        self._note_written()
+
+    def _delay_outputs(self):
+        if self.is_busy:
+            self._note_written()
+            (_, visible), *later = self._written
+            for due_ns, positions in later:
+                self.loop.at(due_ns, self._show, positions)
+            self._show(visible)
+        self._written.clear()
+
+    def _show(self, positions):
+        if self.generation.has_ended:
+            return
+        for producer, position in zip(self._producers, positions, strict=True):
+            rings.show_up_to(producer, position)
+        for process in self.generation.processes:
+            process.poll()
 
     def _child_for(self, task):
         self.children.append(Child(self))
@@ -306,10 +412,11 @@ class LogicBell(Waiter):
     def wait(self, ends, spin_ns, timeout_ns):
         generation = self.generation
         generation.replica.reached["logic waits for a ring"] += 1
+        generation.logic.show_outputs_at_once()
         for _ in range(1000):
             for process in generation.processes:
                 if process.name != "logic":
-                    process.step()
+                    process.step_at_once()
                     process.wake()
             if reason := super().wait(ends, 0, 0):
                 return reason
