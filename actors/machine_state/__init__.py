@@ -5,6 +5,7 @@ sessions.py, .c      clients' sessions; each request is applied at most once
 session_table.c      the table of sessions as a Python object
 timers.py            messages scheduled for later
 timer_table.c        finds timers by id, actor and deadline
+timer_queue.c        keeps them in the order of their deadlines
 timer_records.c      reads them from a snapshot
 pending_effects.py   effects that have no result yet
 creations.py         when the actors that can post were created

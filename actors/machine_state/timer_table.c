@@ -1,103 +1,32 @@
-/* See timer_table.h. */
+/* The table of timers, and its Python class. timer_table.h has its guarantees and its invariants. */
 #include "timer_table.h"
-
-enum { PAGE_SHIFT = 10, PAGE_TIMERS = 1 << PAGE_SHIFT, CHILDREN = 4 };
 
 _Static_assert(offsetof(struct timer, bytes) == offsetof(struct timer, actor_type) + sizeof(uint16_t), "a name has no gap");
 
 /* Queues */
 
-static struct queued_timer *queued_at(const struct timer_queue *queue, uint32_t place)
+static struct timer_queue *queue_of(struct timer_table *self, const struct timer *timer)
 {
-    return &queue->pages[place >> PAGE_SHIFT][place % PAGE_TIMERS];
+    return timer->is_held ? &self->held : &self->pending;
 }
 
-static int fires_before(const struct queued_timer *left, const struct queued_timer *right)
+static int move_to_queue(struct timer_table *self, struct timer *timer, struct timer_queue *queue)
 {
-    if (left->deadline_ns != right->deadline_ns)
-        return left->deadline_ns < right->deadline_ns;
-    const struct timer_id *first = &left->timer->id, *second = &right->timer->id;
-    return first->high != second->high ? first->high < second->high : first->low < second->low;
-}
-
-static void set_place(struct timer_queue *queue, uint32_t place, struct queued_timer queued)
-{
-    *queued_at(queue, place) = queued;
-    queued.timer->place = place;
-}
-
-/* Fill a vacant place with this timer, and move it up or down to where it belongs. */
-static void sift(struct timer_queue *queue, uint32_t place, struct queued_timer queued)
-{
-    for (uint32_t parent; place && fires_before(&queued, queued_at(queue, parent = (place - 1) / CHILDREN)); place = parent)
-        set_place(queue, place, *queued_at(queue, parent));
-    for (uint64_t first; (first = (uint64_t)place * CHILDREN + 1) < queue->count;) {
-        uint32_t least = (uint32_t)first, end = first + CHILDREN < queue->count ? least + CHILDREN : queue->count;
-        struct queued_timer earliest = *queued_at(queue, least);
-        for (uint32_t child = least + 1; child < end; child++)
-            if (fires_before(queued_at(queue, child), &earliest))
-                earliest = *queued_at(queue, least = child);
-        if (!fires_before(&earliest, &queued))
-            break;
-        set_place(queue, place, earliest);
-        place = least;
-    }
-    set_place(queue, place, queued);
-}
-
-/* Make room for one more timer. */
-static int reserve_place(struct timer_queue *queue)
-{
-    if (queue->count < queue->pages_count * PAGE_TIMERS)
-        return 1;
-    struct queued_timer **pages = realloc(queue->pages, (queue->pages_count + 1) * sizeof *pages);
-    if (pages)
-        queue->pages = pages;
-    if (!pages || !(pages[queue->pages_count] = malloc(PAGE_TIMERS * sizeof **pages)))
-        return PyErr_NoMemory() != NULL;
-    queue->pages_count++;
-    return 1;
-}
-
-static void enqueue(struct timer_table *self, struct timer *timer, int is_held)
-{
-    struct timer_queue *queue = is_held ? &self->held : &self->pending;
-    timer->is_held = (uint16_t)is_held;
-    (is_held ? set_place : sift)(queue, queue->count++, (struct queued_timer){timer->deadline_ns, timer});
-}
-
-static void dequeue(struct timer_table *self, const struct timer *timer)
-{
-    struct timer_queue *queue = timer->is_held ? &self->held : &self->pending;
-    if (timer->place < --queue->count)
-        (timer->is_held ? set_place : sift)(queue, timer->place, *queued_at(queue, queue->count));
-    if (queue->count + 2 * PAGE_TIMERS < queue->pages_count * PAGE_TIMERS)
-        free(queue->pages[--queue->pages_count]);
-}
-
-static int requeue(struct timer_table *self, struct timer *timer, int is_held)
-{
-    if (!reserve_place(is_held ? &self->held : &self->pending))
+    if (!reserve_timer_place(queue))
         return 0;
-    dequeue(self, timer);
-    enqueue(self, timer, is_held);
+    dequeue_timer(queue_of(self, timer), timer);
+    timer->is_held = queue == &self->held;
+    enqueue_timer(queue, timer);
     return 1;
-}
-
-static void clear_queue(struct timer_queue *queue)
-{
-    while (queue->pages_count)
-        free(queue->pages[--queue->pages_count]);
-    free(queue->pages);
-    *queue = (struct timer_queue){0};
 }
 
 /* Ids */
 
-/* 1: done. 0: no timer can have this id. -1: an exception is set. */
+/* Read an id of more than 63 bits. Returns 1, or 0 if no timer can have this id, or -1 with an exception set. */
 static int read_long_id(PyObject *number, struct timer_id *id)
 {
-    PyObject *new_shift = PyLong_FromLong(64), *new_high = new_shift ? PyNumber_Rshift(number, new_shift) : NULL;
+    PyObject *new_shift = PyLong_FromLong(64);
+    PyObject *new_high = new_shift ? PyNumber_Rshift(number, new_shift) : NULL;
     int overflow = 0;
     long long high = new_high ? PyLong_AsLongLongAndOverflow(new_high, &overflow) : -1;
     Py_XDECREF(new_shift);
@@ -108,7 +37,7 @@ static int read_long_id(PyObject *number, struct timer_id *id)
     return high >= 0;
 }
 
-/* The same for any object. As with a dict, a number finds the id that it equals, and what has no hash raises. */
+/* Like `read_long_id`, for any object. As with a dict, a number finds the id that it equals, and what has no hash raises. */
 static int read_id(PyObject *object, struct timer_id *id)
 {
     if (PyLong_Check(object)) {
@@ -162,7 +91,10 @@ static int count_kind(struct timer_table *self, const struct timer *timer)
 {
     struct key key;
     struct record *record = find_kind(self, timer, &key);
-    return record ? ++record->value != 0 : hash_table_append(&self->kinds, &key, 1);
+    if (!record)
+        return hash_table_append(&self->kinds, &key, 1);
+    record->value++;
+    return 1;
 }
 
 static void uncount_kind(struct timer_table *self, const struct timer *timer)
@@ -175,7 +107,7 @@ static void uncount_kind(struct timer_table *self, const struct timer *timer)
         hash_table_remove(&self->kinds, record);
 }
 
-/* Add it to its actor's ring: before `next`, or else as the newest. */
+/* Add a timer to its actor's ring: before `next`, or else as the newest. */
 static int link_timer(struct timer_table *self, struct timer *timer, struct timer *next)
 {
     struct key key;
@@ -185,11 +117,18 @@ static int link_timer(struct timer_table *self, struct timer *timer, struct time
         return hash_table_append(&self->by_actor, &key, (uintptr_t)timer);
     timer->next = next ? next : timer_in(record);
     timer->previous = timer->next->previous;
-    timer->previous->next = timer->next->previous = timer;
+    timer->previous->next = timer;
+    timer->next->previous = timer;
     return 1;
 }
 
-/* Take it out of everything but `by_id`, and free it. */
+/* The next newer timer of the same actor, or NULL. */
+static const struct timer *next_of_actor(const struct timer *timer, const struct timer *oldest)
+{
+    return timer->next == oldest ? NULL : timer->next;
+}
+
+/* Take a timer out of everything but `by_id`, and free it. */
 static void release_timer(struct timer_table *self, struct timer *timer)
 {
     struct key key;
@@ -201,7 +140,7 @@ static void release_timer(struct timer_table *self, struct timer *timer)
     timer->previous->next = timer->next;
     timer->next->previous = timer->previous;
     uncount_kind(self, timer);
-    dequeue(self, timer);
+    dequeue_timer(queue_of(self, timer), timer);
     PyMem_Free(timer);
 }
 
@@ -300,25 +239,40 @@ static int is_of_same_actor(const struct timer *left, const struct timer *right)
            are_equal(left->bytes, right->bytes, left->key_bytes);
 }
 
+/* Put a timer into everything but `by_id`. After a failure, it is in nothing. */
+static int index_timer(struct timer_table *self, struct timer *timer, struct timer *next_in_ring)
+{
+    if (!reserve_timer_place(&self->pending) || !count_kind(self, timer))
+        return 0;
+    if (!link_timer(self, timer, next_in_ring)) {
+        uncount_kind(self, timer);
+        return 0;
+    }
+    timer->is_held = 0;
+    enqueue_timer(&self->pending, timer);
+    return 1;
+}
+
 int add_timer(struct timer_table *self, struct timer *timer)
 {
     struct key key;
     struct record *record = find_id(self, &timer->id, &key);
     struct timer *replaced = timer_in(record);
-    int is_counted = reserve_place(&self->pending) && count_kind(self, timer);
-    if (!is_counted || !link_timer(self, timer, replaced && is_of_same_actor(replaced, timer) ? replaced->next : NULL)) {
-        if (is_counted)
-            uncount_kind(self, timer);
+    struct timer *next_in_ring = NULL;
+    if (replaced && is_of_same_actor(replaced, timer))
+        next_in_ring = replaced->next;
+    if (!index_timer(self, timer, next_in_ring)) {
         PyMem_Free(timer);
-        return PyErr_NoMemory() != NULL;
+        PyErr_NoMemory();
+        return 0;
     }
-    enqueue(self, timer, 0);
     if (replaced) {
         record->value = (uintptr_t)timer;
         release_timer(self, replaced);
     } else if (!hash_table_append(&self->by_id, &key, (uintptr_t)timer)) {
         release_timer(self, timer);
-        return PyErr_NoMemory() != NULL;
+        PyErr_NoMemory();
+        return 0;
     }
     return 1;
 }
@@ -334,6 +288,56 @@ void remove_timer(struct timer_table *self, struct timer *timer)
     struct key key;
     hash_table_remove(&self->by_id, find_id(self, &timer->id, &key));
     release_timer(self, timer);
+}
+
+/* Invariants. Each function describes one that does not hold, or returns NULL. */
+
+static const char *timer_fault(struct timer_table *self, const struct timer *timer)
+{
+    struct key key;
+    const struct timer_queue *queue = queue_of(self, timer);
+    if (timer_with_id(self, &timer->id) != timer)
+        return "a timer is not found by its id";
+    if (timer->place >= queue->count || queued_at(queue, timer->place)->timer != timer)
+        return "a timer is not at its place in its queue";
+    if (timer->next->previous != timer || !is_of_same_actor(timer, timer->next))
+        return "an actor's ring is broken";
+    if (!find_actor(self, timer, &key) || !find_kind(self, timer, &key))
+        return "a timer's actor or kind is not listed";
+    return NULL;
+}
+
+static const char *counts_fault(const struct timer_table *self)
+{
+    uint64_t in_kinds = 0;
+    for (uint32_t at = self->kinds.first; at < self->kinds.end; at++)
+        in_kinds += self->kinds.records[at].value;
+    if (in_kinds != self->by_id.count)
+        return "the counts of the kinds do not add up";
+
+    uint64_t in_rings = 0;
+    for (uint32_t at = self->by_actor.first; at < self->by_actor.end; at++) {
+        const struct timer *oldest = timer_in(&self->by_actor.records[at]);
+        for (const struct timer *timer = oldest; timer; timer = next_of_actor(timer, oldest))
+            in_rings++;
+    }
+    if (in_rings != self->by_id.count)
+        return "the actors' rings do not hold each timer once";
+
+    if (self->pending.count + self->held.count != self->by_id.count)
+        return "the queues do not hold each timer once";
+    return NULL;
+}
+
+static const char *table_fault(struct timer_table *self)
+{
+    const char *fault = timer_queue_fault(&self->pending);
+    if (!fault)
+        fault = timer_queue_fault(&self->held);
+    for (uint32_t at = self->by_id.first; !fault && at < self->by_id.end; at++)
+        if (self->by_id.records[at].value)
+            fault = timer_fault(self, timer_in(&self->by_id.records[at]));
+    return fault ? fault : counts_fault(self);
 }
 
 /* The class */
@@ -358,7 +362,12 @@ static PyObject *timers_item(PyObject *self, PyObject *id)
     return timer ? timer_object(table_of(self), timer) : NULL;
 }
 
-static int timers_contain(PyObject *self, PyObject *id) { return find_timer(table_of(self), id) ? 1 : PyErr_Occurred() ? -1 : 0; }
+static int timers_contain(PyObject *self, PyObject *id)
+{
+    if (find_timer(table_of(self), id))
+        return 1;
+    return PyErr_Occurred() ? -1 : 0;
+}
 
 static PyObject *timers_put(PyObject *self, PyObject *timer) { return put_timer(table_of(self), timer) ? Py_NewRef(Py_None) : NULL; }
 
@@ -380,7 +389,9 @@ static PyObject *timers_page(PyObject *self, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "II", &at, &count))
         return NULL;
     PyObject *new_page = PyList_New(0);
-    for (at = at > by_id->first ? at : by_id->first; new_page && Py_SIZE(new_page) < count && at < by_id->end; at++)
+    if (at < by_id->first)
+        at = by_id->first;
+    for (; new_page && Py_SIZE(new_page) < count && at < by_id->end; at++)
         if (by_id->records[at].value)
             append_new(&new_page, timer_object(table_of(self), timer_in(&by_id->records[at])));
     return new_page ? Py_BuildValue("NI", new_page, at) : NULL;
@@ -399,7 +410,7 @@ static PyObject *timers_of_actor(PyObject *self, PyObject *arguments)
     const struct timer *oldest = timer_in(find_actor(table_of(self), named, &key));
     PyMem_Free(named);
     PyObject *new_list = PyList_New(0);
-    for (const struct timer *timer = oldest; new_list && timer; timer = timer->next == oldest ? NULL : timer->next)
+    for (const struct timer *timer = oldest; new_list && timer; timer = next_of_actor(timer, oldest))
         append_new(&new_list, timer_object(table_of(self), timer));
     return new_list;
 }
@@ -414,7 +425,7 @@ static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
     PyObject *new_due = PyList_New(0);
     while (new_due && Py_SIZE(new_due) < count && self->pending.count && queued_at(&self->pending, 0)->deadline_ns <= now_ns) {
         struct timer *timer = queued_at(&self->pending, 0)->timer;
-        append_new(&new_due, requeue(self, timer, 1) ? timer_object(self, timer) : NULL);
+        append_new(&new_due, move_to_queue(self, timer, &self->held) ? timer_object(self, timer) : NULL);
     }
     return new_due;
 }
@@ -424,7 +435,7 @@ static PyObject *timers_wake(PyObject *object, PyObject *unused)
     (void)unused;
     struct timer_table *self = table_of(object);
     while (self->held.count)
-        if (!requeue(self, queued_at(&self->held, self->held.count - 1)->timer, 0))
+        if (!move_to_queue(self, queued_at(&self->held, self->held.count - 1)->timer, &self->pending))
             return NULL;
     Py_RETURN_NONE;
 }
@@ -460,6 +471,15 @@ static PyObject *timers_bytes(PyObject *object, PyObject *unused)
                              self->by_id.count * sizeof(struct timer));
 }
 
+static PyObject *timers_check(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    const char *fault = table_fault(table_of(self));
+    if (fault)
+        return PyErr_Format(PyExc_AssertionError, "%s", fault);
+    Py_RETURN_NONE;
+}
+
 static void clear_timers(struct timer_table *self)
 {
     for (uint32_t at = self->by_id.first; at < self->by_id.end; at++)
@@ -467,8 +487,8 @@ static void clear_timers(struct timer_table *self)
     hash_table_clear(&self->by_id);
     hash_table_clear(&self->by_actor);
     hash_table_clear(&self->kinds);
-    clear_queue(&self->pending);
-    clear_queue(&self->held);
+    clear_timer_queue(&self->pending);
+    clear_timer_queue(&self->held);
 }
 
 static PyObject *timers_clear(PyObject *self, PyObject *unused)
@@ -484,8 +504,10 @@ static PyObject *timers_new(PyTypeObject *type, PyObject *arguments, PyObject *n
     static const char *fields[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body"};
     PyObject *timer_type;
     struct timer_table *self = PyArg_ParseTuple(arguments, "O!", &PyType_Type, &timer_type) ? new_instance(type) : NULL;
-    if (self)
-        self->timer_type = (PyTypeObject *)Py_NewRef(timer_type);
+    if (!self)
+        return NULL;
+    self->pending.is_heap = 1;
+    self->timer_type = (PyTypeObject *)Py_NewRef(timer_type);
     for (int field = 0; self && field < TIMER_FIELDS; field++)
         if (!(self->offsets[field] = slot_offset(self->timer_type, fields[field])))
             Py_CLEAR(self);
@@ -511,6 +533,7 @@ static PyMethodDef methods[] = {
     {"wake", timers_wake, METH_NOARGS, "Make the held timers due again."},
     {"next_deadline_ns", timers_next_deadline, METH_NOARGS, "The first deadline of those that are not held, or None."},
     {"kinds", timers_kinds, METH_NOARGS, "Each (message id, actor type) that a timer has."},
+    {"check", timers_check, METH_NOARGS, "Raise AssertionError unless the table's invariants hold."},
     {"clear", timers_clear, METH_NOARGS, "Remove all timers."},
     {"__sizeof__", timers_bytes, METH_NOARGS, "Its bytes, without the keys and bodies."},
     {NULL, NULL, 0, NULL},

@@ -6,6 +6,7 @@
  */
 #pragma once
 #include "table.h"
+#include "timer_queue.h"
 
 /* The message id of a timer that holds an effect, as in pending_effects.py. */
 enum { EFFECT = 0 };
@@ -27,21 +28,20 @@ struct timer {
     uint8_t bytes[];     /* the key, and then the body */
 };
 
-struct timer_queue {
-    struct queued_timer {
-        uint64_t deadline_ns;
-        struct timer *timer;
-    } **pages;
-    uint32_t count, pages_count;
-};
-
 enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_FIELDS };
 
+/* The method `check` verifies what is said here. */
 struct timer_table {
     PyObject_HEAD
-    struct hash_table by_id, by_actor; /* the values are timers; an actor's is its oldest */
-    struct hash_table kinds;           /* how many there are, by message id and actor type */
-    struct timer_queue pending, held;  /* a heap, and those in no order that are due and have not been removed or woken */
+    /* Owns every timer, in the order of insertion. */
+    struct hash_table by_id;
+    /* The oldest timer of each actor that has any. Its ring holds exactly that actor's timers. */
+    struct hash_table by_actor;
+    /* How many timers there are of each message id and actor type. No count is 0. */
+    struct hash_table kinds;
+    /* Each timer is in one of the two queues, at its `place`. `pending` is a heap by (deadline, id). `held` has no order: its
+     * timers were returned as due, and have been neither removed nor woken since. */
+    struct timer_queue pending, held;
     PyTypeObject *timer_type;
     size_t offsets[TIMER_FIELDS];
 };

@@ -34,8 +34,9 @@ ORDINAL_SHIFT = 14
 INDEX_SHIFT = 13 + ORDINAL_SHIFT
 """Enough bits for all the commands in one entry."""
 PAGE_TIMERS = 256
+"""A loop over the table makes Python objects of this many timers at a time."""
 PARKED_RUNS_MAX = 100
-"""Per schedule."""
+"""A schedule with this many parked runs is parked itself, so that it cannot fill the table."""
 DROPPED_MAX = 1_000
 """Beyond this many dropped results, or dropped timers, the oldest is forgotten."""
 
@@ -64,7 +65,7 @@ class Parked:
 
     timer_id: int
     deadline_ns: int
-    """When it was due."""
+    """When the timer was due."""
     failure: str
 
 
@@ -76,7 +77,7 @@ class Dropped:
     timer: Timer
     failure: str
     version: int | msgspec.UnsetType = msgspec.UNSET
-    """Of a timer's message, which no upgrade converts. A result holds its own."""
+    """The version of a timer's message, which no upgrade converts. A result holds its own."""
     is_orphaned: bool | msgspec.UnsetType = msgspec.UNSET
     """Whether its actor was deleted. Never False, since older snapshots must not have the field."""
 
@@ -132,20 +133,20 @@ class Timers:
 
     next_id: int = 1
     by_id: TimerTable = field(factory=TimerTable)
-    """Only the methods below and timer_calls.c change it."""
+    """The table of timers and effects. Only the methods below and timer_calls.c change it."""
     effects: EffectIndex = field(factory=EffectIndex, eq=False)
     schedules: Table[int, Schedule] = field(factory=Table[int, Schedule], kw_only=True)
-    """By timer id."""
+    """How the recurring timers recur, by timer id."""
     parked: dict[int, Parked] = field(factory=dict[int, Parked])
-    """By timer id. These timers stay in `by_id`, and are never due."""
+    """Why timers are parked, by timer id. These timers stay in `by_id`, and are never due."""
     dropped: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
-    """Results and returned posts, by timer id, oldest first."""
+    """The dropped results and returned posts, by timer id, oldest first."""
     dropped_timers: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
-    """The same for timers, so that they never displace a result. A schedule has only its last run."""
+    """The dropped timers, apart so that they never displace a result. A schedule has only its last run."""
     _dropped_for: set[tuple[int, bytes]] = field(
         factory=set[tuple[int, bytes]], init=False, eq=False
     )
-    """At least the actors of those that are not orphaned, so that other deletions need no search."""
+    """Includes every living actor with a dropped item, so that other deletions need no search."""
 
     def __repr__(self) -> str:
         """It can reach a reply of an old cluster version, so it keeps its released form."""
@@ -207,7 +208,7 @@ class Timers:
             self._dropped_for = {each.timer.owner for each in self.all_dropped()}
 
     def orphan_dropped(self, owner: tuple[int, bytes]) -> None:
-        """This actor was deleted."""
+        """Mark the dropped items of an actor that was deleted."""
         if owner in self._dropped_for:
             self._dropped_for.remove(owner)
             for dropped in self.dropped, self.dropped_timers:
@@ -216,16 +217,16 @@ class Timers:
                         dropped[id] = evolve(item, is_orphaned=True)
 
     def forget_orphaning(self) -> None:
-        """Older cluster versions do not record it."""
+        """Remove the marks of `orphan_dropped`, which older cluster versions do not record."""
         for item in self.all_dropped():
             self.drop(evolve(item, is_orphaned=msgspec.UNSET))
 
     def all_dropped(self) -> list[Dropped]:
-        """The results, and then the timers."""
+        """Return the dropped results, and then the dropped timers."""
         return [*self.dropped.values(), *self.dropped_timers.values()]
 
     def forget_dropped(self, is_gone: Callable[[Timer], bool]) -> None:
-        """Remove some of them."""
+        """Remove the dropped results and timers for which `is_gone` is true."""
         for dropped in self.dropped, self.dropped_timers:
             for id in [id for id, item in dropped.items() if is_gone(item.timer)]:
                 del dropped[id]
@@ -315,3 +316,13 @@ class Timers:
         self.by_id.put(timer)
         if timer.message_id == EFFECT:
             self.effects.add(timer.id, effect or decode_effect(timer.body))
+
+    def check(self) -> None:
+        """Assert the invariants of the table, and that the other fields agree with it. This reads
+        every timer, so it is for tests."""
+        self.by_id.check()
+        assert all(id < self.next_id for id in self.by_id)
+        assert all(id in self.by_id for id in self.schedules)
+        assert all(self.by_id[id].deadline_ns == NEVER_NS for id in self.parked)
+        effects = {timer.id for timer in self.by_id.values() if timer.message_id == EFFECT}
+        assert effects == set(self.effects.by_key.values())

@@ -92,7 +92,9 @@ def test_the_table_agrees_with_a_dict(first_id: int) -> None:
             expected = [model[id] for deadline_ns, id in due if deadline_ns <= 50][:20]
             assert timers.due(50, 20) == expected
             held.update(each.id for each in expected)
+        timers.by_id.check()
         if step % 500 == 499:
+            timers.check()
             assert list(timers.by_id.items()) == list(model.items())
             kinds = {(each.message_id, each.actor_type) for each in model.values()}
             assert sorted(timers.by_id.kinds()) == sorted(kinds)

@@ -1,0 +1,35 @@
+/* A queue of timers: either a heap by (deadline, id), or a list in no order.
+ *
+ * It grows and shrinks by a page at a time, so it never copies its content. Each timer knows its place, so any of them can be
+ * removed at once. The queue does not own its timers; timer_table.h does.
+ */
+#pragma once
+#include <stdint.h>
+
+/* A page has 16 KiB: little for an app with one timer, and a million timers need only a thousand pages. */
+enum { PAGE_TIMERS = 1024 };
+
+struct queued_timer {
+    uint64_t deadline_ns; /* a copy, so that most comparisons need not read the timer */
+    struct timer *timer;
+};
+
+struct timer_queue {
+    struct queued_timer **pages;
+    uint32_t count, pages_count;
+    int is_heap;
+};
+
+static inline struct queued_timer *queued_at(const struct timer_queue *queue, uint32_t place)
+{
+    return &queue->pages[place / PAGE_TIMERS][place % PAGE_TIMERS];
+}
+
+/* Make room for one more timer. Returns 0, with an exception set, if there is no memory. */
+int reserve_timer_place(struct timer_queue *queue);
+/* Add a timer, for which a place was reserved. */
+void enqueue_timer(struct timer_queue *queue, struct timer *timer);
+void dequeue_timer(struct timer_queue *queue, const struct timer *timer);
+void clear_timer_queue(struct timer_queue *queue);
+/* Describe an invariant of the queue that does not hold, or return NULL. */
+const char *timer_queue_fault(const struct timer_queue *queue);
