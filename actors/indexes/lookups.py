@@ -140,6 +140,11 @@ class Lookup:
         except Exhausted:
             raise self._too_many(search) from None
 
+    def exact_path(self, filters: dict[str, Any]) -> Path | None:
+        """Return the part of an index that holds exactly the matching actors, if there is one."""
+        paths = self._paths(self._conditions(filters))
+        return next((path for path in paths if path.is_exact), None)
+
     # Arguments
 
     def order(self, order_by: OrderBy) -> Order:

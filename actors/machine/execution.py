@@ -215,6 +215,16 @@ class Executor(ABC):
         if self.transaction is not None:
             self.transaction.set_witnessed(type(witness) is not Witness)
 
+    @property
+    def is_observed(self) -> bool:
+        """Whether Python must see each execution, which rules out the C loops of timers and jobs."""
+        has_witness = type(self.witness) is not Witness
+        return has_witness or self._strict or self._watch is not None or bool(self._skips)
+
+    def is_skipped(self, position: tuple[int, int]) -> bool:
+        """Whether an operator has had the execution at this position skipped."""
+        return position in self._skips
+
     def collect_garbage(self, generation: int) -> None:
         """See `Machine.collect_garbage`."""
         gc.collect(generation)

@@ -41,7 +41,8 @@ from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
 from ..system_messages.web_requests import WebLoad
-from . import adoption, due_timers, quarantines, sweeps
+from . import adoption, quarantines, sweeps
+from .due_timers import DueTimers
 from .execution import Executor, Watch
 from .failures import Failures
 from .jobs.visits import RecentSteps, Visits
@@ -237,7 +238,7 @@ class Machine:
             executor = self._executor
             assert isinstance(executor, TransactionExecutor)
             self.fired = []
-            Visits(state, executor, self._commands, self._skips, self._job_steps).run(batch)
+            Visits(state, executor, self._commands, self._job_steps).run(batch)
         elif kind == EntryKind.TIME:
             may_sweep = len(body) and self.active_rules.old_data_forgotten
             if may_sweep and (sweep := Sweep.read(bytes(body))):
@@ -245,7 +246,9 @@ class Machine:
             elif len(body) and self.active_rules.secure_random:
                 state.random_key = mix_entropy(state.random_key, bytes(body))
             state.sessions.expire(state.clock_ns)
-            due_timers.fire(self)
+            timers = DueTimers(self.app, state, self._executor, self.active_rules)
+            self.fired = timers.take(self.limits.timers_per_entry)
+            timers.fire(self.fired)
             state.receipts.expire(state.clock_ns)
             WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):

@@ -47,7 +47,7 @@ from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
-from .jobs.starting import new_job
+from .jobs.starting import JobStarter
 from .recording.creation_log import CreationLog
 from .warnings import strict_mode
 from .warnings.lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
@@ -173,8 +173,25 @@ class TransactionContext(Context):
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
         self._check_jobs("for_each")
         self._check_handler("for_each")
-        self._put(job := new_job(self, command, filters, then))
+        assert self._actor is not None
+        starter = JobStarter(
+            app=self._app,
+            state=self._state,
+            position=self.position,
+            time_ns=self.time_ns,
+            actor=self._actor,
+            key=self._key,
+            subclasses_of=self._subclasses,
+            lookup_of=self._own_lookup,
+            encode=self._encode_checked,
+        )
+        job = starter.new_job(command, filters, then)
+        self._put(job)
         return job.id
+
+    def _encode_checked(self, message: object) -> bytes:
+        self._check_constraints(message)
+        return self._encode(message)
 
     def start(self, effect: Effect[Any]) -> str:
         actor = self._actor

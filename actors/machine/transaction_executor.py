@@ -26,7 +26,7 @@ from ..access import Guard
 from ..app_warnings import warn
 from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
-from ..context import CancelTimer, Lifetime, Output
+from ..context import CancelTimer, JobSteps, Lifetime, Output
 from ..errors import BuildRefused, NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..fields.constraints import checker
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
@@ -255,8 +255,6 @@ class TransactionExecutor(Executor):
         return drop if is_kept else None
 
     def run_plain_timers(self, due: list[Timer], ordinal: int) -> int:
-        if self._strict or self._watch is not None:
-            return ordinal
         ordinal, error = self._transaction.fire(due, ordinal, self._timer_routes, self.commit)
         if error is None:
             return ordinal
@@ -371,6 +369,33 @@ class TransactionExecutor(Executor):
         name = (target if delivering is None else self._routes[delivering]).route.method.name
         code = CODES.get(type(error), Code.RAISED)
         return self._failures.add(position, code, name, target.actor, key, error, is_parked)
+
+    # The steps of jobs (jobs/visits.py)
+
+    def begin_steps(self, steps: JobSteps, message_id: int) -> Target:
+        """Make these steps the cause of what runs until `end_steps`, and return their target."""
+        self.context._cause = steps
+        target = self._sends.get(message_id) or self._timers[message_id]
+        # Nobody receives a step's reply, and one with the id 0 is not encoded.
+        return target._replace(replies=dict.fromkeys(target.replies, 0))
+
+    def end_steps(self) -> None:
+        """Note that what runs next is not part of a job."""
+        self.context._cause = None
+
+    def route_number(self, route: Route) -> int:
+        """Return the number by which C knows a route."""
+        return self._numbers[route]
+
+    def run_step(self, target: Target, key: bytes, body: bytes) -> None:
+        """Run one step and commit it, or roll it back and raise what its handler raised."""
+        self._transact(target, key, self._decode(target, body))
+
+    def record_failed_step(self, error: BaseException, target: Target, key: bytes) -> Failure:
+        """Report a step whose handler has raised something other than `Rejected`."""
+        failure = self._record(error, target, key, is_parked=False)
+        self.note_failure(Status.FAILED, failure)
+        return failure
 
     # Queries
 

@@ -20,11 +20,15 @@ from ..table import Table
 RUN_KEYS = 1_024
 """Keys are stored in runs of up to this many, each a msgpack array."""
 MARK_BYTES = 2
+"""A job has at most one command for each actor type, and those have ids of 16 bits."""
 MISSES_SHOWN = 5
+"""A job keeps the reasons for this many misses, so that a page of jobs fits into a reply."""
 ENDED_MAX = 1_000
+"""This many ended jobs are kept for operators to look at."""
 ENDED_KEYS_MAX = 2_000_000
-"""The keys of rejected visits that ended jobs without any failure keep for a retry."""
+"""Ended jobs without any failure keep this many keys for a retry, which is some tens of megabytes."""
 BATCH_STEPS_MAX = 4_096
+"""Each step has an ordinal, which must fit into a timer's id (timers.py)."""
 
 _PREFIX = b"visits"
 _PART = Struct("<QI")
@@ -43,14 +47,17 @@ def runs_of(actors: Table[bytes, Any]) -> list[bytes]:
 
 def encode_batch(batch: Batch) -> bytes:
     """The body of a TIME entry; empty for an empty batch. It never has the 32 bytes of entropy."""
-    return _PREFIX + b"".join(_PART.pack(*part) for part in batch) if batch else b""
+    if not batch:
+        return b""
+    return _PREFIX + b"".join(_PART.pack(id, steps) for id, steps in batch)
 
 
 def read_batch(body: bytes) -> Batch:
     """The batch in the body of a TIME entry; empty if it is none."""
     parts = body.removeprefix(_PREFIX)
-    is_batch = len(parts) < len(body) and not len(parts) % _PART.size
-    return [*_PART.iter_unpack(parts)] if is_batch else []
+    if not body.startswith(_PREFIX) or len(parts) % _PART.size:
+        return []
+    return list(_PART.iter_unpack(parts))
 
 
 @frozen
@@ -107,12 +114,17 @@ class Miss:
     key: bytes
     reason: str
     command: int = 0
-    """Its place in the job's `commands`."""
+    """The position of the visit's command in the job's `commands`."""
 
 
 @define
 class StoredJob:
-    """One job, running or ended."""
+    """One job, running or ended.
+
+    Each of its `total` actors is counted once: as done, rejected, failed, deleted or left. The keys of
+    those that are left are in `waiting`, unless the job was cancelled. The keys of the rejected and the
+    failed are in `missed`, except for the `unexamined`. `check` verifies this.
+    """
 
     id: int
     started_ns: int
@@ -127,7 +139,7 @@ class StoredJob:
     missed: list[bytes] = Factory(list[bytes])
     """The runs of keys whose visit was rejected or has failed."""
     misses: list[Miss] = Factory(list[Miss])
-    """The first few of those, with failures before rejections."""
+    """The first few misses, with failures before rejections."""
     done: int = 0
     rejected: int = 0
     failed: int = 0
@@ -146,15 +158,19 @@ class StoredJob:
 
     @property
     def commands(self) -> list[StoredCall]:
-        """One for each class."""
+        """The job's commands, one for each class that it visits."""
         return [self.command, *self.others]
 
     def mark(self, number: int) -> bytes:
-        """What the runs for this one of `commands` begin with."""
+        """Return the bytes that begin each run for `commands[number]`."""
         return number.to_bytes(MARK_BYTES) if self.others else b""
 
+    def write_run(self, number: int, keys: list[bytes]) -> bytes:
+        """Encode a run of keys for `commands[number]`."""
+        return self.mark(number) + encode_keys(keys)
+
     def read_run(self, run: bytes) -> tuple[int, list[bytes]]:
-        """The number of its command, and its keys."""
+        """Decode a run into the number of its command and its keys."""
         start = MARK_BYTES if self.others else 0
         return int.from_bytes(run[:start]), decode_keys(run[start:])
 
@@ -165,28 +181,58 @@ class StoredJob:
 
     @property
     def steps_left(self) -> int:
-        """At most this many steps end it."""
+        """The job ends after at most this many steps: its visits, and the final method."""
         return self.left + 1 if self.waiting else 1
 
     @property
     def has_failures(self) -> bool:
-        """Whether an operator should look at it."""
+        """Whether a visit or the final method has failed."""
         return bool(self.failed or self.then_failure)
 
+    def count_miss(self, miss: Miss, *, is_rejection: bool) -> None:
+        """Count a visit that was rolled back, and keep its reason if it is among the first."""
+        if is_rejection:
+            self.misses.append(miss)
+            self.rejected += 1
+        else:
+            self.misses.insert(self.failed, miss)
+            self.failed += 1
+        del self.misses[MISSES_SHOWN:]
+
     def progress(self) -> Job:
-        """As an app sees it."""
+        """Return the job as an app sees it."""
         counts = self.total, self.done, self.rejected, self.failed, self.deleted, self.left
         return Job(self.id, *counts, self.is_cancelled, self.retries)
+
+    def actors_in(self, runs: list[bytes]) -> Iterator[tuple[int, bytes]]:
+        """Yield the actor type and the key of each actor in these runs."""
+        for run in runs:
+            number, keys = self.read_run(run)
+            actor_type = self.commands[number].actor_type
+            yield from ((actor_type, key) for key in keys)
+
+    def check(self) -> None:
+        """Assert the job's invariants. This reads all of its keys, so it is for tests."""
+        waiting = list(self.actors_in(self.waiting))[self.taken :]
+        missed = list(self.actors_in(self.missed))
+        assert len({*waiting, *missed}) == len(waiting) + len(missed), "an actor is listed twice"
+        assert len(missed) == self.rejected + self.failed - self.unexamined
+        assert len(waiting) <= self.left
+        assert len(waiting) == self.left or self.is_cancelled
+        assert len(self.misses) == min(self.rejected + self.failed, MISSES_SHOWN)
+        if self.taken:
+            _, first_run = self.read_run(self.waiting[0])
+            assert self.taken < len(first_run)
 
 
 @define
 class Jobs:
-    """All jobs of a machine, by id."""
+    """All jobs of a machine, by id. Each is either running or ended."""
 
     running: dict[int, StoredJob] = Factory(dict[int, StoredJob])
-    """The one whose turn is next comes first."""
+    """The running jobs take turns, and the next one comes first."""
     ended: dict[int, StoredJob] = Factory(dict[int, StoredJob])
-    """In the order in which they ended."""
+    """The ended jobs, in the order in which they ended. None has waiting keys."""
 
     def __iter__(self) -> Iterator[StoredJob]:
         yield from self.running.values()
@@ -202,19 +248,28 @@ class Jobs:
         if job is None or not job.waiting:
             return False
         job.waiting.clear()  # In place, since a visit may cancel its own job (visit_loop.c).
-        job.taken, job.is_cancelled = 0, True
+        job.taken = 0
+        job.is_cancelled = True
         return True
 
     def retry(self, job: StoredJob) -> None:
         """Visit the missed actors again, and then call the final method."""
         job.waiting += job.missed
-        job.missed, job.misses, job.then_failure = [], job.misses[: job.unexamined], ""
-        job.rejected, job.failed, job.ended_ns = 0, job.unexamined, 0
+        job.missed = []
+        job.misses = job.misses[: job.unexamined]
+        job.rejected = 0
+        job.failed = job.unexamined
+        job.then_failure = ""
+        job.ended_ns = 0
         job.retries += 1
         self.running[job.id] = self.ended.pop(job.id)
 
+    def end_turn(self, job: StoredJob) -> None:
+        """Move a running job behind all others."""
+        self.running[job.id] = self.running.pop(job.id)
+
     def end(self, job: StoredJob, time_ns: int) -> None:
-        """Keep it for operators, and forget older ones, those with failures last."""
+        """Keep a job that has ended for operators, and forget older ones, those with failures last."""
         job.ended_ns = time_ns
         ended = self.ended
         if len(ended) >= ENDED_MAX:
@@ -229,7 +284,15 @@ class Jobs:
         ended[job.id] = self.running.pop(job.id)
 
     def expire(self, time_ns: int) -> None:
-        """Forget those that had ended by this log time. Those with failures wait for an operator."""
+        """Forget the jobs that had ended by this log time, except for those with failures."""
         self.ended = {
             id: job for id, job in self.ended.items() if job.ended_ns > time_ns or job.has_failures
         }
+
+    def check(self) -> None:
+        """Assert the invariants of all jobs. This reads all of their keys, so it is for tests."""
+        assert not self.running.keys() & self.ended.keys()
+        assert not any(job.waiting for job in self.ended.values())
+        for job in self:
+            assert self.find(job.id) is job
+            job.check()

@@ -33,6 +33,13 @@ def is_unknown_system_request(error: str) -> bool:
     return "there is no system request" in error
 
 
+def problem_of_lookup(error: str) -> str | None:
+    """What is wrong with the arguments of `find`, or None if the error is about something else."""
+    if not error.startswith("find: "):
+        return None
+    return error.removeprefix("find: ")
+
+
 def is_nested_too_deeply(error: str) -> bool:
     """Whether a value was refused for the depth of its nesting."""
     return "levels deep" in error

@@ -74,9 +74,12 @@ class Pacer:
                 steps[job.command.message_id] += count
         paces = {id: self._paces.get(id, FIRST_STEPS) for id in steps}
         share = sum(steps[id] / pace for id, pace in paces.items())
-        holds = (hold.bytes_max // HOLD_SHARE for hold in state.streams.holds.values())
-        load = max(took_ns / BATCH_NS, output_bytes / max(1, min([BATCH_BYTES, *holds])), 1e-9)
-        # A small batch says little about a full one.
-        factor = min(max(share / load, min(0.5, LOAD_MAX / load)), 2 if share > 0.5 else 1)
+        hold_shares = [hold.bytes_max // HOLD_SHARE for hold in state.streams.holds.values()]
+        bytes_max = max(1, min([BATCH_BYTES, *hold_shares]))
+        load = max(took_ns / BATCH_NS, output_bytes / bytes_max, 1e-9)
+        exact_factor = share / load
+        factor_min = min(0.5, LOAD_MAX / load)
+        factor_max = 2 if share > 0.5 else 1  # A small batch says little about a full one.
+        factor = min(max(exact_factor, factor_min), factor_max)
         for id, pace in paces.items():
             self._paces[id] = min(max(1, factor * pace), BATCH_STEPS_MAX)

@@ -22,6 +22,8 @@ from leftfold.runtime.protocol import raft_messages, slots
 from leftfold.runtime.protocol.read_index import FIRST_VERSION
 
 KINDS = {layout.tag: layout.kind for layout in raft_messages.LAYOUTS}
+STRUCTURE_CHECK_ENTRIES = 50
+"""A check of the timers and the jobs reads all of them, so it runs once in this many entries."""
 
 
 class Violation(AssertionError):
@@ -126,6 +128,9 @@ class Checks:
             return
         require(index > self._applied[id], f"I5: logic of replica {id} goes back to entry {index}")
         require(index <= self.committed, f"I5: replica {id} applies the uncommitted entry {index}")
+        if index // STRUCTURE_CHECK_ENTRIES > self._applied[id] // STRUCTURE_CHECK_ENTRIES:
+            logic.machine.state.timers.check()
+            logic.machine.state.jobs.check()
         self._applied[id] = index
         self._owed[id] = max(self._owed[id], min(index, self._durable[id].last))
         if self.compares_digests:

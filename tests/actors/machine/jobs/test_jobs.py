@@ -46,7 +46,8 @@ def fold(request):
     fold = Folded(app, strict=request.param)
     fold.at(Market, "cup").place(0, 10)
     fold.at(Market, "league").place(10, 5)
-    return fold
+    yield fold
+    fold.machine.state.jobs.check()
 
 
 def payments(fold):
@@ -177,6 +178,8 @@ def test_c_and_python_agree_through_snapshots_at_any_step(seed, monkeypatch):
     while fold.machine.state.jobs.running:
         fold.apply(EntryKind.TIME, stored.encode_batch([(id, rng.randrange(12)) for id in ids]))
         fold.at(Bet, rng.randrange(100)).remove()
+        fold.machine.state.jobs.check()
+        fold.machine.state.timers.check()
 
     fold.check_replay()  # It is not strict, so it runs in C.
 
