@@ -136,11 +136,13 @@ class Machine:
         self._counts = SharedCounts()
         self._job_steps = RecentSteps()
         self._metrics = figures
-        self._load = load
+        self.load = load
         self._checks_calls: bool | None = None
-        self._prepare(indexes=indexes)
+        self.renew_executor(indexes=indexes)
 
-    def _prepare(self, limits: Limits | None = None, indexes: Indexes | None = None) -> None:
+    def renew_executor(
+        self, limits: Limits | None = None, indexes: Indexes | None = None
+    ) -> Executor:
         """Create the executor for this App, this state and the active rules. With `indexes`, the
         actors need neither be indexed nor tracked again."""
         self.preparation: Preparation | None = None
@@ -205,6 +207,7 @@ class Machine:
             reply_bytes_max=limits.reply_bytes_max,
             slow=self._strict or is_watched,
         )
+        return self._executor
 
     @property
     def rules(self) -> int:
@@ -252,12 +255,7 @@ class Machine:
             state.receipts.expire(state.clock_ns)
             WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
-            activation.change_build(self, kind, bytes(body))
-            # A rollback names no build, and has the same leader as the entries before it.
-            if not is_rollback(bytes(body)) or kind == EntryKind.TERM_START:
-                self._note_writer(bytes(body))
-            if self.active_rules.differences_settled:
-                self.unsettled = quarantines.unsettled(self.app, self.state)
+            self._change_build(kind, bytes(body))
         elif kind == EntryKind.QUARANTINE:
             self._quarantine(bytes(body))
         state = self.state  # An upgrade replaces it.
@@ -269,6 +267,15 @@ class Machine:
             # call.
             state.digest = crc32(run, state.digest)
         return run
+
+    def _change_build(self, kind: int, body: bytes) -> None:
+        self._position[1] = self._position[2] = 0  # No command runs, whatever ends this process.
+        activation.change_build(self, kind, body, is_skipped=(self.state.index, 0) in self._skips)
+        # A rollback names no build, and has the same leader as the entries before it.
+        if not is_rollback(body) or kind == EntryKind.TERM_START:
+            self._note_writer(body)
+        if self.active_rules.differences_settled:
+            self.unsettled = quarantines.unsettled(self.app, self.state)
 
     def batch_in(self, body: Any) -> Batch:
         """The steps of jobs that a TIME entry with this body stands for, if any."""
@@ -355,7 +362,7 @@ class Machine:
         )
         if writer != self.state.writer_python:
             self.state.writer_python = writer
-            self._prepare()
+            self.renew_executor()
 
     def name_build(self, record: BuildRecord) -> None:
         """Record which build has applied the entries so far, since the snapshot does not."""
@@ -363,17 +370,17 @@ class Machine:
         self.state.build = record.encode()
         if Rules(record.rules).transactions:
             adoption.adopt_all(self.app, self.state)
-        self._prepare()
+        self.renew_executor()
 
     def check_previous_build(self) -> None:
         """Load the previous build, if any, and then this one again. Raises what `load` raises: an
         entry that rolls back to it would stop this machine with the same error."""
         previous, build = BuildRecord.read(self.state.previous_build), self.build
-        if self._load is not None and previous is not None and build is not None:
+        if self.load is not None and previous is not None and build is not None:
             try:
-                self._load(previous)
+                self.load(previous)
             finally:
-                self._load(build)
+                self.load(build)
 
     def query(self, slot: bytes | memoryview, index: int) -> bytes:
         """The ANSWER to a QUERY slot, from the state as it is; `index` goes into the answer.
@@ -452,7 +459,7 @@ class Machine:
         the next one, while `position` still has its ordinal. Under older rules, it is not called
         after an entry's last execution. It replaces a `watch`, but leaves commands on the fast path."""
         self._changed, self._on_change = changed, on_change
-        self._prepare()
+        self.renew_executor()
 
     def report_to(self, witness: Witness) -> None:
         """Tell this witness what runs from now on (witness.py)."""
@@ -489,7 +496,7 @@ class Machine:
         """Turn the checks of handlers' calls and nested values on or off, regardless of the log.
         For tools that try other code."""
         self._checks_calls = checks
-        self._prepare(indexes=self.indexes)
+        self.renew_executor(indexes=self.indexes)
 
     def skip(self, index: int, ordinal: int) -> None:
         """Do not run this command or timer when its entry is applied, or do not change the build if

@@ -41,7 +41,7 @@ def activate(fold: Folded, hours: float | None, zone: str = ZONE) -> None:
         header = zones.HEADER.pack(b"TZif", b"\0", 0, 0, 0, 0, 1, 1)
         rules[zone] = header + pack(">lBB", int(hours * 3600), 0, 0) + b"\0"
     sources = SourceArchive("savings:app", extras=Extras(zones=rules)).pack()
-    fold.machine._load = lambda _: app
+    fold.machine.load = lambda _: app
     fold.apply(EntryKind.UPGRADE, BuildRecord(f"{zone} {hours}", NEWEST, sources).encode())
 
 

@@ -165,7 +165,7 @@ class Replay(Machine):
             for descriptor in (1, 2):  # Handlers may print.
                 os.dup2(silence, descriptor)
             # A watch belongs to the caller's own replay, and may raise to stop it.
-            ahead = Replay(self.app, self.limits, self.seed, state=self.state, load=self._load)
+            ahead = Replay(self.app, self.limits, self.seed, state=self.state, load=self.load)
             ahead.take_check_of(self)
             ahead.failures.recent.update(self.failures.recent)
             for position in self._skips:

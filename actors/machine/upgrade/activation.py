@@ -1,241 +1,358 @@
 """What an entry that names a build does to a machine: the build takes over the state, or is refused.
 
-If its code cannot load the state, or a migration fails, the current build stays active with the state
-as it was. That happens on all replicas, since all have the same code and state.
+`Activation.run` lists the steps, whose order is replicated. They guarantee:
+
+- The outcome depends only on the entry, the state and the code of the two builds, so it is the same
+  on all replicas, whether or not they have prepared for it.
+- After a refusal, the old build is active and loaded, and the state is as it was.
 """
-# It is a part of the machine:
-# pyright: reportPrivateUsage=false
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import Protocol
 
-from attrs import evolve
+from attrs import Factory, define, evolve, frozen
 
 from ...app import App
-from ...clock.schedules import changes_zones, check_zones, follow_new_zones
+from ...clock.schedules import changes_zones, check_zones
 from ...errors import ActorsError
-from ...limits import MIGRATION_OUTPUTS_MAX
-from ...machine_state.forgetting import Forgetting
-from ...machine_state.jobs import Jobs
+from ...limits import MIGRATION_OUTPUTS_MAX, Limits
 from ...machine_state.state import State
 from ...machine_state.timers import Timers
 from ...protocol.build_record import BuildRecord, is_rollback, may_drop_values
 from ...protocol.rules import FIRST, Rules
 from ...protocol.slot_layout import EntryKind
 from ...snapshot.jobs import check_jobs_can_continue
-from .. import adoption, lifetimes, quarantines
+from ...snapshot.reader import LoadBuild
+from .. import adoption
+from ..execution import Executor
 from ..transaction_executor import TransactionExecutor
-from . import build_change, upgrade_checks
+from . import build_change, cluster_versions, upgrade_checks
 from .build_change import Indexes, Takeover
+from .cluster_versions import Stage, Switch
 from .former_state import serving_former_state
 from .handover import ABORTED, Handover
-from .migration_code import applied_by
-from .preparation import Preparation, is_worthwhile
-
-if TYPE_CHECKING:
-    from ..machine import Machine
+from .preparation import Preparation, Prepared, is_worthwhile
 
 REFUSAL_MAX = 4_000
 """The maximum stored length of the reason why a build could not load the state."""
 
 
-def change_build(machine: "Machine", kind: int, body: bytes) -> None:
-    """Switch to the build that the entry names, if any. An UPGRADE without a body rolls back to the
-    previous build."""
-    before, former, former_app = machine.build, machine.state, machine.app
-    machine._position[1] = machine._position[2] = 0  # No command runs, whatever ends this process.
-    if (former.index, 0) in machine._skips:
+class Upgradable(Protocol):
+    """All that an activation uses of a `Machine`, which documents these names."""
+
+    # What it reads.
+    build: BuildRecord | None
+    active_rules: Rules
+    limits: Limits
+    seed: int
+    load: LoadBuild | None
+    preparation: Preparation | None
+    # What it replaces.
+    app: App
+    state: State
+    # Where it reports.
+    refused_name: str
+    refused_build: str
+    migrated: list[str]
+    migration_error: BaseException | None
+    dropped_values: list[str]
+    on_migrations: Callable[[dict[int, str]], None]
+
+    @property
+    def indexes(self) -> Indexes | None: ...
+
+    def stop_preparing(self) -> None: ...
+
+    def renew_executor(
+        self, limits: Limits | None = None, indexes: Indexes | None = None
+    ) -> Executor: ...
+
+
+@frozen
+class Request:
+    """The change of build that an entry asks for."""
+
+    record: BuildRecord
+    build: bytes
+    """The record as the state will hold it, without the operator's consent."""
+    withdrawn: str
+    """The name of the build that is being rolled back; empty unless this is a rollback."""
+    may_drop: bool
+    """Whether an operator has consented to the loss of stored values."""
+
+    @property
+    def rules(self) -> Rules:
+        """The rules that take effect with the build."""
+        return Rules(self.record.rules)
+
+
+def change_build(machine: Upgradable, kind: int, body: bytes, *, is_skipped: bool) -> None:
+    """Switch to the build that a TERM_START or UPGRADE entry names, if any."""
+    if is_skipped:
         _abort(machine, BuildRecord.read(body))
-        return
-    withdrawn, may_drop, handover = "", may_drop_values(body), None
-    if kind == EntryKind.UPGRADE and is_rollback(body) and before is not None:
-        body, withdrawn = former.previous_build, before.name
-    record = BuildRecord.read(body)
-    body = record.encode() if record and may_drop else body
-    if record is None or body == former.build:
-        return
-    if kind == EntryKind.TERM_START and record.is_called(former.withdrawn_build):
-        return
-    machine.refused_name = machine.refused_build = ""
-    machine.migrated, machine.dropped_values, pending = [], [], list[str]()
-    taken: Takeover | None = None
-    if machine._load is not None:
-        app = machine._load(record)
-        try:
-            check_zones(former, body)
-            check_jobs_can_continue(former.jobs, Rules(record.rules))
-            is_other = app.written is not machine.app.written
-            if is_other or build_change.resets_fields(app, machine.rules, record.rules):
-                numbered = app.numbered(build_change.ids_with(app, machine.app, former))
-                upgrade_checks.try_upcasters(machine.app, numbered, Rules(record.rules))
-                handover = _handover(machine, numbered, record, former, may_drop)
-                taken = _converted(machine, app, body, handover)
-                machine.app, machine.state = app, taken.state
-                pending = app.migrations_after(former.ids) if before else []
-        except ActorsError as refused:
-            _refuse(machine, record, str(refused), before, handover)
-            return
+    elif request := _request_in(machine, kind, body):
+        Activation(
+            machine, request, machine.build, machine.app, machine.state, machine.indexes
+        ).run()
+
+
+def _request_in(machine: Upgradable, kind: int, body: bytes) -> Request | None:
+    """Read an entry. Returns None if it leaves the active build in place."""
     state = machine.state
-    former_indexes = machine.indexes
-    indexes = (
-        taken.indexes
-        if taken
-        else build_change.keep_indexes(machine.app, state, Rules(record.rules), former_indexes)
-    )
-    restore_timers = state.timers.checkpoint(
-        with_schedules=bool(pending) and changes_zones(former.build, body)
-    )
-    is_same = before is not None and (before.name == record.name or record.is_called(before.name))
-    if not is_same:
-        state.previous_build = b"" if withdrawn else former.build
-        state.withdrawn_build = withdrawn
-    former_build, state.build = former.build, body
-    # A new release alone may change the name: of an app that includes the cache, or in a log
-    # that has named no build so far.
-    has_run = is_same or state.actors_count > 0
-    old, new = machine.active_rules, Rules(record.rules)
-    if has_run and new.calls_checked and not old.calls_checked:
-        state.unchecked_build = record.name
-    if new.differences_settled:
-        if not old.differences_settled:
-            quarantines.keep_all(state)
-        elif not is_same:
-            quarantines.end_all(state)
-    for id in [] if is_same and new.transactions else list(state.timers.parked):
-        state.timers.unpark(id)
-    if old.runs_follow_zone_rules or new.runs_follow_zone_rules:
-        follow_new_zones(state, former_build, new)
-    if not new.values_kept:
-        state.migrations = {}
-    elif before is not None:  # Also for the same App, which another replica may import anew.
-        state.migrations = applied_by(former_app, former)
-    _drop_what_rules_lack(state, new)
-    if new.transactions and not old.transactions:
-        adoption.adopt_all(machine.app, state)
-    elif old.transactions and not new.transactions:
-        adoption.release_all(machine.app, state)
-    if failure := migrate(machine, pending, handover, indexes):
-        restore_timers()
-        if not old.transactions:  # The two states share containers.
-            adoption.release_all(machine.app, state)
-        machine.app, machine.state = former_app, former
-        _refuse(machine, record, failure, before, handover)
-        is_intact = taken is not None and taken.undo(former_app, former)
-        machine._prepare(indexes=former_indexes if is_intact else None)
+    may_drop = may_drop_values(body)
+    withdrawn = ""
+    if kind == EntryKind.UPGRADE and is_rollback(body) and machine.build is not None:
+        body = state.previous_build
+        withdrawn = machine.build.name
+    record = BuildRecord.read(body)
+    if record is None:
+        return None
+    if may_drop:
+        body = record.encode()
+    if body == state.build:
+        return None
+    if kind == EntryKind.TERM_START and record.is_called(state.withdrawn_build):
+        return None  # An election must not undo an operator's rollback.
+    return Request(record, body, withdrawn, may_drop)
+
+
+def _abort(machine: Upgradable, record: BuildRecord | None) -> None:
+    """An operator has skipped the entry that names this build. Like one that was rolled back, it
+    is not tried again until an operator asks for that."""
+    if record is None or machine.build is None or record.is_called(machine.build.name):
         return
-    if handover is not None:
-        machine.dropped_values = handover.dropped
-    if old.wills_admitted and not new.wills_admitted:
-        state.wills.forget_admissions()
-    if old.dropped_orphans_refused != new.dropped_orphans_refused:
-        lifetimes.adapt_dropped(state, new)
+    if Rules(record.rules).values_kept:
+        machine.state.withdrawn_build = record.name
+        machine.refused_name = record.name
+        machine.refused_build = ABORTED
+
+
+@define(eq=False)
+class Activation:
+    """One attempt to activate a build, with what it takes to undo that attempt."""
+
+    machine: Upgradable
+    request: Request
+    old_record: BuildRecord | None
+    """The build that was active; None if the log had named none."""
+    old_app: App
+    old_state: State
+    old_indexes: Indexes | None
+    handover: Handover | None = None
+    """The judge of lost values; None if nothing is converted, or under older rules."""
+    takeover: Takeover | None = None
+    """The converted state; None if the App stays the same."""
+    migrations: list[str] = Factory(list[str])
+    """The names of the migrations that have to run."""
+
+    def run(self) -> None:
+        """Activate the build, or refuse it."""
+        machine = self.machine
+        self._clear_reports()
+
+        # 1. Load the new code, judge it, and convert the state for it.
+        app = machine.load(self.request.record) if machine.load else None
+        try:
+            if app is not None:
+                self._take_over(app)
+        except ActorsError as refused:
+            self._refuse(str(refused))
+            return
+        indexes = self._new_indexes()
+
+        # 2. Record the build in the state, and adapt the state to the build's cluster version.
+        restore_timers = self._checkpoint_timers()
+        switch = self._record_build()
+        cluster_versions.adapt(switch, Stage.BEFORE_MIGRATIONS)
+
+        # 3. Run the new migrations as one transaction. This is the last step that can fail.
+        if failure := migrate(machine, self.migrations, self.handover, indexes):
+            restore_timers()
+            self._return_to_old_build(switch, failure)
+            return
+
+        # 4. Make the changes that could not have been undone.
+        if self.handover is not None:
+            machine.dropped_values = self.handover.dropped
+        cluster_versions.adapt(switch, Stage.AFTER_MIGRATIONS)
+
+    def _clear_reports(self) -> None:
+        machine = self.machine
+        machine.refused_name = ""
+        machine.refused_build = ""
+        machine.migrated = []
+        machine.dropped_values = []
+
+    def _take_over(self, app: App) -> None:
+        """Give the machine the new App, and the state as that App reads it. Raises ActorsError."""
+        machine = self.machine
+        request = self.request
+        check_zones(self.old_state, request.build)
+        check_jobs_can_continue(self.old_state.jobs, request.rules)
+        is_same_app = app.written is self.old_app.written
+        if is_same_app and not build_change.resets_fields(app, machine.active_rules, request.rules):
+            return
+
+        numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
+        upgrade_checks.try_upcasters(self.old_app, numbered, request.rules)
+        self.handover = _handover(
+            machine, numbered, request.record, self.old_state, request.may_drop
+        )
+        prepared = self._finish_preparation(app)
+        if self.handover is not None:
+            self.handover.judge(prepared.losses)
+            self.handover.set_timers_aside()
+        self.takeover = build_change.take_over(
+            self.old_app,
+            app,
+            self.old_state,
+            machine.limits,
+            machine.seed,
+            request.build,
+            self.old_indexes,
+            prepared.actors,
+        )
+        machine.app = app
+        machine.state = self.takeover.state
+        if self.old_record is not None:  # The first build has no data to migrate.
+            self.migrations = app.migrations_after(self.old_state.ids)
+
+    def _finish_preparation(self, app: App) -> Prepared:
+        """End this replica's preparation. Its result is empty unless it was for this build."""
+        preparation = self.machine.preparation
+        self.machine.stop_preparing()
+        if preparation is None or not preparation.is_for(app, self.request.build):
+            return Prepared()
+        return preparation.finish()
+
+    def _new_indexes(self) -> Indexes | None:
+        """The indexes for the new build; None if its executor has to fill them."""
+        if self.takeover is not None:
+            return self.takeover.indexes
+        rules = self.request.rules
+        return build_change.keep_indexes(self.old_app, self.old_state, rules, self.old_indexes)
+
+    def _checkpoint_timers(self) -> Callable[[], None]:
+        """Both states may share one table of timers, so a failed migration has to restore it."""
+        may_fail = bool(self.migrations)
+        with_schedules = may_fail and changes_zones(self.old_state.build, self.request.build)
+        return self.machine.state.timers.checkpoint(with_schedules=with_schedules)
+
+    def _record_build(self) -> Switch:
+        """Note in the state which build is active, and to which one a rollback would return."""
+        request = self.request
+        state = self.machine.state
+        switch = Switch(
+            old_app=self.old_app,
+            old_state=self.old_state,
+            old_build=self.old_state.build,
+            old_rules=self.machine.active_rules,
+            app=self.machine.app,
+            state=state,
+            record=request.record,
+            rules=request.rules,
+            is_same_build=self._is_same_build(),
+        )
+        if not switch.is_same_build:
+            # A rollback cannot itself be rolled back.
+            state.previous_build = b"" if request.withdrawn else switch.old_build
+            state.withdrawn_build = request.withdrawn
+        state.build = request.build
+        return switch
+
+    def _is_same_build(self) -> bool:
+        if self.old_record is None:
+            return False
+        record = self.request.record
+        return record.name == self.old_record.name or record.is_called(self.old_record.name)
+
+    def _return_to_old_build(self, switch: Switch, reason: str) -> None:
+        """Undo the first two steps, after the migrations were rolled back."""
+        machine = self.machine
+        assert self.takeover is not None, "only another App has new migrations"
+        if not switch.old_rules.transactions:  # The two states share containers.
+            adoption.release_all(machine.app, switch.state)
+        machine.app = self.old_app
+        machine.state = self.old_state
+        self._refuse(reason)
+        if self.takeover.undo(self.old_app, self.old_state):
+            machine.renew_executor(indexes=self.old_indexes)
+        else:
+            machine.renew_executor()
+
+    def _refuse(self, reason: str) -> None:
+        machine = self.machine
+        assert machine.load is not None, "only a build that was loaded can be refused"
+        if self.handover is not None:
+            self.handover.restore_timers()
+        machine.refused_name = self.request.record.name
+        machine.refused_build = reason[:REFUSAL_MAX]
+        # Handlers import from the modules of the build that was loaded last.
+        machine.load(self.old_record or BuildRecord("", FIRST))
 
 
 def migrate(
-    machine: "Machine", names: list[str], handover: Handover | None, indexes: Indexes | None
+    machine: Upgradable, names: list[str], handover: Handover | None, indexes: Indexes | None
 ) -> str:
-    """See `Machine.migrate`."""
-    failure, error = "", None
+    """Run these migrations of the machine's App, if any, and make the machine ready for commands.
+    If a migration fails, nothing changes, and the reason is returned."""
+    failure = ""
+    machine.migration_error = None
     if names:
-        machine._prepare(
-            evolve(machine.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX), indexes
-        )
+        limits = evolve(machine.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX)
+        executor = machine.renew_executor(limits, indexes)
         indexes = machine.indexes
-        if not isinstance(machine._executor, TransactionExecutor):
-            failure = f"the migration {names[0]} needs cluster version 6 or later"
-        else:
-            routes = [machine.app.migrations[name] for name in names]
-            machine.on_migrations({route.message_id: route.method.name for route in routes})
-            with serving_former_state(handover):
-                failure = machine._executor.migrate(routes, handover and handover.judge_timers)
-            error = machine._executor.last_error
-    machine.migrated, machine.migration_error = [] if failure else names, error
-    machine._prepare(indexes=indexes)
+        failure = _run_migrations(machine, executor, names, handover)
+    machine.migrated = [] if failure else names
+    machine.renew_executor(indexes=indexes)
     return failure
 
 
-def _drop_what_rules_lack(state: State, new: Rules) -> None:
-    if not new.jobs:
-        state.jobs = Jobs()
-    if not new.dropped_timers_kept:
-        state.timers.dropped_timers.clear()
-    if not new.old_data_forgotten:
-        state.forgetting = Forgetting()
+def _run_migrations(
+    machine: Upgradable, executor: Executor, names: list[str], handover: Handover | None
+) -> str:
+    if not isinstance(executor, TransactionExecutor):
+        return f"the migration {names[0]} needs cluster version 6 or later"
+    routes = [machine.app.migrations[name] for name in names]
+    machine.on_migrations({route.message_id: route.method.name for route in routes})
+    with serving_former_state(handover):
+        failure = executor.migrate(routes, handover and handover.judge_timers)
+    machine.migration_error = executor.last_error
+    return failure
 
 
 def _handover(
-    machine: "Machine", new: App, record: BuildRecord, state: State, may_drop: bool = False
+    machine: Upgradable, new: App, record: BuildRecord, state: State, may_drop: bool
 ) -> Handover | None:
-    """What decides whether this build may take over; None under older rules."""
-    if machine.build is None or not Rules(max(machine.rules, record.rules)).values_kept:
+    """Create the judge of whether this build may take over. Older rules have none."""
+    is_judged = machine.active_rules.values_kept or Rules(record.rules).values_kept
+    if machine.build is None or not is_judged:
         return None
     previous = BuildRecord.read(state.previous_build)
     goes_back = previous is not None and (record == previous or record.is_called(previous.name))
     return Handover(machine.app, new, state, goes_back, may_drop)
 
 
-def _converted(machine: "Machine", app: App, build: bytes, handover: Handover | None) -> Takeover:
-    """Convert the state for another App. Raises ActorsError."""
-    preparation = machine.preparation
-    machine.stop_preparing()
-    is_expected = preparation is not None and preparation.is_for(app, build)
-    prepared, losses = preparation.finish() if preparation and is_expected else ({}, None)
-    if handover is not None:
-        handover.judge(losses)
-        handover.set_timers_aside()
-    return build_change.take_over(
-        machine.app,
-        app,
-        machine.state,
-        machine.limits,
-        machine.seed,
-        build,
-        machine.indexes,
-        prepared,
-    )
+def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Preparation | None:
+    """Begin to prepare for an entry with this build record. Returns None if that is not needed.
 
-
-def _abort(machine: "Machine", record: BuildRecord | None) -> None:
-    """An operator has skipped the entry that names this build. Like one that was rolled back, it
-    is not tried again until an operator asks for that."""
-    if record is None or machine.build is None or record.is_called(machine.build.name):
-        return
-    if Rules(record.rules).values_kept:
-        machine.state.withdrawn_build = machine.refused_name = record.name
-        machine.refused_build = ABORTED
-
-
-def _refuse(
-    machine: "Machine",
-    record: BuildRecord,
-    reason: str,
-    active: BuildRecord | None,
-    handover: Handover | None,
-) -> None:
-    assert machine._load is not None
-    if handover is not None:
-        handover.restore_timers()
-    machine.refused_name, machine.refused_build = record.name, reason[:REFUSAL_MAX]
-    # Handlers import from the modules of the build that was loaded last.
-    machine._load(active or BuildRecord("", FIRST))
-
-
-def preparation_for(machine: "Machine", build: bytes, may_drop: bool) -> Preparation | None:
-    """None if the state needs no preparation for an entry with this build record. With `may_drop`,
-    lost values are counted but are no failure; the entry still decides about them."""
-    record, state = BuildRecord.read(build), machine.state
-    if not (machine._load and record and machine.build and machine.indexes):
+    With `may_drop`, lost values are counted but are no failure; the entry still decides about them.
+    """
+    record = BuildRecord.read(build)
+    state = machine.state
+    if not (machine.load and record and machine.build and machine.indexes):
         return None
     try:
-        app = machine._load(record)
+        app = machine.load(record)
         if app.written is machine.app.written or not is_worthwhile(machine.app, state, build):
             return None
         new = app.numbered(build_change.ids_with(app, machine.app, state))
         # Timers are judged at the switch, since that may take a look at each of them.
         handover = _handover(machine, new, record, evolve(state, timers=Timers()), may_drop)
         return Preparation(
-            machine.app, new, state, build, machine.limits, machine.indexes, handover, machine._load
+            machine.app, new, state, build, machine.limits, machine.indexes, handover, machine.load
         )
     except ActorsError:  # The entry is refused before it converts anything.
         return None
     finally:
-        machine._load(machine.build)
+        machine.load(machine.build)

@@ -34,7 +34,9 @@ from .. import adoption
 from .kept_types import plans_for, reads_all_effects
 
 Indexes: TypeAlias = dict[int, dict[str, _native.Index]]
-"""By actor type and name."""
+"""The indexes of an App, by actor type and name."""
+SHARED_PARTS = ("sessions", "events", "receipts", "creations", "wills")
+"""The parts of the state that pass to the new build as they are."""
 
 
 @frozen
@@ -43,7 +45,7 @@ class Actors:
 
     instances: Table[bytes, Any]
     indexes: dict[str, _native.Index]
-    """Those that hold the right entries already."""
+    """The indexes that hold the right entries already."""
     untracked: Table[bytes, Any]
     """The instances whose containers the new build does not track yet."""
 
@@ -54,9 +56,9 @@ class Takeover:
 
     state: State
     indexes: Indexes | None = None
-    """None unless they are ready, and the containers are tracked."""
+    """The new build's indexes; None unless they are filled, and the containers are tracked."""
     _sources: Indexes = attrs.Factory(Indexes)
-    """The indexes that have given up their entries to those."""
+    """The indexes whose entries were moved into `indexes`."""
     _sharing: dict[int, Table[bytes, Any]] = attrs.Factory(dict[int, Table[bytes, Any]])
     """The actors that may share containers with the old state, by type."""
 
@@ -96,25 +98,14 @@ def take_over(
 ) -> Takeover:
     """Like `convert`. Given the old build's indexes, it also returns the new build's and tracks the
     containers, unless the rules or a quarantine prevent that. The old indexes are then used up."""
-    ids, build = ids_with(new, old, state), build or state.build
-    new, rules = new.numbered(ids), rules_of(build)
+    ids = ids_with(new, old, state)
+    new = new.numbered(ids)
+    build = build or state.build
+    rules = rules_of(build)
     state = check_fits(old, new, state)
     if state.quarantined or not rules.transactions:
         old_indexes = None
-    moved: dict[int, Actors] = {}
-    for id, instances in state.actors.items():
-        if not instances:
-            continue
-        before, after = old.actor_types[id], new.actor_types[id]
-        plans = plans_for(old, new, id, is_exact=is_exact(state, build) and not state.quarantined)
-        kept = old_indexes[id] if old_indexes and plans else {}
-        kept = still_valid(kept, before, after, state, rules)
-        if id in prepared:
-            moved[id] = attrs.evolve(prepared[id], indexes=kept | prepared[id].indexes)
-        elif plans is not None:
-            with suppress(AttributeError):  # A field was deleted, and the writer leaves it out.
-                made = _native.convert_instances(as_written(before, instances, state), plans, True)
-                moved[id] = Actors(made, kept, untracked=made)
+    moved = _without_encoding(old, new, state, build, old_indexes, prepared)
     converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved)
     filled = {id: actors.indexes for id, actors in moved.items()}
     new_indexes = _indexed(new, converted, rules, filled, checks=True)
@@ -124,6 +115,34 @@ def take_over(
         shape = new.shapes.classes[new.actor_types[id].cls]
         shape.track(moved[id].untracked if id in moved else instances, True)
     return Takeover(converted, new_indexes, filled, {id: moved[id].untracked for id in moved})
+
+
+def _without_encoding(
+    old: App,
+    new: App,
+    state: State,
+    build: bytes,
+    old_indexes: Indexes | None,
+    prepared: Mapping[int, Actors],
+) -> dict[int, Actors]:
+    """The actors that were prepared, or that only have to take their new classes, by type."""
+    values_are_exact = is_exact(state, build) and not state.quarantined
+    moved: dict[int, Actors] = {}
+    for id, instances in state.actors.items():
+        if not instances:
+            continue
+        before = old.actor_types[id]
+        plans = plans_for(old, new, id, is_exact=values_are_exact)
+        kept: dict[str, _native.Index] = {}
+        if old_indexes and plans:
+            kept = still_valid(old_indexes[id], before, new.actor_types[id], state, rules_of(build))
+        if id in prepared:
+            moved[id] = attrs.evolve(prepared[id], indexes=kept | prepared[id].indexes)
+        elif plans is not None:
+            with suppress(AttributeError):  # A field was deleted, and the writer leaves it out.
+                made = _native.convert_instances(as_written(before, instances, state), plans, True)
+                moved[id] = Actors(made, kept, untracked=made)
+    return moved
 
 
 def _through_snapshot(
@@ -137,27 +156,28 @@ def _through_snapshot(
     moved: Mapping[int, Actors],
 ) -> State:
     """Write and read all but the moved actors, and the parts that no build reads differently."""
-    timers, empty = state.timers, writer.empty(limits)
+    timers = state.timers
     messages = {id for id, _ in timers.by_id.kinds()}
     keeps_timers = all(old.versions.get(id, 0) == new.versions.get(id, 0) for id in messages)
     effects = Timers()  # The reader only has to check them.
     if keeps_timers and EFFECT in messages and not reads_all_effects(old, new):
         for id in timers.effects.by_key.values():
             effects.by_id.put(timers.by_id[id])
-    shared = ("sessions", "events", "receipts", "creations", "wills")
+    empty = writer.empty(limits)
     rest = attrs.evolve(
         state,
         build=build,
         ids=ids,
         actors={id: each for id, each in state.actors.items() if id not in moved},
         timers=effects if keeps_timers else timers,
-        **{name: getattr(empty, name) for name in shared},
+        **{name: getattr(empty, name) for name in SHARED_PARTS},
     )
-    chunk_bytes, heir = limits.snapshot_chunk_bytes, heir_of(new, state, build)
+    chunk_bytes = limits.snapshot_chunk_bytes
+    heir = heir_of(new, state, build)
     chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False, heir=heir)
     _, converted = reader.read(new, limits, seed, chunks, is_upgrade=True)
     adoption.adopt_upgraded(new, converted)
-    for name in (*shared, "actors_count", "writer_python"):
+    for name in (*SHARED_PARTS, "actors_count", "writer_python"):
         setattr(converted, name, getattr(state, name))
     if keeps_timers:
         converted.timers = timers
@@ -187,20 +207,22 @@ def still_valid(
     former = rules_of(state.build)
     if (order_of(old, former).parts is None) != (order_of(new, rules).parts is None):
         return {}
-    before, after = indexes.kept(old, former), indexes.kept(new, rules)
-    return {
-        name: index
-        for name, index in built.items()
-        if name in after
-        and [field.kind for field in before[name].fields]
-        == [field.kind for field in after[name].fields]
-        and before[name].is_unique >= after[name].is_unique
-        and not index.had_duplicates()
-    }
+    before = indexes.kept(old, former)
+    after = indexes.kept(new, rules)
+    valid: dict[str, _native.Index] = {}
+    for name, index in built.items():
+        if name not in after or index.had_duplicates():
+            continue
+        old_kinds = [field.kind for field in before[name].fields]
+        new_kinds = [field.kind for field in after[name].fields]
+        becomes_unique = after[name].is_unique and not before[name].is_unique
+        if old_kinds == new_kinds and not becomes_unique:
+            valid[name] = index
+    return valid
 
 
 def _indexed(app: App, state: State, rules: Rules, filled: Indexes, *, checks: bool) -> Indexes:
-    """All indexes. Those in `filled` give up their entries, once nothing can fail any more."""
+    """Build all indexes. Those in `filled` give up their entries, once nothing can fail any more."""
     built = {
         id: indexes.build(actor, state, rules, checks=checks, left_empty=filled.get(id, ()))
         for id, actor in app.actor_types.items()
@@ -242,10 +264,10 @@ def is_exact(state: State, build: bytes) -> bool:
     return rules_of(state.build).hooks_keep_writes and rules_of(build).hooks_keep_writes
 
 
-def resets_fields(app: App, rules_before: int, rules: int) -> bool:
+def resets_fields(app: App, old_rules: Rules, rules: Rules) -> bool:
     """Whether hooks get their way again with `init=False` fields. The state must then be converted
     even for the same App, or no snapshot could hold it."""
-    goes_back = Rules(rules_before).hooks_keep_writes and not Rules(rules).hooks_keep_writes
+    goes_back = old_rules.hooks_keep_writes and not rules.hooks_keep_writes
     return goes_back and any("__has_computed__" in vars(a.cls) for a in app.actor_types.values())
 
 

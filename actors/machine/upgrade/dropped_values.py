@@ -95,7 +95,8 @@ class Losses:
 
     def _parts(self, old: Type, new: Type, path: tuple[str | int, ...]) -> Iterator[_Part]:
         for written, reader in self._comparison.pairs(old, new):
-            (kind, inner, _), (other, others, _) = split_type(written), split_type(reader)
+            kind, inner, _ = split_type(written)
+            other, others, _ = split_type(reader)
             if kind == other == "class":
                 yield _Part(path, self._record(inner, others))
             elif kind == other == "dict":
@@ -117,7 +118,8 @@ class Losses:
         return self._records[old, new]
 
     def _held(self, root: object) -> set[Lost]:
-        held, waiting = set[Lost](), [(self._root, root)]
+        held = set[Lost]()
+        waiting = [(self._root, root)]
         while waiting:
             record, value = waiting.pop()
             for name in record.lost:
@@ -154,7 +156,9 @@ def _reached(value: object, path: tuple[str | int, ...]) -> Iterable[object]:
     """The values at the end of a path. Another alternative of a union has none."""
     if not path:
         return (value,)
-    step, given, inner = path[0], cast(Any, value), cast(Iterable[object], ())
+    step = path[0]
+    given = cast(Any, value)
+    inner = cast(Iterable[object], ())
     if step in ("keys", "values"):
         if isinstance(value, Mapping | Table):
             inner = given.keys() if step == "keys" else given.values()
@@ -176,7 +180,8 @@ def _default_of(cls: Any, name: str) -> object:
         factory = getattr(default, "factory", None)
     elif is_record(cls):
         field = cls.__dataclass_fields__[name]
-        default, factory = field.default, field.default_factory
+        default = field.default
+        factory = field.default_factory
     else:
         return NO_DEFAULT
     if callable(factory):

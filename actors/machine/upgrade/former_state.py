@@ -85,17 +85,19 @@ class FormerState:
 
     _handover: Handover
     _timers: dict[int, dict[bytes, list[Timer]]] = Factory(dict[int, dict[bytes, list[Timer]]])
-    """By message id and key, for the methods that were asked for."""
+    """The timers of the methods that were asked for, by message id and key."""
     _copiers: dict[type, Callable[[Any], object]] = Factory(dict[type, Callable[[Any], object]])
 
     def fields_of(self, actor: Any) -> FormerFields:
-        """See `former`."""
-        handover, (new, key) = self._handover, self._identify(actor)
+        """Implement `former`: the fields that this actor had in the previous build."""
+        handover = self._handover
+        new, key = self._identify(actor)
         instances = handover.state.actors.get(new.id)
         stored = instances.get(key) if instances else None
         if stored is None:
             raise ContextMisuse(f"{named(new, key)} did not exist in the previous build")
-        old, losses = handover.old.actor_types[new.id], handover.losses.get(new.id)
+        old = handover.old.actor_types[new.id]
+        losses = handover.losses.get(new.id)
 
         def read(name: str) -> object:
             if name not in old.versions.fields:
@@ -106,7 +108,7 @@ class FormerState:
         return FormerFields(read)
 
     def take_timers(self, actor: Any, method: str) -> list[FormerTimer]:
-        """See `take_timers`."""
+        """Implement `take_timers`: cancel and return this actor's timers for a former method."""
         new, key = self._identify(actor)
         id = self._timer_ids.get((new.id, method))
         if id is None:
@@ -156,7 +158,8 @@ class FormerState:
         return {name: self._copy(getattr(record, name)) for name in field_names(type(record))}
 
     def _copier(self, cls: type) -> Callable[[Any], object]:
-        copy, heir = self._copy, self._classes.get(cls.__name__)
+        copy = self._copy
+        heir = self._classes.get(cls.__name__)
         if Enum in cls.__mro__:
             members = cast(Any, heir) if heir and issubclass(heir, Enum) else None
             return lambda member: _member_of(members, member.value)
@@ -185,7 +188,8 @@ class FormerState:
         """Whether the new class can hold all that the old one did, at any depth."""
         if not is_record(heir):
             return False
-        (old, was), (new, now) = _schema_of(cls), _schema_of(heir)
+        old, was = _schema_of(cls)
+        new, now = _schema_of(heir)
         faults = FieldComparison(old, new).fields(was, now, "")
         return not any(fault.breaks for fault in faults) and not Losses(old, new, was, now)
 
@@ -193,7 +197,8 @@ class FormerState:
     def _classes(self) -> dict[str, type]:
         """The new build's classes by name: those of its state and its messages, and then those in
         the modules of its migrations."""
-        new, description = self._handover.new, Description()
+        new = self._handover.new
+        description = Description()
         roots = [*(actor.cls for actor in new.actor_types.values()), *new.messages.values()]
         for info in msgspec.inspect.multi_type_info(roots):
             description.body(info)

@@ -28,7 +28,9 @@ def to_freeze(old: Schema | None, app: App) -> Schema:
 
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     """What a cluster with the saved schema would make of this App, which has that schema's ids."""
-    new, ids, applied = app.schema(), old.get("ids", {}), applied_migrations(old)
+    new = app.schema()
+    ids = old.get("ids", {})
+    applied = applied_migrations(old)
     starting = {name: described(app, app.migrations[name]) for name in app.migrations_after(ids)}
     findings = [_weighed(each, old, new, applied, starting) for each in compare(old, new)]
     findings += invented_fields(old, app)

@@ -25,6 +25,7 @@ from ...machine_state.pending_effects import EFFECT, decode_effect
 from ...machine_state.state import AppliedMigration, State
 from ...machine_state.timers import Parked, Schedule, Timer
 from ...message import is_boxed, message_versions
+from ...protocol.error_texts import DROPS
 from ...schema.field_compatibility import FieldComparison, Schema
 from ...schema.routes import reply_types
 from ...snapshot import reader, writer
@@ -33,8 +34,6 @@ from .dropped_values import Losses, Lost
 from .migration_code import applied_by, described, repeated_migration, unmet_dependency, unread
 from .upgrade_checks import invented_fields
 
-DROPS = "it would drop stored values"
-"""How the refusals begin that an operator's consent lifts."""
 ABORTED = "an operator has aborted its activation"
 ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"
 
@@ -63,7 +62,7 @@ class Handover:
     old: App
     new: App
     state: State
-    """As the old build has left it."""
+    """The state as the old build has left it."""
     is_rollback: bool = False
     may_drop: bool = False
     """Whether an operator has consented to any loss."""
@@ -134,7 +133,8 @@ class Handover:
 
     def with_details(self, timer: Timer) -> PendingTimer:
         """A timer of the old build, whether or not it was set aside."""
-        timers, id = self.state.timers, timer.id
+        timers = self.state.timers
+        id = timer.id
         return self.aside.get(id) or PendingTimer(
             timer, timers.parked.get(id), timers.schedules.get(id)
         )
@@ -156,7 +156,9 @@ class Handover:
 
     def _faults(self) -> Iterator[str]:
         """Mistakes in the new code, to which no operator can consent. Some strings are empty."""
-        old, new, ids = self.old, self.new, self.state.ids
+        old = self.old
+        new = self.new
+        ids = self.state.ids
         yield from (invention.sentence for invention in invented_fields(self._schemas[0], new))
         yield from self._unawaited_effects()
         for name, migration in self._starting.items():
@@ -175,7 +177,8 @@ class Handover:
             (timer.actor_type, decode_effect(timer.body).message_id) for timer in timers
         )
         for waiting in sorted(gone & counts.keys()):
-            route, effects = self.old.results[waiting], _counted(counts[waiting], "pending effect")
+            route = self.old.results[waiting]
+            effects = _counted(counts[waiting], "pending effect")
             yield (
                 f"{route.actor.name} has {effects} of the class {route.message.__qualname__}, and no "
                 "method for it: keep the class and the method until `leftfold effects` lists none"
@@ -208,7 +211,8 @@ class Handover:
     def _actor_losses(self, counts: Mapping[int, Counter[Lost]] | None) -> Iterator[Loss]:
         migrations = [] if self.is_rollback else [*self.applied.values(), *self._starting.values()]
         for id, losses in self.losses.items():
-            actor, fields = self.old.actor_types[id], unread(id, losses.fields, migrations)
+            actor = self.old.actor_types[id]
+            fields = unread(id, losses.fields, migrations)
             if not fields:
                 continue
             instances = self.state.actors.get(id) or {}
@@ -224,7 +228,8 @@ class Handover:
         losses = self._losses("messages", self.old.timers.keys() - self.unreadable)
         left = _not_cancelled(self.timers_with({*losses, *self.unreadable}), outputs)
         for id in sorted({timer.message_id for timer in left}):
-            route, bodies = self.old.timers[id], [t.body for t in left if t.message_id == id]
+            route = self.old.timers[id]
+            bodies = [t.body for t in left if t.message_id == id]
             name = route.method.name
             taking = f'call take_timers(actor, "{name.rpartition(".")[2]}") in a @migration'
             if id in self.unreadable:
@@ -239,7 +244,8 @@ class Handover:
 
     def _effect_losses(self) -> Iterator[Loss]:
         """An effect holds its message, and its result while that waits for delivery."""
-        old, timers = self.old, self.state.timers
+        old = self.old
+        timers = self.state.timers
         messages = {route.message for route in old.results.values()}
         classes = messages | {reply for message in messages for reply in reply_types(message)}
         losses = self._losses(
@@ -292,7 +298,8 @@ class Handover:
 
 
 def _not_cancelled(timers: list[Timer], outputs: Iterable[Output]) -> list[Timer]:
-    cancelled, deleted = set[tuple[object, int, bytes]](), set[tuple[int, bytes]]()
+    cancelled = set[tuple[object, int, bytes]]()
+    deleted = set[tuple[int, bytes]]()
     for output in outputs if timers else ():
         if type(output) is CancelTimer:
             cancelled.add((output.id, output.actor_type, output.key))

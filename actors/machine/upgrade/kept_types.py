@@ -36,12 +36,13 @@ from ...table import dict_hint
 PLAIN = (int, float, str, bytes, bool, NoneType)
 CONTAINERS = (list, dict, tuple, Union, UnionType)
 OWN = ("__new__", "__getattribute__")
+"""C bypasses these methods, so a class that defines its own has to be decoded."""
 BOUNDS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
 FIELDS_MAX = 64
 IMMUTABLE = tuple(scalar.cls for scalar in SCALARS.values())
 
 Field = tuple[str, bool] | tuple[str, bool, object]
-"""Its name, whether it holds none of the app's classes, and its value if the old class lacks it."""
+"""A field's name, whether it holds none of the app's classes, and its value if the old class lacks it."""
 Plan = tuple[type, object, object, tuple[Field, ...]] | dict[int, Enum]
 """The new class, where C finds the old and the new fields, and those fields. For an enum, the new
 members by the `id` of the old ones."""
@@ -53,7 +54,8 @@ def plans_for(old: App, new: App, actor_type: int, *, is_exact: bool) -> dict[ty
     `is_exact`: both cluster versions guarantee that each value is what a snapshot would give back.
     Otherwise only fields of plain types are kept.
     """
-    before, after = old.actor_types[actor_type], new.actor_types[actor_type]
+    before = old.actor_types[actor_type]
+    after = new.actor_types[actor_type]
     if (fields := shared_fields(before, after)) is not None:
         return {before.cls: (after.cls, before.cls, after.cls, fields)}
     types = _Comparison()
@@ -140,9 +142,13 @@ class _Comparison:
         if _bounds(old) != _bounds(new):
             return False
         if dict_hint(old) and dict_hint(new):
-            old, new = dict_hint(old), dict_hint(new)
-        old, new = _bare(old), _bare(new)
-        origin, parts, others = _origin(old), get_args(old), get_args(new)
+            old = dict_hint(old)
+            new = dict_hint(new)
+        old = _bare(old)
+        new = _bare(new)
+        origin = _origin(old)
+        parts = get_args(old)
+        others = get_args(new)
         if origin is not _origin(new) or len(parts) != len(others):
             return False
         if origin is Literal:
@@ -168,7 +174,9 @@ class _Comparison:
         if not _runs_no_code(old) or not _runs_no_code(new):
             return False
         before, after = (get_type_hints(cls, include_extras=True) for cls in (old, new))
-        kept, defaults, fields = _defaults(old).keys(), _defaults(new), list[Field]()
+        kept = _defaults(old).keys()
+        defaults = _defaults(new)
+        fields = list[Field]()
         for name, default in defaults.items():
             hint = after[name]
             union = _bare(hint) if is_tagged_union(hint) else hint

@@ -36,7 +36,8 @@ def described(app: App, route: Route) -> AppliedMigration:
 
 def applied_by(app: App, state: State) -> dict[str, AppliedMigration]:
     """The migrations that have run in a state whose active build is this App, by name."""
-    known, routes = state.migrations, app.migrations.items()
+    known = state.migrations
+    routes = app.migrations.items()
     return known | {name: described(app, route) for name, route in routes if name not in known}
 
 
@@ -100,7 +101,9 @@ def _reads(app: App, migration: Any) -> tuple[set[type], set[str]]:
     actors = {base for actor in app.actor_types.values() for base in actor.cls.__mro__}
     packages = packages_of([migration, *(actor.cls for actor in app.actor_types.values())])
     packages -= packages_of([Actor])  # leftfold's own code differs between releases.
-    classes, attributes, seen = set[type](), set[str](), set[object]()
+    classes = set[type]()
+    attributes = set[str]()
+    seen = set[object]()
     waiting: list[object] = [migration]
     while waiting:
         for function in reached_from(waiting):

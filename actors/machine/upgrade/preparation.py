@@ -18,7 +18,7 @@ from typing import Any
 
 import attrs
 import msgspec
-from attrs import Factory, define
+from attrs import Factory, define, frozen
 
 from ... import _native
 from ...app import App
@@ -45,10 +45,12 @@ from .kept_types import Plan, plans_for
 VALUES_PER_ACTOR = 16
 """A slice is measured in actors. One with more fields and items than this counts as several."""
 HUGE_VALUES = 50_000
+"""An actor with this many fields and items would take several slices' time to copy."""
 SMALL_ACTORS = 1_000
 """Fewer actors than this, with fewer than HUGE_VALUES in all, are converted faster than a slice is
 arranged."""
 SWITCH_SLICE = 4_096
+"""The switch converts this many actors at a time, which bounds the memory for their encodings."""
 
 Instances = Table[bytes, Any]
 
@@ -68,35 +70,65 @@ def is_worthwhile(app: App, state: State, build: bytes) -> bool:
     )
 
 
+@frozen
+class Prepared:
+    """What a preparation contributes to the switch."""
+
+    actors: dict[int, Actors] = Factory(dict[int, Actors])
+    """The converted actors, by type."""
+    losses: dict[int, Counter[Lost]] | None = None
+    """The values that the actors lose, by type; None unless all types were converted."""
+
+
 @define(eq=False)
 class Copy:
-    """The actors of one type, as the new build reads them."""
+    """The actors of one type, as the new build reads them.
+
+    Between entries, these invariants hold, and `check` asserts them:
+
+    - Apart from those in `deleted`, `instances` has the first keys of `source`, in the same order.
+    - `huge` has exactly the keys whose actor is a placeholder.
+    - `lost` is the sum of `_holders`, whose keys are all in `instances`.
+    """
 
     new: ActorType
     source: Instances
+    """The live actors of the active build."""
     old_shape: _native.Shape
     shape: _native.Shape
     plans: dict[type, Plan] | None
+    """How the actors take their new classes; None if they have to pass through `recode`."""
     recode: Callable[[Instances], Instances]
     indexes: dict[str, _native.Index]
-    """Those that cannot be taken over from the old build."""
+    """The indexes that cannot be taken over from the old build."""
     losses: Losses | None
     instances: Instances = Factory(Instances)
-    """A huge actor has the value 0, which keeps its place."""
+    """The converted actors. A huge one has the placeholder 0, which keeps its place in the order."""
     changed: Table[bytes, None] = Factory(Table[bytes, None])
+    """The actors that commits have changed since they were converted."""
     deleted: Table[bytes, None] = Factory(Table[bytes, None])
+    """The actors that commits have deleted. Their keys may be in use again."""
     huge: set[bytes] = Factory(set[bytes])
     suspects: set[bytes] = Factory(set[bytes])
     """The actors that have had the unique value of another."""
     lost: Counter[Lost] = Factory(Counter[Lost])
     """How many actors hold a value in each field that the new build drops."""
     _holders: Table[bytes, Any] = Factory(Table[bytes, Any])
-    """The fields that each of those has added to `lost`."""
+    """The fields that each actor has added to `lost`."""
+
+    def check(self) -> None:
+        """Assert the invariants. This looks at every actor, so only tests call it."""
+        copied = [key for key in self.instances if key not in self.deleted]
+        assert copied == list(islice(self.source, len(copied)))
+        assert self.huge == {key for key, actor in self.instances.items() if type(actor) is int}
+        assert all(key in self.instances for key in self._holders)
+        assert self.lost == Counter(lost for held in self._holders.values() for lost in held)
 
     @property
     def backlog(self) -> int:
         """About how many actors are left to do; 0 only if none is."""
-        return abs(len(self.source) - len(self.instances)) + len(self.changed) + len(self.deleted)
+        uncopied = abs(len(self.source) - len(self.instances))
+        return uncopied + len(self.changed) + len(self.deleted)
 
     def advance(self, budget: int) -> int:
         """Do about this many actors. Returns what is left of that budget."""
@@ -121,14 +153,17 @@ class Copy:
 
     def _convert(self, keys: list[bytes], budget: int) -> int:
         """Convert as many of these as the budget allows. Returns their cost."""
-        chosen, ordinary, cost = list[bytes](), Instances(), 0
+        chosen: list[bytes] = []
+        ordinary = Instances()
+        cost = 0
         for key in keys:
             instance = self.source[key]
             values = _native.count_values(self.old_shape, instance, HUGE_VALUES)
             chosen.append(key)
             if values < HUGE_VALUES:
                 ordinary[key] = instance
-            if (cost := cost + 1 + values // VALUES_PER_ACTOR) >= budget:
+            cost += 1 + values // VALUES_PER_ACTOR
+            if cost >= budget:
                 break
         if chosen:
             converted = self._converted(ordinary, moves=False)
@@ -142,7 +177,7 @@ class Copy:
         return self.recode(batch) if batch else batch
 
     def _put(self, keys: list[bytes], converted: Instances) -> None:
-        """If an index refuses a value, these actors stay marked, and are tried again."""
+        """Store converted actors. If an index refuses a value, they stay marked for another try."""
         self._unindex(keys)
         self._count_losses(keys, converted)
         self.instances.extend(keys, (converted.get(key, 0) for key in keys))
@@ -154,8 +189,9 @@ class Copy:
         except Exception:
             self.changed.update(dict.fromkeys(keys))
             raise
-        for key in keys if self.changed else ():
-            self.changed.pop(key, None)
+        if self.changed:
+            for key in keys:
+                self.changed.pop(key, None)
 
     def _count_losses(self, keys: list[bytes], converted: Instances) -> None:
         if self.losses is None:
@@ -205,7 +241,7 @@ class Preparation:
 
     old: App
     new: App
-    """Both have the ids that the log has, or will have at the switch."""
+    """Both Apps have the ids that the log has, or will have at the switch."""
     state: State
     build: bytes
     limits: Limits
@@ -217,12 +253,15 @@ class Preparation:
     """Why the last slice could not go on. Commands may yet correct that."""
     _is_checked: bool = False
     _decimal_context: decimal.Context = Factory(lambda: decimal.getcontext().copy())
-    """That of the new build, which is loaded when the preparation begins. All slices use it."""
+    """The `decimal` context of the new build, which is loaded when the preparation begins."""
 
     def __attrs_post_init__(self) -> None:
-        old, new, nothing = self.old, self.new, writer.empty(self.limits)
+        old = self.old
+        new = self.new
+        nothing = writer.empty(self.limits)
         for id in sorted(old.actor_types.keys() & new.actor_types.keys()):
-            before, after = old.actor_types[id], new.actor_types[id]
+            before = old.actor_types[id]
+            after = new.actor_types[id]
             plans = plans_for(old, new, id, is_exact=True)
             kept = {} if plans is None else self.old_indexes[id]
             kept = build_change.still_valid(kept, before, after, self.state, self._rules)
@@ -237,6 +276,12 @@ class Preparation:
                 {name: index for name, index in empty.items() if name not in kept},
                 self.handover and self.handover.losses.get(id),
             )
+
+    def check(self) -> None:
+        """Assert the invariants of each copy. Only tests call this."""
+        for id, copy in self.copies.items():
+            assert copy.source is self.state.actors[id]
+            copy.check()
 
     @property
     def marks(self) -> dict[int, tuple[object, object]]:
@@ -273,33 +318,39 @@ class Preparation:
             self.failure = str(error) if isinstance(error, ActorsError) else describe_error(error)
 
     def _advance(self, budget: int) -> None:
-        handover = self.handover
         if not self._is_checked:
-            upgrade_checks.try_upcasters(self.old, self.new, self._rules)
-            # A migration may take over the timers that the new build cannot read, and an operator
-            # may drop them.
-            spares_timers = handover and (handover.pending or handover.may_drop)
-            state = handover.state if handover and spares_timers else self.state
-            build_change.check_fits(self.old, self.new, state)
-            if handover is not None:
-                handover.judge(self._losses)
+            self._check_code()
             self._is_checked = True
         # A type with few actors must not wait behind one whose backlog never ends.
         for copy in sorted(self.copies.values(), key=lambda copy: copy.backlog):
-            budget = copy.advance(budget) if budget > 0 else budget
+            if budget > 0:
+                budget = copy.advance(budget)
         for id, copy in self.copies.items():
             if not copy.backlog and (duplicates := copy.duplicates()):
                 indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
-        if handover is not None and not self.backlog and any(self._losses.values()):
+        if self.handover is not None and not self.backlog and any(self._losses.values()):
+            self.handover.judge(self._losses)
+
+    def _check_code(self) -> None:
+        """Raise what the switch would raise before it looks at any actor."""
+        handover = self.handover
+        upgrade_checks.try_upcasters(self.old, self.new, self._rules)
+        state = self.state
+        if handover is not None and (handover.pending or handover.may_drop):
+            # A migration may take over the timers that the new build cannot read, and an operator
+            # may drop them. The handover's state has no timers.
+            state = handover.state
+        build_change.check_fits(self.old, self.new, state)
+        if handover is not None:
             handover.judge(self._losses)
 
     @property
     def _losses(self) -> dict[int, Counter[Lost]]:
         return {id: +copy.lost for id, copy in self.copies.items()}
 
-    def finish(self) -> tuple[dict[int, Actors], dict[int, Counter[Lost]] | None]:
-        """At the switch, with the new build loaded: by type, the converted actors and the values that
-        they lose. A type that has a problem is left out, so that `build_change` gives the verdict."""
+    def finish(self) -> Prepared:
+        """Convert what is left, at the switch and with the new build loaded. A type that has a
+        problem is left out, so that `build_change` gives the verdict."""
         finished: dict[int, Actors] = {}
         for id, copy in self.copies.items():
             try:
@@ -311,7 +362,9 @@ class Preparation:
                 continue
             if not copy.duplicates():
                 finished[id] = copy.result()
-        return finished, self._losses if len(finished) == len(self.copies) else None
+        if len(finished) < len(self.copies):
+            return Prepared(finished)
+        return Prepared(finished, self._losses)
 
     def _with_only(self, id: int, instances: Instances) -> State:
         return attrs.evolve(self.state, actors={id: instances}, build=self.build)
@@ -327,8 +380,9 @@ class Preparation:
 
     @contextmanager
     def _new_build(self) -> Generator[None]:
-        """Its modules and settings replace those of the active build."""
-        active, record = BuildRecord.read(self.state.build), BuildRecord.read(self.build)
+        """In this block, the new build's modules and settings replace those of the active one."""
+        active = BuildRecord.read(self.state.build)
+        record = BuildRecord.read(self.build)
         assert active is not None and record is not None
         try:
             self.load(record)
@@ -340,7 +394,7 @@ class Preparation:
 
     @contextmanager
     def _converting(self) -> Generator[None]:
-        """What the writer and the reader set for a whole snapshot."""
+        """Set up for one slice what the writer and the reader set up for a whole snapshot."""
         running = attrs.evolve(RUNNING_ENTRY)
         RUNNING_ENTRY.rules = self._rules
         RUNNING_ENTRY.sorts_sets = self.old.sorts_sets(self._rules)
@@ -352,7 +406,7 @@ class Preparation:
 
 
 def _settings(context: decimal.Context) -> tuple[object, ...]:
-    """All but its flags."""
+    """The settings of a `decimal` context, without the flags that computations raise."""
     limits = context.prec, context.Emin, context.Emax, context.clamp
     return *limits, context.rounding, context.capitals, dict(context.traps)
 
@@ -369,13 +423,14 @@ class Leftovers:
         return bool(self._waiting)
 
     def add(self, instances: Instances, their_indexes: Iterable[_native.Index]) -> None:
-        """Take them over."""
+        """Queue these actors, and the indexes that refer to them, to be freed."""
         self._waiting.append((instances, their_indexes))
 
     def free(self, count: int) -> None:
         """Free up to this many actors."""
         instances, their_indexes = self._waiting[-1]
-        keys, batch = _native.keys_after(instances, None, count), Instances()
+        keys = _native.keys_after(instances, None, count)
+        batch = Instances()
         batch.extend(keys, map(instances.pop, keys))
         for index in their_indexes:
             index.update(batch, False)

@@ -98,10 +98,8 @@ def _invention(old: Schema, was: Schema, new: Schema, record: Schema, now: Versi
     written = {text for step in steps for text in _strings(cast(Any, now.steps[step][1]).__code__)}
     for variant in range(VARIANTS):
         fields = _record(old, was, variant, 0)
-        stored, nested = (
-            {*fields},
-            {f["name"] for c in old["classes"].values() for f in c["fields"]},
-        )
+        stored = {*fields}
+        nested = {f["name"] for c in old["classes"].values() for f in c["fields"]}
         with localcontext(), suppress(UpcastFailed):  # It need not cope with a sample.
             for step in steps:
                 fields = now.lift_once(step, fields)
@@ -137,7 +135,8 @@ def _objects(schema: Schema, type_: Any, value: Any) -> Iterator[tuple[str, dict
     """The dicts in a plain value of this type that stand for objects, with their classes."""
     options = [split_type(option)[:2] for option in alternatives(schema, type_)]
     is_tagged = sum(kind == "class" for kind, _ in options) > 1
-    is_map, is_array = value.__class__ is dict, value.__class__ in (list, tuple)
+    is_map = value.__class__ is dict
+    is_array = value.__class__ in (list, tuple)
     for kind, inner in options:
         parts: Iterable[tuple[Any, Any]] = ()
         if kind == "class" and is_map:

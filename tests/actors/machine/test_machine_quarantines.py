@@ -79,7 +79,7 @@ BROKEN, FIXED = counter(fixed=False), counter(fixed=True)
 
 def folded(rules: int = NEWEST) -> Folded:
     fold = Folded(BROKEN, strict=False)
-    fold.machine._load = lambda record: FIXED if "fixed" in record.name else BROKEN
+    fold.machine.load = lambda record: FIXED if "fixed" in record.name else BROKEN
     fold.apply(EntryKind.UPGRADE, BuildRecord("broken", rules, b"sources").encode())
     return fold
 
@@ -120,7 +120,7 @@ def test_an_actor_with_unencodable_state_is_not_released_empty() -> None:
 def test_quarantines_from_older_cluster_versions_persist() -> None:
     """It is unknown whether a snapshot has replaced those actors' state."""
     fold = Folded(BROKEN, strict=False)
-    fold.machine._load = lambda record: BROKEN
+    fold.machine.load = lambda record: BROKEN
     for rules, name in (
         (UNKNOWN_FIELDS_REFUSED, "old"),
         (DIFFERENCES_SETTLED, "old"),

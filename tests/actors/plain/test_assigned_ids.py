@@ -61,7 +61,7 @@ def bank(*methods, head="Account(Actor[str])", cents="0"):
 def upgrade(fold, module):
     """Activate another build; returns why it was refused, if it was."""
     active = fold.machine.app
-    fold.machine._load = lambda record: module.app if record.name == module.__name__ else active
+    fold.machine.load = lambda record: module.app if record.name == module.__name__ else active
     fold.apply(EntryKind.UPGRADE, BuildRecord(module.__name__, NEWEST).encode())
     return fold.machine.refused_build
 

@@ -230,14 +230,14 @@ def test_whether_a_rollback_is_possible_is_known_after_startup(started) -> None:
     """A rollback entry would crash every replica that lacks a library that the old code needs."""
     log = (*LOG[:2], (EntryKind.UPGRADE, record("second").encode()))
     rings, other = started(record("second")), started(record("second"))
-    load = other.logic.machine._load
+    load = other.logic.machine.load
 
     def without_library(build):
         if build.name == "first" and other.logic.machine.state.index > 3:
             raise OperatorError("Install it.")
         return load(build)
 
-    other.logic.machine._load = without_library
+    other.logic.machine.load = without_library
     for each in (rings, other):
         apply(each, *log, tag=slots.REPLAY)
         apply(each, (EntryKind.TERM_START, record("second").encode()), first=4)

@@ -42,7 +42,7 @@ def with_quarantine(code: str) -> Folded:
     quarantine = Quarantine(3, 0, str(Code.DIFFERENT_STATES), "User.register", "it differed")
     fold.apply(EntryKind.QUARANTINE, QuarantineRecord(id, b"ann", quarantine).encode())
     fold.machine.state.quarantined[id, b"ann"] = Quarantine(3, 0, str(code), "", "")
-    fold.machine._prepare()  # As after a restart, its indexes lack the actor.
+    fold.machine.renew_executor()  # As after a restart, its indexes lack the actor.
     fold.advance(seconds=2)
     return fold
 

@@ -11,6 +11,7 @@ from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.machine.upgrade.dropped_values import Losses
 from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import UpgradeRefused
 
@@ -77,7 +78,7 @@ def test_a_dropped_field_is_refused_with_its_count_and_the_remedy(release):
     assert fold.machine.dropped_values == [
         "Account.savings is gone, and 2 Account actors hold a value in it"
     ]
-    assert fold.machine.state.build == BuildRecord("1", 8).encode()
+    assert fold.machine.state.build == BuildRecord("1", NEWEST).encode()
     fold.check_replay()
 
 

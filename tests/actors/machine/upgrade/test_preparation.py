@@ -230,6 +230,7 @@ def check_switch(change, seed, build=BUILD, may_drop=False):
         act_on_both(shop(""))
         if rng.random() < 0.6:
             prepared.machine.prepare_slice(rng.randint(1, 9))
+        prepared.machine.preparation.check()
     assert prepared.machine.state_digest() == direct.machine.state_digest()
     old, state = direct.machine.app, direct.machine.state
     chunks, before = list(direct.machine.snapshot()), actors_and_timers(direct.machine)

@@ -1,0 +1,168 @@
+"""How the state is adapted to the cluster version of a build that takes over.
+
+A build record names a cluster version, so an activation may raise that version, and a rollback may
+lower it. `ADAPTATIONS` lists all that this does to the state. Its rows run in order, and that order
+is replicated: add new rows at the end of their stage.
+"""
+
+from collections.abc import Callable
+from enum import Enum, Flag, auto
+
+from attrs import frozen
+
+from ...app import App
+from ...clock.schedules import follow_new_zones
+from ...machine_state.forgetting import Forgetting
+from ...machine_state.jobs import Jobs
+from ...machine_state.state import State
+from ...protocol.build_record import BuildRecord
+from ...protocol.rules import Rules
+from .. import adoption, lifetimes, quarantines
+from .migration_code import applied_by
+
+
+@frozen
+class Switch:
+    """The two sides of an activation. If nothing was converted, both have the same App and state."""
+
+    old_app: App
+    old_state: State
+    old_build: bytes
+    """The record of the build that was active; empty if the log had named none."""
+    old_rules: Rules
+    app: App
+    state: State
+    record: BuildRecord
+    rules: Rules
+    is_same_build: bool
+    """Whether the code stays, and only its cluster version, data files or names change."""
+
+
+class Stage(Enum):
+    """The point of an activation at which an adaptation runs."""
+
+    BEFORE_MIGRATIONS = auto()
+    AFTER_MIGRATIONS = auto()
+    """The build can no longer be refused, so the parts that both states share may change."""
+
+
+class When(Flag):
+    """What a switch does to one rule."""
+
+    BEGINS = auto()
+    CONTINUES = auto()
+    ENDS = auto()
+    STAYS_OFF = auto()
+    IS_ON = BEGINS | CONTINUES
+    IS_OFF = ENDS | STAYS_OFF
+
+
+_WHEN_BY_OLD_AND_NEW = {
+    (False, True): When.BEGINS,
+    (True, True): When.CONTINUES,
+    (True, False): When.ENDS,
+    (False, False): When.STAYS_OFF,
+}
+
+
+def adapt(switch: Switch, stage: Stage) -> None:
+    """Run the adaptations of this stage that apply to the switch."""
+    for rule, when, adaptation in ADAPTATIONS[stage]:
+        was_on = getattr(switch.old_rules, rule)
+        is_on = getattr(switch.rules, rule)
+        if _WHEN_BY_OLD_AND_NEW[was_on, is_on] in when:
+            adaptation(switch)
+
+
+def _exempt_running_code(switch: Switch) -> None:
+    # Code that has run may get another name from a new release of leftfold alone: if the app
+    # includes the cache, or if the log has named no build so far.
+    has_run = switch.is_same_build or switch.state.actors_count > 0
+    if has_run:
+        switch.state.unchecked_build = switch.record.name
+
+
+def _keep_quarantines(switch: Switch) -> None:
+    quarantines.keep_all(switch.state)
+
+
+def _end_quarantines_for_new_code(switch: Switch) -> None:
+    if not switch.is_same_build:
+        quarantines.end_all(switch.state)
+
+
+def _unpark_timers(switch: Switch) -> None:
+    timers = switch.state.timers
+    for id in list(timers.parked):
+        timers.unpark(id)
+
+
+def _unpark_timers_for_new_code(switch: Switch) -> None:
+    if not switch.is_same_build:
+        _unpark_timers(switch)
+
+
+def _follow_new_zones(switch: Switch) -> None:
+    follow_new_zones(switch.state, switch.old_build, switch.rules)
+
+
+def _remember_migrations(switch: Switch) -> None:
+    # This runs for the same App too, because another replica may have imported it anew.
+    if switch.old_build:
+        switch.state.migrations = applied_by(switch.old_app, switch.old_state)
+
+
+def _forget_migrations(switch: Switch) -> None:
+    switch.state.migrations = {}
+
+
+def _forget_jobs(switch: Switch) -> None:
+    switch.state.jobs = Jobs()
+
+
+def _forget_dropped_timers(switch: Switch) -> None:
+    switch.state.timers.dropped_timers.clear()
+
+
+def _forget_sweeps(switch: Switch) -> None:
+    switch.state.forgetting = Forgetting()
+
+
+def _track_containers(switch: Switch) -> None:
+    adoption.adopt_all(switch.app, switch.state)
+
+
+def _untrack_containers(switch: Switch) -> None:
+    adoption.release_all(switch.app, switch.state)
+
+
+def _forget_admissions(switch: Switch) -> None:
+    switch.state.wills.forget_admissions()
+
+
+def _adapt_dropped_orphans(switch: Switch) -> None:
+    lifetimes.adapt_dropped(switch.state, switch.rules)
+
+
+ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
+    Stage.BEFORE_MIGRATIONS: [
+        ("calls_checked", When.BEGINS, _exempt_running_code),
+        ("differences_settled", When.BEGINS, _keep_quarantines),
+        ("differences_settled", When.CONTINUES, _end_quarantines_for_new_code),
+        ("transactions", When.IS_OFF, _unpark_timers),
+        ("transactions", When.IS_ON, _unpark_timers_for_new_code),
+        ("runs_follow_zone_rules", When.IS_ON | When.ENDS, _follow_new_zones),
+        ("values_kept", When.IS_ON, _remember_migrations),
+        ("values_kept", When.IS_OFF, _forget_migrations),
+        ("jobs", When.IS_OFF, _forget_jobs),
+        ("dropped_timers_kept", When.IS_OFF, _forget_dropped_timers),
+        ("old_data_forgotten", When.IS_OFF, _forget_sweeps),
+        ("transactions", When.BEGINS, _track_containers),
+        ("transactions", When.ENDS, _untrack_containers),
+    ],
+    Stage.AFTER_MIGRATIONS: [
+        ("wills_admitted", When.ENDS, _forget_admissions),
+        ("dropped_orphans_refused", When.BEGINS | When.ENDS, _adapt_dropped_orphans),
+    ],
+}
+"""Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""
