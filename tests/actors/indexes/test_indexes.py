@@ -182,6 +182,28 @@ def test_an_index_that_is_rarely_read_stays_exact_while_it_grows_and_shrinks(pre
             check()
 
 
+@pytest.mark.parametrize("span", [1, 10**6])
+def test_an_index_stays_exact_while_groups_of_leaves_come_and_go(span):
+    rng = Random(2)
+    fold = Folded(App(actors=[Score]), strict=False)
+    keys = [f"the same start {number}" for number in rng.sample(range(8000), 8000)]
+    ranked = []
+    for first in range(0, len(keys), 40):
+        points = rng.randrange(span)
+        fold.at(Score, keys[first]).set(points, keys[first + 1 : first + 40], False)
+        ranked += [(points, key) for key in keys[first : first + 40]]
+    ranked = [key for _, key in sorted(ranked)]
+
+    for removed in slice(3000, 5500), slice(0, 2000), slice(-2000, None), slice(None):
+        assert fold.machine.read(lambda: [s.key for s in Score.find(order_by="points")]) == ranked
+        backward = fold.machine.read(lambda: [s.key for s in Score.find(order_by="-points")])
+        assert backward == ranked[::-1]
+        first, *others = ranked[removed]
+        fold.at(Score, first).set(None, others, False)
+        del ranked[removed]
+    assert not fold.machine.read(lambda: Score.find(order_by="points"))
+
+
 @pytest.mark.parametrize(
     ("kind", "values"),
     [
