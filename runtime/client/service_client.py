@@ -148,6 +148,19 @@ class ServiceClient:
             replies.append(await self.ask_or_end(requests[len(replies)]))
         return replies
 
+    async def ask_each(self, requests: Sequence[Command[Reply]]) -> list[Reply]:
+        """Like `ask` for each, pipelined. Only those that fail are sent again, so their order must
+        not matter."""
+        client = self._client or await self._connect()
+        try:
+            outcomes = await client.ask_many((NO_KEY, request) for request in requests)
+        except ClientError as error:
+            outcomes = [error] * len(requests)
+        return [
+            await self.ask(request) if isinstance(outcome, Exception) else outcome
+            for request, outcome in zip(requests, outcomes, strict=True)
+        ]
+
     async def _send(self, request: Command[Reply], *, is_query: bool) -> Reply:
         while True:
             client = self._client or await self._connect()

@@ -3,6 +3,7 @@
 process.py          leases effects, calls their functions, and reports how they ended
 cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and hosts
+threads.py          the pool of threads for `def` functions
 trials.py          when an effect that may kill workers runs alone
 webhook.py          the function of the effect that comes with leftfold
 webhook_secrets.py  the keys that sign a webhook, by its receiver

@@ -6,14 +6,11 @@ cluster decides on backoff and on giving up (actors/machine/requests/effects.py)
 """
 
 import asyncio
-import contextvars
 import inspect
 import random
-import threading
 import time
 import traceback
-from collections.abc import Callable, Coroutine, Mapping
-from concurrent.futures import Future
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from attrs import define, field
@@ -46,6 +43,7 @@ from ..client.service_client import Poll, ServiceClient
 from ..redaction import redact
 from .cancellations import Cancellations
 from .slots import Slot, Slots
+from .threads import Threads
 from .trials import Trials
 
 Function = Callable[[Any, str], Any]
@@ -72,6 +70,11 @@ class Worker:
     _attempts: dict[asyncio.Task[None], Slot] = field(
         factory=dict[asyncio.Task[None], Slot], init=False
     )
+    _attempt_ended: asyncio.Event = field(factory=asyncio.Event, init=False)
+    _overdue_reports: dict[Attempt, asyncio.Task[Any]] = field(
+        factory=dict[Attempt, asyncio.Task[Any]], init=False
+    )
+    _threads: Threads = field(factory=Threads, init=False)
     _slots: Slots = field(init=False)
     _trials: Trials = field(factory=Trials, init=False)
     _ids: LogIds = field(init=False)
@@ -123,6 +126,7 @@ class Worker:
             raise
         finally:
             watching.cancel()
+            self._threads.retire()
 
     async def _lease_effects(self) -> None:
         poll, slots, refresh_s = Poll(), self._slots, time.monotonic()
@@ -135,14 +139,15 @@ class Worker:
                 await poll.wait(found_work=False)
                 continue
             if not (classes := slots.open_classes()):
-                await asyncio.wait(self._attempts, return_when=asyncio.FIRST_COMPLETED)
+                self._attempt_ended.clear()
+                await self._attempt_ended.wait()
                 continue
             ready = await self.cluster.query(
                 ReadyEffects(classes, self.concurrency, slots.full_hosts(), with_suspects=True)
             )
             taken, is_alone = self._take(ready)
-            leases = await asyncio.gather(
-                *(self.cluster.ask(LeaseEffect(candidate.key, is_alone)) for candidate in taken)
+            leases = await self.cluster.ask_each(
+                [LeaseEffect(slot.key, is_alone) for slot in taken]
             )
             for slot, lease in zip(taken, leases, strict=True):
                 if lease.effect is None:
@@ -183,19 +188,41 @@ class Worker:
                 task.result()
 
     async def _attempt(self, pending: PendingEffect) -> None:
+        try:
+            if tracing.is_on():
+                await self._run_in_span(pending)
+            else:
+                await self._run_and_report(pending)
+        finally:
+            self._attempt_ended.set()
+
+    async def _run_in_span(self, pending: PendingEffect) -> None:
         name = self.app.messages[pending.message_id].__name__
         attributes = {"leftfold.effect_key": pending.key, "leftfold.attempt": pending.attempts}
         with tracing.current(name, "CONSUMER", attributes):
             await self._run_and_report(pending)
 
+    async def _run(self, pending: PendingEffect, attempt: Attempt) -> Outcome | BaseException:
+        """What the effect's function returns or raises, whatever that is."""
+        lease_s = options_of(self.app.messages[pending.message_id]).lease_s
+        overdue = asyncio.get_running_loop().call_later(
+            lease_s + OVERDUE_S, self._report_overdue, pending, attempt, lease_s
+        )
+        try:
+            return await self._outcome(pending, attempt)
+        except BaseException as error:
+            task = asyncio.current_task()
+            if task is None or task.cancelling():  # The worker is ending.
+                raise
+            return error
+        finally:
+            overdue.cancel()
+            if report := self._overdue_reports.pop(attempt, None):
+                report.cancel()
+
     async def _run_and_report(self, pending: PendingEffect) -> None:
-        # In a task of its own, so that a function which cancels its task does not cancel the report.
         with self._cancellations.of(pending.key) as attempt:
-            overdue = asyncio.create_task(self._report_when_overdue(pending))
-            try:
-                outcome = await _in_own_task(self._outcome(pending, attempt))
-            finally:
-                overdue.cancel()
+            outcome = await self._run(pending, attempt)
         if isinstance(outcome, BaseException) and attempt.is_cancelled:
             reason = shortened(redact(describe_error(outcome)))
             self.cluster.report(
@@ -217,18 +244,31 @@ class Worker:
             warning = f"{self._name(pending)} had already ended when its {cls.__name__} arrived."
             self.cluster.report("warning", warning)
 
-    async def _report_when_overdue(self, pending: PendingEffect) -> None:
+    def _report_overdue(self, pending: PendingEffect, attempt: Attempt, lease_s: float) -> None:
         """A thread that outlives its lease must not be taken for one that has killed its worker."""
-        lease_s = options_of(self.app.messages[pending.message_id]).lease_s
-        await asyncio.sleep(lease_s + OVERDUE_S)
         self._trials.end(pending.key, time.monotonic())
         reason = f"no result within the lease of {lease_s:g} s"
-        await self.cluster.ask(FailEffect(pending.key, pending.attempts, reason))
+        report = self.cluster.ask(FailEffect(pending.key, pending.attempts, reason))
+        self._overdue_reports[attempt] = asyncio.create_task(report)
+
+    async def _call(self, function: Function, effect: object, attempt: Attempt) -> object:
+        """Call an effect's function. A thread cannot be cancelled when its lease expires: it keeps
+        its slot, and its result is still used if it is the first."""
+        token = running_attempt.set(attempt)
+        try:
+            if inspect.iscoroutinefunction(function):
+                result = function(effect, attempt.key)
+            else:
+                result = await self._threads.call(function, effect, attempt.key)
+            if inspect.isawaitable(result):
+                return await _in_own_task(_within_lease(result, function, effect, attempt))
+            return result
+        finally:
+            running_attempt.reset(token)
 
     async def _outcome(self, pending: PendingEffect, attempt: Attempt) -> Outcome:
-        running_attempt.set(attempt)
         effect = self.app.decode_whole(pending.message_id, pending.body, pending.version)
-        result = await _call(self.functions[pending.message_id], effect, attempt)
+        result = await self._call(self.functions[pending.message_id], effect, attempt)
         await self._ids.refresh(self.cluster)  # The class of the result may be new.
         app = self._ids.app
         try:
@@ -268,22 +308,11 @@ class Worker:
         return ""
 
 
-async def _call(function: Function, effect: object, attempt: Attempt) -> object:
-    """Call an effect's function. A coroutine is cancelled when its lease expires, and if it has
-    opted in, when its effect is cancelled.
-
-    A thread cannot be: it keeps its slot, and its result is still used if it is the first.
-    """
-    if inspect.iscoroutinefunction(function):
-        result = function(effect, attempt.key)
-    else:
-        result, error = await asyncio.wrap_future(_in_thread(function, effect, attempt.key))
-        if isinstance(error, StopIteration):  # No coroutine can raise it.
-            raise RuntimeError("the function raised StopIteration") from error
-        if error is not None:
-            raise error
-    if not inspect.isawaitable(result):
-        return result
+async def _within_lease(
+    result: Awaitable[object], function: Function, effect: object, attempt: Attempt
+) -> object:
+    """Await a function's coroutine. It is cancelled when its lease expires, and if it has opted in,
+    when its effect is cancelled."""
     lease_s = options_of(type(effect)).lease_s
     lease = asyncio.timeout(lease_s)
     try:
@@ -301,37 +330,20 @@ async def _call(function: Function, effect: object, attempt: Attempt) -> object:
         attempt.interrupt = None
 
 
-def _in_thread(
-    function: Function, effect: object, key: str
-) -> Future[tuple[object, BaseException | None]]:
-    """The threads of an executor would keep the process from ending while a function hangs. The
-    function sees the caller's context variables, such as the precision of `decimal`."""
-    future = Future[tuple[object, BaseException | None]]()
-    future.set_running_or_notify_cancel()
+async def _in_own_task(work: Awaitable[object]) -> object:
+    """Await the work in another task, so that a function which cancels its task does not cancel the
+    report."""
 
-    def run() -> None:
+    async def guarded() -> tuple[object, BaseException | None]:
         try:
-            future.set_result((function(effect, key), None))
-        except BaseException as error:  # noqa: BLE001 (as a value: futures treat some specially)
-            future.set_result((None, error))
+            return await work, None
+        except BaseException as error:  # noqa: BLE001 (as a value: tasks treat some specially)
+            return None, error
 
-    context = contextvars.copy_context()
-    threading.Thread(target=context.run, args=(run,), name=f"effect {key}", daemon=True).start()
-    return future
-
-
-async def _in_own_task(work: Coroutine[Any, Any, Outcome]) -> Outcome | BaseException:
-    """What the coroutine returns or raises, whatever that is."""
-
-    async def guarded() -> Outcome | BaseException:
-        try:
-            return await work
-        except BaseException as error:  # noqa: BLE001 (the function's)
-            return error
-
-    task = asyncio.create_task(guarded())
-    await asyncio.wait([task])
-    return asyncio.CancelledError() if task.cancelled() else task.result()
+    result, error = await asyncio.shield(asyncio.Task(guarded()))
+    if error is not None:
+        raise error
+    return result
 
 
 def _new_task(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asyncio.Task[Any]:

@@ -66,6 +66,9 @@ class FoldedCluster(ServiceClient):
         await asyncio.sleep(0)
         return self.fold.ask_system(request)
 
+    async def ask_each(self, requests):
+        return [await self.ask(request) for request in requests]
+
     async def ask_all(self, requests):
         return [await self.ask_or_end(request) for request in requests]
 
