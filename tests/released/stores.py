@@ -1,4 +1,4 @@
-"""Data that a release stored, and how to read it: nine apps, killed, stopped and backed up.
+"""Data that a release stored, and how to read it: ten apps, killed, stopped and backed up.
 
 To record a release, install its wheel into an environment, and run with that environment's Python:
 
@@ -33,6 +33,7 @@ if __name__ == "__main__":
 import app as pieces
 import depot_store
 import fix_stores
+import orchard_store
 import plain_stores
 from processes.replica import RunningReplica, replica
 from surface import surface
@@ -211,6 +212,7 @@ def store(release: Path) -> None:
                         tar.add(directory, "data")
     for end in ("killed", "stopped"):
         answers[f"depot-{end}"] = depot_store.store(release, end)
+        answers[f"orchard-{end}"] = orchard_store.store(release, end)
     _store_code(release / "leftfold.tar.xz")
     (release / "expected.json").write_text(json.dumps(answers, ensure_ascii=False))
     (release / "surface.json").write_text(json.dumps(surface(), sort_keys=True, indent=0))
