@@ -75,10 +75,14 @@ TASKS = {
         "trace": "Show a command's log position, its path through the processes, and its reply.",
         "replay": "Replay a replica's log to any position; show the state there, or debug a "
         "handler.",
-        "parked": "List the timers and effect results whose handler failed; retry or discard them.",
-        "jobs": "Show the progress of jobs; cancel them, or retry their failures.",
-        "quarantined": "List the actors that are out of service; release or delete them.",
         "diff": "Compare two positions in a log, two replicas, or two versions of an app.",
+    },
+    "Backlogs": {
+        "jobs": "Show the progress of jobs; cancel them, or retry their failures.",
+        "effects": "List pending effects; retry or abandon one.",
+        "parked": "List the timers and effect results whose handler failed; retry or discard them.",
+        "dead-letters": "List the imported messages that failed; retry or discard them.",
+        "quarantined": "List the actors that are out of service; release or delete them.",
     },
     "Data": {
         "state": "Print the state of one actor as JSON: now, or at any position in the log.",
@@ -93,15 +97,15 @@ TASKS = {
         "web": "Serve an app to browsers, as a client of its cluster.",
         "fix": "Accept FIX 4.4 connections for an app, as a client of its cluster.",
         "work": "Run the effects that an app's handlers start.",
-        "effects": "List pending effects; retry or abandon one.",
         "export": "Export every event exactly once to NATS, Redis, PostgreSQL or a file.",
         "import": "Apply each message of a stream or a file as a command, exactly once.",
         "streams": "Show the progress of exports and imports, and their dead letters.",
-        "dead-letters": "List the imported messages that failed; retry or discard them.",
     },
 }
 """The commands with their summaries, in the groups and the order of `leftfold --help`."""
 COMMANDS = tuple(command for commands in TASKS.values() for command in commands.items())
+TAKING_KEYS = ("call", "set", "state", "quarantined")
+"""The commands that take an actor's key, which may begin with a dash."""
 PORTABLE = ("new", "schema", "types")
 """The commands that also run on macOS and Windows."""
 
@@ -120,7 +124,7 @@ def _module_of(command: str) -> str:
 
 
 def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
-    """Fill in options from the environment, leftfold.toml, or the cluster that is running here."""
+    """Fill in options from the environment and leftfold.toml."""
     if commands == ("run",):
         from .replicas.run_settings import fill_in
 
@@ -129,10 +133,6 @@ def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentColl
         from .replicas.run_settings import fill_in_server
 
         fill_in_server(commands[0], arguments)
-    elif commands and commands[0] in ("profile", "snapshot", "stat", "status", "top"):
-        from .replicas.run_settings import fill_in_local_replica
-
-        fill_in_local_replica(arguments)
     elif commands and commands[0] in ("deploy", "export", "import", "schema", "types", "work"):
         _fill_in_app(arguments)
 
@@ -165,7 +165,9 @@ cli = App(
     name="leftfold",
     help="Replicated domain actors: plain Python folded over a durable log.\n\n"
     "Every command that takes a data directory accepts `--dir DIR`, and every command that talks "
-    "to a cluster accepts `--connect HOST:PORT,...`.",
+    "to a cluster also accepts `--connect HOST:PORT,...`. Without them, a command uses the "
+    "project's cluster: the one in LEFTFOLD_DIR or leftfold.toml, or else the one in the current "
+    "directory, or else the one at 127.0.0.1:7700.",
     version=VERSION,
     config=_apply_settings,
     help_format="markdown",
@@ -266,6 +268,8 @@ def _usage_message(error: CycloptsError) -> str:
         message = f"`{command}` needs {'a value for ' if name.startswith('-') else ''}{name}."
     if isinstance(error, UnknownOptionError) and command == "leftfold call":
         message += " If it is an argument of the method, write NAME=VALUE, without dashes."
+    if isinstance(error, UnknownOptionError) and command.removeprefix("leftfold ") in TAKING_KEYS:
+        message += " If it is a key, write the options first, then `--`, then the rest."
     return f"{message} See `{command} --help`."
 
 

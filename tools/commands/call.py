@@ -19,12 +19,14 @@ from ...actors.system_messages.operator_requests import (
 )
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.errors import OperatorError
+from ..replicas.find_cluster import find_cluster
 from ..replicas.operator_client import OperatorClient, attribution, operator_client, print_json
-from ..replicas.system_client import default_addresses
+from ..terminal.spellings import Directory
 
 
 def call(
     *words: Annotated[str, Parameter(name="CLASS KEY METHOD NAME=VALUE")],
+    directory: Directory = None,
     connect: str | None = None,
     caller: str = "",
     each: bool = False,
@@ -43,9 +45,10 @@ def call(
     ----------
     words
         The actor's class and key, the method, and its arguments, by name or in order.
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     caller
         Call for this user, whom `allow=` checks and handlers see as `context.caller`.
     each
@@ -55,7 +58,8 @@ def call(
     json
         Print the list of methods as JSON, and a reply on one line.
     """
-    with operator_client(connect or default_addresses()) as client:
+    connect = find_cluster(directory, connect).address_list(changes=True)
+    with operator_client(connect) as client:
         prepared = client.prepare(PrepareCall([*words], has_key=not each))
         if prepared.command is None:
             _list(_methods(client, prepared.method), json)

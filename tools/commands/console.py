@@ -16,7 +16,8 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import IDENTITY_NAME
 from ...shm import die_with_parent
 from ..console.server import ConsoleServer
-from ..history.cluster_log import choose_replica, stored_directory
+from ..history.cluster_log import choose_replica
+from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import sigterm_as_interrupt
 
@@ -40,7 +41,7 @@ def console(
     ----------
     directory
         The data directory of a running or stopped replica, or of `leftfold up`; nothing is written
-        to it. Default: leftfold-data, otherwise leftfold-cluster.
+        to it. Default: the project's.
     port
         The port to listen on, at 127.0.0.1; 0 picks a free one. Default: 7780 if it is free.
     app
@@ -51,10 +52,10 @@ def console(
     json
         Print the event "ready" as a JSON line on stdout, and "progress" events on stderr.
     """
-    directory = directory or stored_directory()
     if end_with is not None:
         die_with_parent(end_with)
-        while not (directory / IDENTITY_NAME).exists():  # The parent has just started the replica.
+        identity = find_cluster(directory).directory / IDENTITY_NAME
+        while not identity.exists():  # The parent has just started the replica.
             time.sleep(POLL_S)
     directory = choose_replica(directory)
     with (

@@ -20,13 +20,16 @@ from ...runtime.errors import OperatorError
 from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.dead_letters import Retrier, waiting
 from ...runtime.streams.records import MessageReader
-from ..replicas.system_client import default_addresses, system_client
+from ..replicas.find_cluster import find_cluster
+from ..replicas.system_client import system_client
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
+from ..terminal.spellings import Directory
 
 
 def dead_letters(
     *,
+    directory: Directory = None,
     connect: str | None = None,
     file: Annotated[Path, Parameter(name=["--file", "--dead-letters"])] = DEFAULT_PATH,
     name: str = "",
@@ -42,9 +45,10 @@ def dead_letters(
 
     Parameters
     ----------
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     file
         The file in which `leftfold import` stored the failed messages.
     name
@@ -63,7 +67,7 @@ def dead_letters(
         raise OperatorError("Give either --retry or --discard.")
     if format and not retry:
         raise OperatorError("--format only applies to --retry: pass that too.")
-    connect = connect or default_addresses()
+    connect = find_cluster(directory, connect).address_list(changes=bool(retry or discard))
     with system_client(connect) as client:
         names = [*client.query(NO_KEY, ReadOverview()).sources]
         if name and name not in names:

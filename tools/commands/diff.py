@@ -23,7 +23,7 @@ from rich.table import Table
 
 from ...actors.protocol.plain_text import json_for_terminals
 from ...runtime.errors import OperatorError
-from ..history.cluster_log import choose_replica, stored_directory
+from ..history.cluster_log import choose_replica
 from ..history.comparison import Side, decode, differing_actors
 from ..history.decoding import Line
 from ..history.fold import check_index
@@ -62,7 +62,7 @@ def diff(
     ----------
     directory
         The data directory of a replica, or of `leftfold up`; nothing is written to it.
-        Default: leftfold-data, otherwise leftfold-cluster.
+        Default: the project's.
     other
         Another replica's data directory, from the same cluster or a different one.
     from_
@@ -83,7 +83,7 @@ def diff(
     json
         Print one JSON object.
     """
-    a, b = _sides(directory or stored_directory(), other, app_a, app_b, path_a, path_b)
+    a, b = _sides(directory, other, app_a, app_b, path_a, path_b)
     if other is None and (a.app, a.sources, a.is_from_log) == (b.app, b.sources, b.is_from_log):
         report = _between_positions(a, from_, to, json)
     else:
@@ -99,7 +99,7 @@ def diff(
 
 
 def _sides(
-    directory: Path,
+    directory: Path | None,
     other: Path | None,
     app_a: str | None,
     app_b: str | None,

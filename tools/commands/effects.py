@@ -16,9 +16,11 @@ from ...actors.system_messages.system_requests import (
 )
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ..replicas.system_client import default_addresses, system_client
+from ..replicas.find_cluster import find_cluster
+from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import between
+from ..terminal.spellings import Directory
 
 WAITS_FOR = {
     "ready": "a worker",
@@ -30,6 +32,7 @@ WAITS_FOR = {
 
 def effects(
     *,
+    directory: Directory = None,
     connect: str | None = None,
     retry: str = "",
     give_up: str = "",
@@ -40,9 +43,10 @@ def effects(
 
     Parameters
     ----------
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     retry
         Retry the effect with this key now.
     give_up
@@ -54,7 +58,8 @@ def effects(
     """
     if retry and give_up:
         raise OperatorError("Give either --retry or --give-up.")
-    with system_client(connect or default_addresses()) as client:
+    connect = find_cluster(directory, connect).address_list(changes=bool(retry or give_up))
+    with system_client(connect) as client:
         if key := retry or give_up:
             if not client.ask(NO_KEY, RetryEffect(key) if retry else GiveUpEffect(key)).changed:
                 raise OperatorError(

@@ -15,9 +15,10 @@ from ...runtime.replica.config import MIB
 from ...runtime.streams.exporter import Exporter
 from ...runtime.streams.records import EventRecords, PostRecords, parse_position, position_text
 from ...runtime.streams.stream import Sink, short_name, stream_at
-from ..replicas.system_client import default_addresses
+from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
+from ..terminal.spellings import Directory
 
 DAY_NS = 86_400 * SECOND_NS
 
@@ -27,6 +28,7 @@ def export(
     /,
     *,
     to: str,
+    directory: Directory = None,
     connect: str | None = None,
     stream: Annotated[str, Parameter(name=["--stream", "--table"])] = "",
     format: str = "",
@@ -50,9 +52,10 @@ def export(
     to
         nats://HOST, redis://HOST, postgresql://HOST/DATABASE, or the path of a file. $NAME is
         expanded from the environment, which keeps passwords off the command line.
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     stream
         The name of the stream or table. Default: the app's name and `_events`; for posts, the names
         of both clusters, as in `east_to_west`.
@@ -89,7 +92,7 @@ def export(
         default = re.sub(r"\W", "_", f"{loaded.name}_events", flags=re.ASCII)
     sink: Sink = stream_at(to, stream or default, readable=bool(posts_to))
     sys.set_int_max_str_digits(0)  # An event may hold an integer of any size.
-    connect = connect or default_addresses()
+    connect = find_cluster(directory, connect).awaited_address_list()
     with Service(connect, as_json=json, once=once) as service:
         exporter = Exporter(
             service.cluster,

@@ -15,12 +15,14 @@ from ...runtime.fix.config import DEFAULT_FIX_PORT, MESSAGE_LOG_DAYS, FixConfig,
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
 from ...shm import die_with_parent
+from ..replicas.find_cluster import find_cluster
 from ..replicas.fix_record import RECORD_S, FixRecord
 from ..replicas.sidecar import with_heartbeat
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import Pid, Port, between
 from ..terminal.servers import fastest_loop, raise_file_limit
 from ..terminal.sigterm import run_until_sigterm
+from ..terminal.spellings import Directory
 
 if TYPE_CHECKING:
     from ...runtime.fix.process import Acceptor
@@ -33,7 +35,8 @@ def fix(
     app: str,
     /,
     *,
-    connect: str = "127.0.0.1:7700",
+    directory: Directory = None,
+    connect: str | None = None,
     comp_id: str = "VENUE",
     host: str = "127.0.0.1",
     port: Port = DEFAULT_FIX_PORT,
@@ -63,8 +66,10 @@ def fix(
     ----------
     app
         The app as module:attribute. It must have a subclass of `fix.Session`.
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     comp_id
         Our own CompID, which members send as TargetCompID.
     host
@@ -106,12 +111,14 @@ def fix(
         Print the events "ready", "logon", "logout", "info", "notice", "warning" and "stopped" as
         JSON lines on stdout.
     """
+    target = find_cluster(directory, connect, config)
     from ...runtime.fix.process import Acceptor
     from ..replicas.fix_sessions import print_sessions
 
     del config  # Its options have been filled in (replicas/run_settings.py).
     if sessions:
-        return print_sessions(load_app(app), connect, json=json)
+        return print_sessions(load_app(app), target.address_list(), json=json)
+    connect = target.awaited_address_list()
     if end_with is not None:
         die_with_parent(end_with)
     if report_to is not None and not report_to.is_dir():

@@ -10,8 +10,9 @@ from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.importer import Importer
 from ...runtime.streams.records import MessageReader
 from ...runtime.streams.stream import Source, short_name, stream_at
-from ..replicas.system_client import default_addresses
+from ..replicas.find_cluster import find_cluster
 from ..terminal.service import Service
+from ..terminal.spellings import Directory
 
 
 def import_(
@@ -19,6 +20,7 @@ def import_(
     /,
     *,
     address: Annotated[str, Parameter(name="--from")],
+    directory: Directory = None,
     connect: str | None = None,
     stream: str = "",
     format: str = "",
@@ -40,9 +42,10 @@ def import_(
     address
         nats://HOST, redis://HOST, or the path of a file. $NAME is expanded from the environment,
         which keeps passwords off the command line.
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     stream
         The name of the stream.
     format
@@ -62,7 +65,7 @@ def import_(
     """
     reader = MessageReader(load_app(app), load_function(format, "--format") if format else None)
     source: Source = stream_at(address, stream, readable=True)
-    connect = connect or default_addresses()
+    connect = find_cluster(directory, connect).awaited_address_list()
     with Service(connect, as_json=json, once=once) as service:
         name = short_name(name or source.name)
         importer = Importer(

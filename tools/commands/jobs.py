@@ -21,10 +21,12 @@ from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import BlockingClient, UnknownMessage
 from ...runtime.errors import OperatorError
 from ...runtime.logic.jobs import counts_text, waiting_line
-from ..replicas.system_client import default_addresses, system_client
+from ..replicas.find_cluster import find_cluster
+from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import between
 from ..terminal.progress_bar import progress
+from ..terminal.spellings import Directory
 
 POLL_S = 0.1
 Id = Annotated[int | None, between(1, (1 << 63) - 1)]
@@ -32,6 +34,7 @@ Id = Annotated[int | None, between(1, (1 << 63) - 1)]
 
 def jobs(
     *,
+    directory: Directory = None,
     connect: str | None = None,
     wait: Id = None,
     cancel: Id = None,
@@ -47,9 +50,10 @@ def jobs(
 
     Parameters
     ----------
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     wait
         Show the progress of the job with this id until it ends. Exit with code 1 if it has failures.
     cancel
@@ -67,7 +71,10 @@ def jobs(
     ids = [id for id in (wait, cancel, retry, discard) if id is not None]
     if len(ids) > 1:
         raise OperatorError("Give only one of --wait, --cancel, --retry and --discard.")
-    with system_client(connect or default_addresses()) as client:
+    connect = find_cluster(directory, connect).address_list(
+        changes=bool(cancel or retry or discard)
+    )
+    with system_client(connect) as client:
         try:
             if discard is not None:
                 client.ask(NO_KEY, DiscardJob(discard))

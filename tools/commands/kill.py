@@ -1,15 +1,13 @@
 """`leftfold kill`: kill a replica of a local cluster with -9, to watch the others take over."""
 
 import time
-from pathlib import Path
-from typing import Annotated
-
-from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
-from ..replicas.local_cluster import DEFAULT_DIRECTORY, Layout, phase_of
+from ..replicas.find_cluster import find_cluster
 from ..replicas.local_cluster import kill as kill_all
+from ..replicas.local_cluster import phase_of
 from ..terminal.option_ranges import ReplicaId
+from ..terminal.spellings import Directory
 
 RESTART_TIMEOUT_S = 120
 POLL_S = 0.05
@@ -19,7 +17,7 @@ def kill(
     replica: ReplicaId,
     /,
     *,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
+    directory: Directory = None,
     wait: bool = False,
 ) -> None:
     """Kill all five processes of a replica with SIGKILL. `leftfold up` restarts it.
@@ -29,11 +27,11 @@ def kill(
     replica
         The replica's id, as `leftfold members` lists it.
     directory
-        The cluster's directory, as passed to `leftfold up`.
+        The cluster's directory, as passed to `leftfold up`. Default: the project's.
     wait
         Wait until the replica has restarted and is ready, so that it is safe to kill the next one.
     """
-    target = Layout.load(directory).replica(replica)
+    target = find_cluster(directory).local_replica(replica)
     if not kill_all(target):
         raise OperatorError(f"Replica {replica} is not running: `leftfold up` starts the cluster.")
     print(f"Replica {replica} was killed.", flush=True)

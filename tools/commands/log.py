@@ -22,7 +22,7 @@ from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.system_messages.system_requests import REQUESTS
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds
-from ..history.cluster_log import choose_replica, stored_directory
+from ..history.cluster_log import choose_replica
 from ..history.decoding import KINDS, Line, decoders_of, lines_of
 from ..history.log_position import parse_position
 from ..history.log_reader import open_history
@@ -46,7 +46,7 @@ def log(
     ----------
     directory
         The data directory of a replica, or of `leftfold up`.
-        Default: leftfold-data, otherwise leftfold-cluster.
+        Default: the project's.
     from_
         The first position to print: INDEX or INDEX.ORDINAL.
     to
@@ -58,7 +58,7 @@ def log(
         Decode all commands with this app, as module:attribute. Default: the build that was active
         at each entry.
     """
-    directory = choose_replica(directory or stored_directory())
+    directory = choose_replica(directory)
     history = open_history(directory)
     decoders = decoders_of(history, app)
     type_filter = TypeFilter(type)

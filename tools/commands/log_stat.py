@@ -23,7 +23,7 @@ from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...actors.system_messages.system_requests import SYSTEM
 from ...runtime.journal.records import RECORD_HEADER_BYTES
 from ...runtime.protocol.slots import ENTRY_HEADER_BYTES, padded, slots_of
-from ..history.cluster_log import choose_replica, stored_directory
+from ..history.cluster_log import choose_replica
 from ..history.decoding import NAMES, SESSION_KINDS, actor_name, decoders_of
 from ..history.log_position import parse_position
 from ..history.log_reader import History, open_history
@@ -50,7 +50,7 @@ def stat(
     ----------
     directory
         The data directory of a replica, or of `leftfold up`.
-        Default: leftfold-data, otherwise leftfold-cluster.
+        Default: the project's.
     from_
         The INDEX of the first entry to count. Default: the oldest retained entry.
     to
@@ -61,7 +61,7 @@ def stat(
     json
         Print one JSON object, with every session.
     """
-    directory = choose_replica(directory or stored_directory())
+    directory = choose_replica(directory)
     history = open_history(directory)
     first = parse_position(from_)[0] if from_ else history.first
     last = parse_position(to)[0] if to else history.last

@@ -2,10 +2,8 @@
 
 import json as json_module
 import time
-from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Any, Literal
 
-from cyclopts import Parameter
 from rich.table import Table
 
 from ...runtime.client.credentials import Credentials
@@ -13,12 +11,12 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_MEMBERS
 from ..replicas.admin_client import Address
-from ..replicas.find_leader import ask, candidates, find_leader
-from ..replicas.local_cluster import DEFAULT_DIRECTORY
+from ..replicas.find_cluster import find_cluster
+from ..replicas.find_leader import ask, find_leader
 from ..replicas.member_releases import add_lags, add_releases, release_lines
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Seconds
-from ..terminal.spellings import Connect
+from ..terminal.spellings import Connect, Directory
 
 POLL_S = 0.1
 STATES = {"replicate": "follower", "probe": "syncing", "snapshot": "receiving a snapshot"}
@@ -30,7 +28,7 @@ def members(
     what: str = "",
     /,
     *,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
+    directory: Directory = None,
     address: Connect = None,
     learner: bool = False,
     wait_s: Seconds = 60.0,
@@ -48,7 +46,7 @@ def members(
         With add: HOST:PORT, where the new member will listen for replicas. Otherwise the member's
         id.
     directory
-        The cluster's directory, as passed to `leftfold up`.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     learner
@@ -62,7 +60,7 @@ def members(
         raise OperatorError(
             "`leftfold members add` needs HOST:PORT, where the new member will listen for replicas."
         )
-    addresses = candidates(directory, address)
+    addresses = find_cluster(directory, address).addresses(changes=operation != "list")
     leader, membership = find_leader(addresses)
     if operation != "list":
         body: dict[str, Any] = {"operation": operation}

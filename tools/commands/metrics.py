@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ...runtime.errors import OperatorError
 from ..metrics.prometheus import Collector
-from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import Port
 from ..terminal.sigterm import on_sigterm
 
@@ -21,7 +21,7 @@ ALERTS, DASHBOARD = "alerts.yml", "dashboard.json"
 
 
 def metrics(
-    directory: Path = DEFAULT_DIRECTORY,
+    directory: Path | None = None,
     /,
     *,
     host: str = "127.0.0.1",
@@ -34,7 +34,8 @@ def metrics(
     Parameters
     ----------
     directory
-        The replica's data directory. It must exist; the replica may start later.
+        The replica's data directory. It must exist; the replica may start later. Default: the
+        project's.
     host
         The address to listen on.
     port
@@ -57,6 +58,7 @@ def metrics(
         raise OperatorError(
             "prometheus-client is not installed: pip install prometheus-client."
         ) from None
+    directory = find_cluster(directory).replica()
     if not directory.is_dir():
         raise OperatorError(
             f"There is no directory {directory}: name a replica's directory, or create it if the "

@@ -24,13 +24,16 @@ from ...actors.system_messages.system_requests import (
 )
 from ...runtime.client import BlockingClient, UnknownMessage
 from ...runtime.errors import OperatorError
-from ..replicas.system_client import default_addresses, system_client
+from ..replicas.find_cluster import find_cluster
+from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import between
+from ..terminal.spellings import Directory
 
 
 def parked(
     *,
+    directory: Directory = None,
     connect: str | None = None,
     retry: str = "",
     discard: str = "",
@@ -46,9 +49,10 @@ def parked(
 
     Parameters
     ----------
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     retry
         Retry the item with this id now, or `all`. An item that fails again is parked again.
     discard
@@ -67,7 +71,8 @@ def parked(
     if dropped and dropped_timers:
         raise OperatorError("Give either --dropped or --dropped-timers.")
     id = _parse_id(retry or discard or "all")
-    with system_client(connect or default_addresses()) as client:
+    connect = find_cluster(directory, connect).address_list(changes=bool(retry or discard))
+    with system_client(connect) as client:
         most = 1 if retry or discard else limit
         rows, total = _list(client, lambda skip: ListParked(skip, most - skip), most)
         dropped_rows, dropped_total = _list(client, ListDropped, most)

@@ -2,14 +2,12 @@
 
 import signal
 import time
-from pathlib import Path
-from typing import Annotated
-
-from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
-from ..replicas.local_cluster import DEFAULT_DIRECTORY, Layout, send_signal
+from ..replicas.find_cluster import find_cluster
+from ..replicas.local_cluster import send_signal
 from ..terminal.option_ranges import ReplicaId, Seconds
+from ..terminal.spellings import Directory
 
 
 def pause(
@@ -17,7 +15,7 @@ def pause(
     /,
     *,
     seconds: Seconds = 5.0,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
+    directory: Directory = None,
 ) -> None:
     """Suspend all five processes of a replica with SIGSTOP, and resume them after a few seconds.
 
@@ -28,9 +26,9 @@ def pause(
     seconds
         How long to suspend the replica.
     directory
-        The cluster's directory, as passed to `leftfold up`.
+        The cluster's directory, as passed to `leftfold up`. Default: the project's.
     """
-    target = Layout.load(directory).replica(replica)
+    target = find_cluster(directory).local_replica(replica)
     if not send_signal(target, signal.SIGSTOP):
         raise OperatorError(f"Replica {replica} is not running: `leftfold up` starts the cluster.")
     print(f"Replica {replica} is paused for {seconds:g} s.", flush=True)

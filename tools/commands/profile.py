@@ -23,7 +23,7 @@ from ...shm import HistogramSnapshot
 from ..metrics.flame_graph import MISSING, Flame, Flames, find
 from ..metrics.handler_times import HandlerNames, measure_handlers
 from ..metrics.sample import END_TO_END, HOPS, Reading, Window, summarize, take_reading
-from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
 
 PAGE = Path(__file__).with_name("profile.html")
@@ -33,7 +33,7 @@ STEPS = 80
 
 
 def profile(
-    directory: Path = DEFAULT_DIRECTORY,
+    directory: Path | None = None,
     /,
     *,
     seconds: Annotated[float, between(1, 3600)] = 10.0,
@@ -45,7 +45,7 @@ def profile(
     Parameters
     ----------
     directory
-        The replica's data directory.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     seconds
         How long to observe the replica.
     output
@@ -53,6 +53,7 @@ def profile(
     no_flames
         Omit the flame graphs. They come from py-spy, which uses some CPU time.
     """
+    directory = find_cluster(directory).replica()
     first = take_reading(directory)
     if not first.alive:
         raise OperatorError(

@@ -12,7 +12,9 @@ from ...actors.system_messages.system_requests import (
 )
 from ...runtime.client import BlockingClient, UnknownMessage
 from ...runtime.errors import OperatorError
-from ..replicas.system_client import default_addresses, system_client
+from ..replicas.find_cluster import find_cluster
+from ..replicas.system_client import system_client
+from ..terminal.spellings import Directory
 
 
 def quarantined(
@@ -20,6 +22,7 @@ def quarantined(
     key: str | None = None,
     /,
     *,
+    directory: Directory = None,
     connect: str | None = None,
     release: bool = False,
     delete: bool = False,
@@ -34,9 +37,10 @@ def quarantined(
         Only the actors of this class.
     key
         Only the actor with this key, as the list shows it.
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     release
         Put them back into service, with the state that `leftfold state` shows.
     delete
@@ -50,7 +54,8 @@ def quarantined(
         raise OperatorError("Give either --release or --delete.")
     if (release or delete) and actor is None:
         raise OperatorError("Name the actor's class, and its key unless you mean all of them.")
-    with system_client(connect or default_addresses()) as client:
+    connect = find_cluster(directory, connect).address_list(changes=release or delete)
+    with system_client(connect) as client:
         rows = [
             row
             for row in _list(client)

@@ -22,7 +22,7 @@ from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
-from ..history.cluster_log import open_for_replay, stored_directory
+from ..history.cluster_log import open_for_replay
 from ..history.condition import Condition
 from ..history.decoding import Line, lines_of
 from ..history.fold import (
@@ -80,7 +80,7 @@ def replay(
     ----------
     directory
         The data directory of a replica, or of `leftfold up`; nothing is written to it.
-        Default: leftfold-data, otherwise leftfold-cluster.
+        Default: the project's.
     to
         The last command to apply: INDEX or INDEX.ORDINAL. Default: the end of the log.
     until
@@ -106,7 +106,7 @@ def replay(
     json
         Print the whole state as one JSON object.
     """
-    history = open_for_replay(directory or stored_directory())
+    history = open_for_replay(directory)
     # What the app prints must not get into the JSON.
     Replay.shows_logs = logs
     with redirect_stdout(sys.stderr if json and not pdb else sys.stdout):

@@ -14,8 +14,9 @@ from ...actors.system_messages.operator_requests import ChangeRow, Correct, Prep
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import ClientError
 from ...runtime.errors import OperatorError
+from ..replicas.find_cluster import find_cluster
 from ..replicas.operator_client import OperatorClient, attribution, operator_client
-from ..replicas.system_client import default_addresses
+from ..terminal.spellings import Directory
 
 
 def set(
@@ -26,6 +27,7 @@ def set(
     reason: str,
     remove: tuple[str, ...] = (),
     yes: Annotated[bool, Parameter(name=["--yes", "-y"])] = False,
+    directory: Directory = None,
     connect: str | None = None,
     json: bool = False,
 ) -> None:
@@ -51,16 +53,18 @@ def set(
         Remove this item of a dict or a list. It may be repeated.
     yes
         Do not ask.
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     json
         Print one JSON object.
     """
     if not assignments and not remove:
         raise OperatorError("Name something to change, as in cents=500 or --remove 'holds[h1]'.")
     why = attribution(f"set {actor}", reason)
-    with operator_client(connect or default_addresses()) as client:
+    connect = find_cluster(directory, connect).address_list(changes=True)
+    with operator_client(connect) as client:
         prepared = client.prepare(PrepareCorrection(actor, key, [*assignments], [*remove]))
         if not (json and yes):
             lines = [f"{actor} {key}", *map(_line, prepared.rows)]

@@ -9,26 +9,24 @@ import json as json_module
 import sys
 import time
 from contextlib import suppress
-from pathlib import Path
-from typing import Annotated, Any
-
-from cyclopts import Parameter
+from typing import Any
 
 from ...actors.machine.upgrade.handover import ABORTED
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_SKIP, CONTROL_STATUS
 from ..history.log_position import parse_command
 from ..replicas.admin_client import Address
-from ..replicas.find_leader import POLL_S, addresses_in, ask, find_leader, statuses
+from ..replicas.find_cluster import find_cluster
+from ..replicas.find_leader import POLL_S, ask, find_leader, statuses
 from ..terminal.option_ranges import Seconds
-from ..terminal.spellings import Connect
+from ..terminal.spellings import Connect, Directory
 
 
 def skip(
     command: str,
     /,
     *,
-    directory: Annotated[Path | None, Parameter(name=["--dir", "-d"])] = None,
+    directory: Directory = None,
     address: Connect = None,
     wait_s: Seconds = 120.0,
     json: bool = False,
@@ -43,8 +41,7 @@ def skip(
     command
         The command as INDEX.ORDINAL, as `leftfold status` shows it.
     directory
-        The directory of a cluster or of a replica. Default: leftfold-cluster if it exists,
-        otherwise leftfold-data.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
         Connect to the replica that serves clients at HOST:PORT instead.
     wait_s
@@ -53,7 +50,7 @@ def skip(
         Print one JSON object.
     """
     index, ordinal = parse_command(command)
-    leader, members = find_leader(addresses_in(directory, address))
+    leader, members = find_leader(find_cluster(directory, address).addresses(changes=True))
     reached = statuses(leader, members)
     for replica, _ in reached.values():
         ask(replica, CONTROL_SKIP, operation="check", index=index, ordinal=ordinal)

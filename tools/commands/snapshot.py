@@ -5,23 +5,19 @@ only after it has been read back from disk and verified.
 """
 
 import sys
-from pathlib import Path
-from typing import Annotated
 
 import msgspec
-from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
-from ...runtime.replica.host_address import parse_address
-from ..replicas.admin_client import AdminClient, address_of
+from ..replicas.admin_client import AdminClient, is_running
+from ..replicas.find_cluster import find_cluster
 from ..replicas.snapshot_request import take_snapshot
-from ..replicas.status_file import DEFAULT_DIRECTORY
-from ..terminal.spellings import Connect
+from ..terminal.spellings import Connect, Directory
 
 
 def snapshot(
     *,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
+    directory: Directory = None,
     address: Connect = None,
     json: bool = False,
 ) -> None:
@@ -30,7 +26,7 @@ def snapshot(
     Parameters
     ----------
     directory
-        The replica's data directory.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
         Connect to the replica that serves clients at HOST:PORT instead.
     json
@@ -38,14 +34,11 @@ def snapshot(
     """
     if address and "," in address:
         raise OperatorError("Each replica takes its own snapshots: give --connect one address.")
-    target = parse_address(address) if address else address_of(directory)
-    if target is None:
-        raise OperatorError(
-            f"No replica runs in {directory}: start it, or name another one with --dir or "
-            "--connect."
-        )
-    with AdminClient(target) as client:
-        outcome = take_snapshot(client, None if address else directory)
+    target = find_cluster(directory, address).one_replica()
+    (replica,) = target.addresses(changes=True)
+    is_local = address is None and is_running(target.directory)
+    with AdminClient(replica) as client:
+        outcome = take_snapshot(client, target.directory if is_local else None)
     if json:
         sys.stdout.buffer.write(msgspec.json.encode(outcome) + b"\n")
         sys.stdout.buffer.flush()

@@ -16,7 +16,7 @@ from rich.text import Text
 
 from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
-from ..history.cluster_log import choose_replica, stored_directory
+from ..history.cluster_log import choose_replica
 from ..history.moment import time_text
 from ..replicas.temporary_directory import sibling_file
 from ..sql.runner import (
@@ -32,6 +32,7 @@ from ..sql.runner import (
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import DAY_S, between
 from ..terminal.sigterm import sigterm_as_interrupt
+from ..terminal.spellings import Directory
 
 FORMATS: dict[str, Format] = {f".{name}": name for name in get_args(Format)}
 
@@ -40,7 +41,7 @@ def sql(
     statement: str | None = None,
     /,
     *,
-    directory: Annotated[Path | None, Parameter(name=["--dir", "-d"])] = None,
+    directory: Directory = None,
     at: str | None = None,
     from_: Annotated[str | None, Parameter(name="--from")] = None,
     format: Literal["table", "json", "csv", "parquet"] | None = None,
@@ -62,7 +63,7 @@ def sql(
         One SELECT in DuckDB's dialect. Without it, the tables and their columns are listed.
     directory
         The data directory of a replica, or of `leftfold up`.
-        Default: leftfold-data, otherwise leftfold-cluster.
+        Default: the project's.
     at
         Query the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or '2026-12-23
         14:00'. Default: the end of the log.
@@ -88,7 +89,7 @@ def sql(
     if json and format not in (None, "json"):
         raise OperatorError(f"--json contradicts --format {format}: omit one of them.")
     chosen = "json" if json else format or (FORMATS.get(output.suffix.lower()) if output else None)
-    directory = choose_replica(directory or stored_directory())
+    directory = choose_replica(directory)
     limits = SqlLimits(timeout_s, memory_mib * MIB)
     if chosen is None or chosen == "table":
         if output is not None:

@@ -18,13 +18,13 @@ from ..metrics.handler_times import HandlerNames, measure_handlers
 from ..metrics.hdr_histogram import Interval, write
 from ..metrics.sample import Window, report_of, take_reading
 from ..metrics.tables import handlers_table, headline, hops_table, processes_table, rings_table
-from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..replicas.find_cluster import find_cluster
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
 
 
 def stat(
-    directory: Path = DEFAULT_DIRECTORY,
+    directory: Path | None = None,
     /,
     *,
     json: bool = False,
@@ -39,7 +39,7 @@ def stat(
     Parameters
     ----------
     directory
-        The replica's data directory.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     json
         Print all metrics as one JSON object.
     seconds
@@ -47,6 +47,7 @@ def stat(
     hdr
         Write the histograms to this file, in HdrHistogram's log format.
     """
+    directory = find_cluster(directory).replica()
     window = observe(directory, seconds)
     names = HandlerNames.of(window.after.status.get("app"), window.after.status.get("ids"))
     if hdr is not None:

@@ -10,11 +10,9 @@ import sys
 from contextlib import redirect_stdout
 from itertools import islice
 from pathlib import Path
-from typing import Annotated
 from uuid import UUID
 
 import msgspec
-from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.fields.text_keys import Key
@@ -27,15 +25,17 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.replica.identity import load_identity
 from ..history.builds import builds_of
-from ..history.cluster_log import open_for_replay, stored_directory
+from ..history.cluster_log import choose_replica
 from ..history.decoding import Line
-from ..history.fold import check_index, fold
-from ..history.log_position import parse_position
+from ..history.fold import check_index, fold, restart_in_environment_of
+from ..history.log_position import POSITION
+from ..history.log_reader import open_history
+from ..history.moment import position_at
 from ..history.refused_builds import leave_out_refused
-from ..replicas.admin_client import Address, AdminClient, address_of
-from ..replicas.find_leader import candidates, find_leader, leader_behind, running_directory
-from ..replicas.local_cluster import CLUSTER_NAME
-from ..terminal.spellings import Connect
+from ..replicas.admin_client import Address, AdminClient, address_of, is_running
+from ..replicas.find_cluster import find_cluster
+from ..replicas.find_leader import find_leader, leader_behind
+from ..terminal.spellings import Connect, Directory
 
 KEYS_COMPARED_MAX = 100_000
 MISSING = "was never created, or is deleted"
@@ -48,7 +48,7 @@ def state(
     key: str,
     /,
     *,
-    directory: Annotated[Path | None, Parameter(name=["--dir", "-d"])] = None,
+    directory: Directory = None,
     address: Connect = None,
     at: str | None = None,
     app: str | None = None,
@@ -64,11 +64,12 @@ def state(
     directory
         The replica's data directory. If the replica is running, its leader is asked for the state,
         unless --at is given; otherwise the log is replayed. The directory of `leftfold up` works
-        too. Default: leftfold-data, or leftfold-cluster if only that is running.
+        too. Default: the project's.
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     at
-        Show the state after INDEX or INDEX.ORDINAL. Default: the end of the log.
+        Show the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or '2026-12-23
+        14:00'. Default: the end of the log.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.
@@ -77,14 +78,13 @@ def state(
         raise OperatorError(
             "--at needs the log of a directory: use --dir instead of --connect, or omit --at."
         )
-    directory = directory or (running_directory() if at is None else stored_directory())
-    if address or (at is None and (directory / CLUSTER_NAME).exists()):
-        addresses = candidates(directory, address)
-        target = addresses[0] if len(addresses) == 1 else find_leader(addresses)[0]
-    else:
-        target = address_of(directory) if at is None else None
-    if target is not None:
-        described = _ask(leader_behind(target), actor, key, _app_for_keys(app, address, directory))
+    target = find_cluster(directory, address)
+    # A replica that is starting or stuck cannot answer, but its log can be read.
+    is_unready = not address and is_running(target.directory) and not address_of(target.directory)
+    if at is None and not target.is_stopped and not is_unready:
+        addresses = target.addresses()
+        leader = leader_behind(addresses[0]) if len(addresses) == 1 else find_leader(addresses)[0]
+        described = _ask(leader, actor, key, _app_for_keys(app, address, target.directory))
     else:
         with redirect_stdout(sys.stderr):  # The app may print.
             described = _replay(directory, actor, key, at, app)
@@ -123,10 +123,16 @@ def parse_key(actor: ActorType, text: str) -> Key:
 # A directory
 
 
-def _replay(directory: Path, actor: str, key: str, at: str | None, app: str | None) -> Line:
-    history = open_for_replay(directory)
+def _replay(directory: Path | None, actor: str, key: str, at: str | None, app: str | None) -> Line:
+    replica = choose_replica(directory)
+    history = open_history(replica)
+    index, ordinal = position_at(history, at)
+    if at is not None and not POSITION.fullmatch(at):
+        at = str(index)  # The replica's environment has another time zone.
+    options = {"dir": replica, "at": at, "app": app}
+    flags = [f"--{name}={value}" for name, value in options.items() if value is not None]
+    restart_in_environment_of(history.identity, ["state", *flags, "--", actor, key])
     builds = builds_of(history, app)
-    index, ordinal = parse_position(at) if at else (history.last, None)
     check_index(history, index)
     try:  # Reject a wrong name now, not after a long replay.
         _check_name(builds.at(index), actor, key)

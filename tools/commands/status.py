@@ -33,11 +33,12 @@ from ...shm import HistogramSnapshot
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.event_text import quarantine_lines
+from ..replicas.find_cluster import find_cluster
 from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import health_of, lag_line, memory_line
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.oldest_copies import forgetting_lines
-from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
+from ..replicas.status_file import FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
 from ..terminal.plurals import counted
@@ -62,7 +63,7 @@ EXIT_NOT_RUNNING, EXIT_NOT_SERVING = 3, 4
 
 
 def status(
-    directory: Path = DEFAULT_DIRECTORY,
+    directory: Path | None = None,
     /,
     *,
     json: bool = False,
@@ -78,7 +79,7 @@ def status(
     Parameters
     ----------
     directory
-        The replica's data directory.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     json
         Print one JSON object, or with --watch, one line of JSON per second.
     watch
@@ -86,6 +87,7 @@ def status(
     verbose
         Also show every histogram, and how full each ring is. --json always includes them.
     """
+    directory = find_cluster(directory).replica()
     before = take_sample(directory)
     report = make_report(directory, before, before)
     if report["alive"]:

@@ -14,16 +14,18 @@ from ...actors.system_messages.system_requests import (
     ReleaseHold,
 )
 from ...runtime.errors import OperatorError
+from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import (
-    default_addresses,
     overview_fields,
     overview_lines,
     system_client,
 )
+from ..terminal.spellings import Directory
 
 
 def streams(
     *,
+    directory: Directory = None,
     connect: str | None = None,
     release: str = "",
     forget: str = "",
@@ -34,9 +36,10 @@ def streams(
 
     Parameters
     ----------
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     release
         Release the retention hold with this name, so that no more events are kept for its exporter.
     forget
@@ -47,7 +50,10 @@ def streams(
     json
         Print one JSON object.
     """
-    with system_client(connect or default_addresses()) as client:
+    connect = find_cluster(directory, connect).address_list(
+        changes=bool(release or forget or rename)
+    )
+    with system_client(connect) as client:
         if release and not client.ask(NO_KEY, ReleaseHold(release)).changed:
             raise OperatorError(f"There is no hold {release!r}: see `leftfold streams`.")
         if forget and not client.ask(NO_KEY, ForgetSource(forget)).changed:

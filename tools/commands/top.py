@@ -34,7 +34,7 @@ from ..metrics.tables import (
     processes_table,
     rings_table,
 )
-from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..replicas.find_cluster import find_cluster
 from ..terminal.console import PlainConsole
 from ..terminal.option_ranges import DAY_S, between
 from .status import ask_replica, other_offer
@@ -50,17 +50,18 @@ TABLES = {"h": "handlers", "w": "waits per hop", "p": "processes", "r": "rings"}
 
 
 def top(
-    directory: Path = DEFAULT_DIRECTORY, /, *, interval: Annotated[float, between(0.1, DAY_S)] = 1.0
+    directory: Path | None = None, /, *, interval: Annotated[float, between(0.1, DAY_S)] = 1.0
 ) -> None:
     """Show a replica's metrics live, until you press q. For a stopped one, show its last metrics.
 
     Parameters
     ----------
     directory
-        The replica's data directory.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     interval
         Seconds between updates. Each update covers that interval.
     """
+    directory = find_cluster(directory).replica()
     before = take_reading(directory)
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise OperatorError(

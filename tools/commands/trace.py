@@ -23,7 +23,6 @@ from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ..history.checked_replay import CONSEQUENCE
-from ..history.cluster_log import stored_directory
 from ..history.comparison import Side
 from ..history.decoding import Line, decoders_of, lines_of
 from ..history.log_position import POSITION, parse_position
@@ -31,6 +30,7 @@ from ..history.log_reader import History, open_history
 from ..history.outputs import command_text, output_text
 from ..metrics.hops import Trails, by_duration, hops_of, read_trails, waterfall
 from ..metrics.tables import format_ns
+from ..replicas.find_cluster import find_cluster
 from ..replicas.status_file import read_counters
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import REQUEST_MAX, between
@@ -54,7 +54,7 @@ def trace(
     ----------
     directory
         A replica's data directory, or a directory that contains those of a whole cluster. The
-        replicas may be running. Default: leftfold-data, otherwise leftfold-cluster.
+        replicas may be running. Default: the project's.
     session
         The session's id, 32 hex digits, as `leftfold log` shows it; or the command's position,
         INDEX.ORDINAL. Without it, a typical recent command and the slowest one are traced.
@@ -65,7 +65,9 @@ def trace(
     json
         Print one JSON object.
     """
-    directory = directory or stored_directory()
+    target = find_cluster(directory)
+    directory = target.directory
+    target.announce(directory)
     directories = _replicas_in(directory)
     trails = read_trails(directories)  # First, since a busy replica soon overwrites them.
     if session is None:

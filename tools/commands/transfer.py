@@ -1,17 +1,14 @@
 """`leftfold transfer`: transfer a cluster's leadership to another replica."""
 
 import time
-from pathlib import Path
 from typing import Annotated, Any
-
-from cyclopts import Parameter
 
 from ...runtime.protocol.slots import CONTROL_TRANSFER
 from ..replicas.admin_client import Address
-from ..replicas.find_leader import ELECTION_WAIT_S, POLL_S, ask, candidates, find_leader
-from ..replicas.local_cluster import DEFAULT_DIRECTORY
+from ..replicas.find_cluster import find_cluster
+from ..replicas.find_leader import ELECTION_WAIT_S, POLL_S, ask, find_leader
 from ..terminal.option_ranges import REPLICA_ID_MAX, between
-from ..terminal.spellings import Connect
+from ..terminal.spellings import Connect, Directory
 
 LINK_WAIT_S = 2.0
 """A target that the leader has no link to is down, unless it has only just started."""
@@ -21,7 +18,7 @@ def transfer(
     to: Annotated[int, between(0, REPLICA_ID_MAX)] = 0,
     /,
     *,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
+    directory: Directory = None,
     address: Connect = None,
 ) -> int:
     """Transfer leadership to another replica; by default, to the one with the longest log.
@@ -31,11 +28,11 @@ def transfer(
     to
         The new leader's id. Default: the replica with the longest log.
     directory
-        The cluster's directory, as passed to `leftfold up`.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     """
-    addresses = candidates(directory, address)
+    addresses = find_cluster(directory, address).addresses(changes=True)
     leader, before = find_leader(addresses)
     reply = ask(leader, CONTROL_TRANSFER, to=to)
     after = _outcome(addresses, reply["to"], reply["term"])

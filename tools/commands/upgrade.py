@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
-from cyclopts import Parameter
 from rich.console import Console
 
 from ...actors.protocol import error_texts
@@ -27,12 +26,13 @@ from ..history.log_reader import open_history
 from ..history.replay_check import ReplayCheck, Span
 from ..history.upgrade_check import UpgradeCheck, check_upgrade
 from ..replicas.admin_client import Address
-from ..replicas.find_leader import addresses_in, ask, default_directory, find_leader, statuses
+from ..replicas.find_cluster import find_cluster
+from ..replicas.find_leader import ask, find_leader, statuses
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
 from ..terminal.plurals import counted
 from ..terminal.progress_bar import progress, waiting
-from ..terminal.spellings import Connect
+from ..terminal.spellings import Connect, Directory
 from .diff import print_fields
 
 UNKNOWN = str(Build())
@@ -59,7 +59,7 @@ LONG_WAIT_S = 0.5
 
 def upgrade(
     *,
-    directory: Annotated[Path | None, Parameter(name=["--dir", "-d"])] = None,
+    directory: Directory = None,
     address: Connect = None,
     back: bool = False,
     now: bool = False,
@@ -75,8 +75,7 @@ def upgrade(
     Parameters
     ----------
     directory
-        The directory of a cluster or of a replica. Default: leftfold-cluster if it exists,
-        otherwise leftfold-data.
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     back
@@ -102,9 +101,8 @@ def upgrade(
         raise OperatorError("Give one of --back, --now and --check.")
     if drop_values and not (back or now):
         raise OperatorError("--drop-values is an option of --back and --now.")
-    path = directory or default_directory()
     if check is not None:
-        replica = replica_in(path)
+        replica = replica_in(find_cluster(directory).directory)
         history = open_history(replica)
         if replica != directory and not json:
             print(f"leftfold: checking against the log in {replica}.", file=sys.stderr)
@@ -115,7 +113,7 @@ def upgrade(
         else:
             _print_check(result)
         return 0 if result.passes else 1
-    addresses = addresses_in(path, address)
+    addresses = find_cluster(directory, address).addresses(changes=back or now)
     leader, members = find_leader(addresses)
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):

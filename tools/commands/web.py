@@ -22,12 +22,14 @@ from ...runtime.replica.reporting import reporting
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
 from ...runtime.web.exposure import Exposure
 from ...shm import die_with_parent
+from ..replicas.find_cluster import find_cluster
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.sidecar import with_heartbeat
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import DAY_S, Pid, Port, between
 from ..terminal.servers import fastest_loop, raise_file_limit
 from ..terminal.sigterm import run_until_sigterm
+from ..terminal.spellings import Directory
 
 LIMITS = WebLimits()
 Limit = Annotated[int, between(1, 1_000_000)]
@@ -37,7 +39,8 @@ def web(
     app: str,
     /,
     *,
-    connect: str = "127.0.0.1:7700",
+    directory: Directory = None,
+    connect: str | None = None,
     host: str = "127.0.0.1",
     port: Port = DEFAULT_WEB_PORT,
     http: Port | None = None,
@@ -77,8 +80,10 @@ def web(
     ----------
     app
         The app as module:attribute. Browsers can reach only what it exposes to the web.
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     host
         The address to listen on for browsers.
     port
@@ -141,6 +146,7 @@ def web(
     json
         Print the events "notice", "ready" and "stopped" as JSON lines on stdout.
     """
+    connect = find_cluster(directory, connect, config).awaited_address_list()
     del config  # Its options have been filled in (replicas/run_settings.py).
     if end_with is not None:
         die_with_parent(end_with)

@@ -11,15 +11,17 @@ from ...actors.webhook import Webhook
 from ...runtime.builds.load_app import load_app, load_module
 from ...runtime.errors import OperatorError
 from ...runtime.worker.process import Function, Worker
-from ..replicas.system_client import default_addresses
+from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
+from ..terminal.spellings import Directory
 
 
 def work(
     app: str,
     /,
     *modules: str,
+    directory: Directory = None,
     connect: str | None = None,
     concurrency: Annotated[int, between(1, 10_000)] = 100,
     concurrency_per_host: Annotated[int | None, between(1, 10_000)] = None,
@@ -37,9 +39,10 @@ def work(
         The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     modules
         The modules that contain the @runs functions. Default: the app's module.
+    directory
+        The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
-        The addresses of the replicas, as host:port, separated by commas. Default: 127.0.0.1:7700,
-        or those of `leftfold up` if only that runs in this directory.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     concurrency
         The maximum number of effects that run at once.
     concurrency_per_host
@@ -58,7 +61,7 @@ def work(
             "actor starts one."
         )
     functions = _functions(loaded, modules or (app.partition(":")[0],))
-    connect = connect or default_addresses()
+    connect = find_cluster(directory, connect).awaited_address_list()
     resources, service = AsyncExitStack(), Service(connect, as_json=json)
     for id, cls in effects.items():
         if cls is Webhook and id not in functions:

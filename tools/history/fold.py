@@ -42,13 +42,14 @@ def environment_of(identity: Identity) -> dict[str, str]:
     }
 
 
-def restart_in_environment_of(identity: Identity) -> None:
-    """Start this command again in that environment, unless it is in it already."""
+def restart_in_environment_of(identity: Identity, words: list[str] | None = None) -> None:
+    """Start this command again in that environment, unless it is in it already. `words` replace its
+    command line."""
     environment = environment_of(identity)
     if environment == os.environ and not sys.flags.optimize:
         return
     sys.stdout.flush()
-    arguments = [sys.executable, "-P", "-m", "leftfold.tools", *sys.argv[1:]]
+    arguments = [sys.executable, "-P", "-m", "leftfold.tools", *(words or sys.argv[1:])]
     os.execve(sys.executable, arguments, environment)
 
 

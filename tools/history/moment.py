@@ -44,6 +44,15 @@ def _last_time_of_day(text: str) -> datetime:
     return (today if today <= now else today - timedelta(days=1)).astimezone()
 
 
+def position_at(history: History, at: str | None) -> tuple[int, int | None]:
+    """The index and the ordinal that --at names; by default, the end of the log."""
+    if at is None:
+        return history.last, None
+    if POSITION.fullmatch(at):
+        return parse_position(at)
+    return index_at(history, parse_moment(at)), None
+
+
 def index_at(history: History, moment: int | datetime) -> int:
     """The index that a moment stands for. Raises OperatorError if the log begins later."""
     if isinstance(moment, int):

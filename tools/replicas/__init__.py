@@ -11,6 +11,7 @@ health.py             whether a replica is ready and is the leader, also over HT
 admin_client.py       one connection for an operator's requests
 system_client.py      queries about effects, holds and sources
 operator_client.py    commands whose classes only the cluster has
+find_cluster.py       which cluster a command means
 find_leader.py        which replica such a request goes to
 member_releases.py    the release and the Python of each member
 snapshot_request.py   ask for a snapshot, and wait for it

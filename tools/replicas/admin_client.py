@@ -9,7 +9,7 @@ import socket
 import ssl
 import time
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 from attrs import define, field
 
@@ -25,7 +25,7 @@ from ...runtime.protocol.slots import CONTROL
 from ...runtime.replica.host_address import host_and_port
 from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.supervisor import read_status
-from .status_file import is_leftfold
+from .status_file import FINAL_STATES, is_leftfold
 
 DEADLINE_S = 30.0
 RECEIVE_BYTES = 1 << 20
@@ -38,13 +38,32 @@ REFUSALS = {
 Address = tuple[str, int]
 
 
-def address_of(directory: Path) -> Address | None:
-    """The client address of a directory's replica; None if it is not running."""
+def _status_of(directory: Path) -> dict[str, Any]:
     try:
-        record = read_status(directory)
+        return read_status(directory)
     except OperatorError:
+        return {}
+
+
+def is_running(directory: Path) -> bool:
+    """Whether a directory's replica runs, even if it is not ready."""
+    record = _status_of(directory)
+    if not record or record["state"] in FINAL_STATES:
+        return False
+    return is_leftfold(record["pids"]["supervisor"])
+
+
+def address_of(directory: Path) -> Address | None:
+    """The client address of a directory's replica; None unless it is running and ready."""
+    if _status_of(directory).get("state") != "ready" or not is_running(directory):
         return None
-    if record["state"] != "ready" or not is_leftfold(record["pids"]["supervisor"]):
+    return recorded_address(directory)
+
+
+def recorded_address(directory: Path) -> Address | None:
+    """The client address of a replica's latest start; None if it has not listened since."""
+    record = _status_of(directory)
+    if not record.get("port"):
         return None
     options = StartOptions.load(directory)
     if options.tls_certificate and options.peer_address:

@@ -3,58 +3,17 @@
 import json
 import time
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.host_address import parse_address
-from ...runtime.replica.identity import IDENTITY_NAME
-from . import local_cluster, status_file
-from .admin_client import Address, AdminClient, address_of
-from .local_cluster import Layout
+from .admin_client import Address, AdminClient
 
 ELECTION_WAIT_S = 10.0
 POLL_S = 0.1
 REPLY_TIMEOUT_S = 5.0
-
-
-def candidates(directory: Path, address: str | None) -> list[Address]:
-    """The addresses to try: the given ones, or those of the cluster in the directory."""
-    return (
-        [*map(parse_address, address.split(","))] if address else Layout.load(directory).addresses
-    )
-
-
-def default_directory() -> Path:
-    """The directory of a local cluster if there is one, and otherwise that of a single replica."""
-    paths = local_cluster.DEFAULT_DIRECTORY, status_file.DEFAULT_DIRECTORY
-    return next((path for path in paths if path.exists()), paths[-1])
-
-
-def running_directory() -> Path:
-    """The directory of a single replica, unless only the local cluster is running."""
-    cluster, single = local_cluster.DEFAULT_DIRECTORY, status_file.DEFAULT_DIRECTORY
-    is_up = (cluster / local_cluster.CLUSTER_NAME).exists() and any(
-        map(local_cluster.pids_of, Layout.load(cluster).replicas.values())
-    )
-    is_single_up = single.exists() and address_of(single) is not None
-    return cluster if is_up and not is_single_up else single
-
-
-def addresses_in(directory: Path | None, address: str | None) -> list[Address]:
-    """Like `candidates`, but the directory may also belong to one running replica."""
-    directory = directory or default_directory()
-    if address is not None or not (directory / IDENTITY_NAME).exists():
-        return candidates(directory, address)
-    running = address_of(directory)
-    if running is None:
-        raise OperatorError(
-            f"The replica in {directory} is not running: start it, or ask another one with "
-            "--connect."
-        )
-    return [running]
 
 
 def statuses(leader: Address, members: dict[str, Any]) -> dict[int, tuple[Address, dict[str, Any]]]:

@@ -9,18 +9,17 @@ uses the member's last start or the default.
 import difflib
 import os
 import re
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, cast, get_args, get_origin
 
-from attrs import frozen
+from attrs import evolve, frozen
 from cyclopts import App, Argument, ArgumentCollection, Token
 
 from ...actors.settings import KINDS
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile, nearest
-from .status_file import DEFAULT_DIRECTORY
+from ..terminal.option_ranges import Port
 
 PREFIX = "LEFTFOLD_"
 PATHS = (
@@ -83,6 +82,8 @@ def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
     options = options_of(arguments)
     file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
     explicit = {name for name, option in options.items() if option.tokens}
+    if "dir" in explicit:
+        explicit.add("connect")  # Otherwise the file's addresses would override the flag.
     for name, setting in server_settings_of(table, options, file).items():
         if name not in explicit and not (name in TOKENS and explicit & TOKENS):
             _set(name, options[name], setting)
@@ -93,6 +94,17 @@ def configured(run: Callable[..., object], file: SettingsFile) -> dict[str, Any]
     that starts or deploys a replica in its place. Raises OperatorError."""
     options = options_of(App(default_command=run).assemble_argument_collection())
     return {name: setting.value for name, setting in settings_of(options, file).items()}
+
+
+def configured_location(file: SettingsFile) -> dict[str, Setting]:
+    """The settings `dir`, `host` and `port`. A mistake in another does not keep an operator from
+    reaching the replica. Raises OperatorError."""
+
+    def location(*, dir: str = "", host: str = "", port: Port = 0) -> None: ...
+
+    options = options_of(App(default_command=location).assemble_argument_collection())
+    table = {name: value for name, value in file.table("run").items() if name in options}
+    return settings_of(options, evolve(file, tables={"run": table}))
 
 
 def server_settings_of(
@@ -226,21 +238,3 @@ def _kind(option: Argument) -> type:
     for hint in hints:
         hints += get_args(hint)
     return next((kind for kind in (bool, int, float) if kind in hints), str)
-
-
-def fill_in_local_replica(arguments: ArgumentCollection) -> None:
-    """Where there is no single replica, a command that needs one takes the leader of `leftfold up`."""
-    # These import the clients, which would slow down the start of every replica.
-    from .find_leader import running_directory
-    from .local_cluster import Layout, leader_of
-
-    (argument,) = (each for each in arguments if each.field_info.name == "directory")
-    is_named = any(each.tokens for each in arguments if each.name in ("--dir", "--connect"))
-    if argument.tokens or is_named or DEFAULT_DIRECTORY.exists():
-        return
-    if (running := running_directory()) == DEFAULT_DIRECTORY:
-        return
-    layout = Layout.load(running)
-    directory = layout.replica(leader_of(layout) or min(layout.replicas)).directory
-    print(f"leftfold: Using {directory}.", file=sys.stderr)
-    argument.append(Token(value=str(directory), source="the local cluster"))

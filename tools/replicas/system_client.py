@@ -17,22 +17,9 @@ from ...runtime.client import BlockingClient, ClientError
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
-from ...runtime.replica.host_address import address_text
 from ...runtime.streams.records import position_text
-from . import local_cluster
-from .find_leader import running_directory
 
 C = TypeVar("C", bound=BlockingClient)
-
-DEFAULT_ADDRESS = "127.0.0.1:7700"
-
-
-def default_addresses() -> str:
-    """The replicas of `leftfold up`, if only that runs in the current directory."""
-    if running_directory() != local_cluster.DEFAULT_DIRECTORY:
-        return DEFAULT_ADDRESS
-    layout = local_cluster.Layout.load(local_cluster.DEFAULT_DIRECTORY)
-    return ",".join(map(address_text, layout.addresses))
 
 
 @contextmanager

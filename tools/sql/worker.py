@@ -28,9 +28,8 @@ from ...shm import die_with_parent
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
 from ..history.fold import check_index, entries_between, fold
-from ..history.log_position import POSITION, parse_position
 from ..history.log_reader import History, open_history
-from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of
+from ..history.moment import NS_PER_S, parse_moment, position_at, time_ns_of
 from ..history.refused_builds import leave_out_refused
 from ..terminal.progress_bar import progress
 from . import formats, parquet
@@ -120,12 +119,7 @@ def execute(job: Job) -> Result:
 
 
 def _position(history: History, at: str | None) -> tuple[int, int | None]:
-    if at is None:
-        position = history.last, None
-    elif POSITION.fullmatch(at):
-        position = parse_position(at)
-    else:
-        position = index_at(history, parse_moment(at)), None
+    position = position_at(history, at)
     check_index(history, position[0])
     return position
 

@@ -5,6 +5,7 @@ rewritten before parsing, based on the command's signature, so a new command nee
 """
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Annotated
 
 from cyclopts import App, CycloptsError, Parameter
@@ -14,6 +15,7 @@ ADDRESS = ("--connect", "--address")
 POSITIONAL = {"directory": DIRECTORY, "cluster": ADDRESS}
 """The spellings of a positional parameter, by its name."""
 
+Directory = Annotated[Path | None, Parameter(name=DIRECTORY)]
 Connect = Annotated[str | None, Parameter(name=ADDRESS)]
 """For a command whose help should list both spellings."""
 

@@ -72,7 +72,7 @@ def test_a_failed_snapshot_is_reported_and_the_replica_keeps_serving(directory: 
         process = snapshot("--dir", directory)
 
         assert process.returncode == 1
-        assert "failed" in process.stderr and len(process.stderr.splitlines()) == 1, process.stderr
+        assert "failed" in process.stderr and len(process.stderr.splitlines()) == 2, process.stderr
         for at in range(index, index + 50):
             (directory / "snapshots" / f"{snapshot_name(at)}.tmp").rmdir()
         with connected(running) as client:

@@ -84,7 +84,7 @@ def test_a_compacted_log_is_read_from_its_snapshot(log: WrittenLog) -> None:
         (("Ledger", "mains"), "did you mean 'main'?"),
         (("Account", "x"), "there are 0 others"),
         (("Ledger", "main", "--at", "99"), "the retained log goes from 1 to 12"),
-        (("Ledger", "main", "--at", "zero"), "is not a position in the log"),
+        (("Ledger", "main", "--at", "zero"), "is neither a position in the log nor a time"),
         (("Ledger", "main", "--at", "3.99"), "holds no command 99"),
         (("Ledger", "main", "--at", "3", "--address", "127.0.0.1:1"), "--at needs the log"),
         (("Ledger", "main", "--address", "nowhere"), "write host:port"),

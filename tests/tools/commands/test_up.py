@@ -31,6 +31,7 @@ from leftfold.shm import Counters
 from leftfold.tools.cli import call, cli
 from leftfold.tools.commands.up import ClusterRunner, show, state
 from leftfold.tools.replicas import local_cluster as cluster
+from leftfold.tools.replicas.find_cluster import find_cluster
 from leftfold.tools.replicas.local_cluster import (
     Layout,
     Member,
@@ -40,7 +41,6 @@ from leftfold.tools.replicas.local_cluster import (
     pids_of,
     send_signal,
 )
-from leftfold.tools.replicas.system_client import DEFAULT_ADDRESS, default_addresses
 
 LEDGER = "leftfold.actors.ledger:app"
 
@@ -128,17 +128,16 @@ def leftfold(*arguments: str) -> str:
 @pytest.mark.long
 def test_an_operators_commands_find_the_cluster_in_the_current_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert default_addresses() == DEFAULT_ADDRESS
     with up(tmp_path / cluster.DEFAULT_DIRECTORY) as running:
         running.all_follow()
         addresses = Layout.load(cluster.DEFAULT_DIRECTORY).addresses
-        assert default_addresses() == ",".join(f"{host}:{port}" for host, port in addresses)
+        assert find_cluster().addresses() == addresses
         for command in ("parked", "effects", "streams", "quarantined"):
             assert json.loads(leftfold(command, "--json"))
         assert json.loads(leftfold("status", "--json"))["state"] == "ready"
         wait_until(lambda: "forgets after 14" in leftfold("status"), "the period is set")
         assert "entry" in leftfold("snapshot")
-    assert default_addresses() == DEFAULT_ADDRESS
+    assert find_cluster().is_stopped
     readers = ["state Ledger main --at=1", "log", "log stat", "replay", "diff --from=1"]
     for arguments in [*map(str.split, readers), ["sql", "select 1"]]:
         past = processes.command.leftfold(*arguments, cwd=tmp_path)

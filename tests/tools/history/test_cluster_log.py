@@ -8,6 +8,7 @@ from leftfold.actors import ledger
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.tools.commands import console
 from leftfold.tools.history import cluster_log
+from leftfold.tools.replicas import local_cluster, status_file
 from leftfold.tools.replicas.local_cluster import Layout
 
 
@@ -65,8 +66,8 @@ def test_the_console_takes_a_cluster(cluster, monkeypatch, capsys):
 @pytest.mark.campaign
 def test_the_console_finds_a_stopped_cluster_by_default(cluster, monkeypatch, capsys):
     monkeypatch.setattr(console.ConsoleServer, "serve_forever", lambda server: None)
-    monkeypatch.setattr(cluster_log.status_file, "DEFAULT_DIRECTORY", cluster / "absent")
-    monkeypatch.setattr(cluster_log.local_cluster, "DEFAULT_DIRECTORY", cluster)
+    monkeypatch.setattr(status_file, "DEFAULT_DIRECTORY", cluster / "absent")
+    monkeypatch.setattr(local_cluster, "DEFAULT_DIRECTORY", cluster)
 
     console.console(port=0)
 

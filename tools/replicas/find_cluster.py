@@ -1,0 +1,183 @@
+"""Which cluster a command means. Every command follows this rule, and takes the first that applies:
+
+1. `--connect` or `--dir`, and then LEFTFOLD_DIR;
+2. `dir` under `[run]` in the project's config;
+3. the default directory in which something runs;
+4. the default directory that exists;
+5. the address on which `leftfold run` would listen here.
+
+A single replica's directory comes before that of `leftfold up`. Nothing here opens a connection:
+find_leader.py chooses among the addresses.
+"""
+
+import os
+import sys
+from pathlib import Path
+
+from attrs import evolve, frozen
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.host_address import address_text, is_unspecified, parse_address
+from ...runtime.replica.identity import IDENTITY_NAME
+from ...runtime.replica.settings_file import SettingsFile
+from . import local_cluster, status_file
+from .admin_client import Address, is_running, recorded_address
+from .local_cluster import CLUSTER_NAME, Layout, LocalReplica, leader_of
+from .run_settings import configured_location
+
+DEFAULT_HOST = "127.0.0.1"
+DEFAULT_PORT = 7700
+
+
+@frozen
+class Target:
+    """The cluster that a command means. A method that picks a way to it says so on stderr."""
+
+    directory: Path
+    connect: str | None = None
+    """The value of --connect, which overrides the directory's addresses."""
+    is_given: bool = False
+    """Whether a flag or a variable named the directory, so that no address may stand in for it."""
+    reason: str = ""
+    """Why this directory was chosen; empty if there was no choice."""
+    config: Path | None = None
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the cluster is known by its directory, and nothing runs there."""
+        if self.connect or _runs_in(self.directory):
+            return False
+        return self.is_given or _has_data(self.directory)
+
+    def addresses(self, *, changes: bool = False) -> list[Address]:
+        """Where the cluster serves now. A command that `changes` something always names them."""
+        return [parse_address(each) for each in self.address_list(changes=changes).split(",")]
+
+    def address_list(self, *, changes: bool = False) -> str:
+        """The `addresses`, as --connect takes them. Raises OperatorError."""
+        if self.is_stopped:
+            # Whatever answers at its former address belongs to another project.
+            self.announce(self.directory)
+            raise OperatorError(
+                f"No replica runs in {self.directory}: start it, or name another one with --dir "
+                "or --connect."
+            )
+        return self._address_list(is_named=changes)
+
+    def awaited_address_list(self) -> str:
+        """The addresses for a server or a worker, which may start before its cluster does."""
+        if self.is_stopped and not _has_data(self.directory):
+            raise OperatorError(
+                f"{self.directory} holds no replica, so its address is unknown: start the replica "
+                "first, or use --connect."
+            )
+        return self._address_list(is_named=True)
+
+    def one_replica(self) -> "Target":
+        """Narrow the cluster of `leftfold up` to its leader, or else to a replica that runs."""
+        layout = _layout_in(self.directory)
+        if layout is None:
+            return self
+        running = [id for id, each in layout.replicas.items() if is_running(each.directory)]
+        id = leader_of(layout) or min(running or layout.replicas)
+        return evolve(self, directory=layout.replica(id).directory)
+
+    def replica(self) -> Path:
+        """The directory of `one_replica`."""
+        chosen = self.one_replica().directory
+        self.announce(chosen)
+        return chosen
+
+    def local_replica(self, id: int) -> LocalReplica:
+        """The replica of `leftfold up` that a command is about to signal."""
+        chosen = Layout.load(self.directory).replica(id)
+        self._say(f"{chosen.directory} at {address_text((chosen.host, chosen.port))}")
+        return chosen
+
+    def announce(self, chosen: Path) -> None:
+        """Name the directory that is used, which is this one or inside it, if there was a choice."""
+        if self.reason or chosen != self.directory:
+            self._say(str(chosen))
+
+    def _address_list(self, *, is_named: bool) -> str:
+        if self.connect:
+            return self.connect
+        if not _has_data(self.directory):
+            text = address_text(self._next_address())
+            if is_named or text != address_text((DEFAULT_HOST, DEFAULT_PORT)):
+                print(f"leftfold: Using {text}.", file=sys.stderr)
+            return text
+        text = ",".join(map(address_text, self._stored_addresses()))
+        if is_named or self.reason:
+            self._say(f"{self.directory} at {text}")
+        return text
+
+    def _stored_addresses(self) -> list[Address]:
+        if layout := _layout_in(self.directory):
+            return layout.addresses
+        recorded = recorded_address(self.directory)
+        if is_running(self.directory) or self.is_given:
+            if recorded is not None:
+                return [recorded]
+            if self.is_given:
+                raise OperatorError(
+                    f"The replica in {self.directory} does not listen yet: try again, or use "
+                    "--connect."
+                )
+        return [self._next_address(recorded)]
+
+    def _next_address(self, last: Address | None = None) -> Address:
+        """Where a replica that is started here will listen, as far as one can tell."""
+        host, port = last or (DEFAULT_HOST, DEFAULT_PORT)
+        settings = configured_location(SettingsFile.find(self.config))
+        if "host" in settings and not is_unspecified(settings["host"].value):
+            host = settings["host"].value
+        if "port" in settings:
+            port = settings["port"].value
+        return host, port
+
+    def _say(self, chosen: str) -> None:
+        reason = f" ({self.reason})" if self.reason else ""
+        print(f"leftfold: Using {chosen}{reason}.", file=sys.stderr)
+
+
+def find_cluster(
+    directory: Path | None = None, connect: str | None = None, config: Path | None = None
+) -> Target:
+    """Apply the rule to a command's --dir, --connect and --config. Raises OperatorError."""
+    defaults = (status_file.DEFAULT_DIRECTORY, local_cluster.DEFAULT_DIRECTORY)
+    if connect == "":  # Usually a shell variable that was not set.
+        raise OperatorError("--connect needs a value.")
+    if directory or connect:
+        return Target(directory or defaults[0], connect, is_given=True, config=config)
+
+    existing = [path for path in defaults if _has_data(path)]
+    running = [path for path in existing if _runs_in(path)]
+    if setting := configured_location(SettingsFile.find(config)).get("dir"):
+        configured = Path(setting.value)
+        is_given = setting.source == "LEFTFOLD_DIR"
+        # `leftfold dev` and `up` ignore the config's directory, which may be a server's.
+        if is_given or os.path.exists(configured) or not running:
+            reason = f"from {setting.source}"
+            return Target(configured, is_given=is_given, reason=reason, config=config)
+        return Target(running[0], reason=f"{configured} does not exist", config=config)
+
+    chosen = (running or existing or defaults)[0]
+    others = [path for path in existing if path != chosen]
+    reason = f"for the other, pass --dir {others[0]}" if others else ""
+    return Target(chosen, reason=reason, config=config)
+
+
+def _has_data(directory: Path) -> bool:
+    """Whether it holds a replica or a local cluster, as far as this user may see."""
+    return any(os.path.exists(directory / name) for name in (IDENTITY_NAME, CLUSTER_NAME))
+
+
+def _layout_in(directory: Path) -> Layout | None:
+    return Layout.load(directory) if os.path.exists(directory / CLUSTER_NAME) else None
+
+
+def _runs_in(directory: Path) -> bool:
+    if layout := _layout_in(directory):
+        return any(is_running(replica.directory) for replica in layout.replicas.values())
+    return is_running(directory)
