@@ -28,7 +28,7 @@ from .websocket import WebSocket
 if TYPE_CHECKING:
     from .process import WebServer
 
-SCRIPTS = ("/leftfold.js", "/leftfold-session.js", "/leftfold-values.js")
+SCRIPTS = frozenset(f"/{file.name}" for file in script.FOLDER.glob("leftfold*.js"))
 READING = ("GET", "HEAD")
 API_METHODS = {"ask": ("POST",), "query": READING, "events": READING}
 PREFLIGHT_S = 600

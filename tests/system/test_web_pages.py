@@ -56,8 +56,8 @@ def test_a_welcome_has_an_index_between_earlier_and_later_commands(server):
           await app.Board("index").ask("clear");
           client = clientOf(app);
           app.close();
-        } while (client.greeted < clientOf(first).written);
-        return [client.greeted, client.written]""",
+        } while (client.greeted < clientOf(first).requests.written);
+        return [client.greeted, client.requests.written]""",
     )
 
     assert 0 < welcomed < later

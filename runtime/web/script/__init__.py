@@ -1,9 +1,16 @@
 """The JavaScript client, which the web server serves and `leftfold types` packs for npm.
 
-leftfold.js            the client in the browser; leftfold.d.ts has its types, react.js its hooks
-leftfold-session.js    what outlasts its connections: the outbox, and the commands for leaving
-leftfold-values.js     encodes, decodes, copies and patches values
-npm_package.py         packs these files for npm
+leftfold.js                the calls that pages use; leftfold.d.ts has their types, react.js the hooks
+leftfold-client.js         the connection and its login
+leftfold-frames.js         the frames on that connection
+leftfold-requests.js       sends commands and queries
+leftfold-session.js        the outbox, which keeps each command until it is answered
+leftfold-storage.js        keeps the outbox across a reload
+leftfold-presence.js       the commands for entering and leaving
+leftfold-subscriptions.js  starts subscriptions on each connection, and delivers events
+leftfold-live.js           draws live queries, with optimistic changes
+leftfold-values.js         encodes, decodes, copies and patches values
+npm_package.py             packs these files for npm
 """
 
 from pathlib import Path

@@ -1,108 +1,22 @@
-/** What outlasts a page's connections: its outbox, which survives a reload, and its commands for leaving.
+/** What outlasts a page's connections: its session and its outbox, which also survive a reload.
  *
  * Guarantees: a command keeps the values that it was called with, is sent only as the user who issued it, and either
- * keeps its number until it is answered or fails with the reason. leftfold.js does the sending.
- *
- * A duplicated tab gets a copy of what is stored, so stored commands belong to the page that holds their lock, and a
- * page notes which locks it leaves to its successor. Without locks (on http, except for localhost) nothing is stored.
+ * keeps its number until it is answered or fails with the reason. leftfold-requests.js does the sending.
  */
 
-import { LeftfoldError, copyOf, guarded, hex, pack, unhex, unpack } from "./leftfold-values.js";
+import { TYPE } from "./leftfold-frames.js";
+import { Store } from "./leftfold-storage.js";
+import { LeftfoldError, guarded, hex, pack, unhex, unpack } from "./leftfold-values.js";
 
-const LOCK_MS = 3_000;          // how long the page before a reload may take to unload
-const RELOAD_MS = 1_000;        // how long another tab may take to get its lock back
 const WAITING_MAX = 100_000;
 
-/** Workers and Node.js may have locks, but no page that is reloaded. */
-const storable = () => Boolean(globalThis.document && navigator.locks);
-const randomId = () => hex(crypto.getRandomValues(new Uint8Array(16)));
+export const randomId = () => hex(crypto.getRandomValues(new Uint8Array(16)));
 const emptySession = () => ({ id: randomId(), opened: false, last: 0, at: [0, 0] });
 const unknown = reason => new LeftfoldError("Unknown", `${reason}: this command may or may not have run`);
 const callerChanged = () => new LeftfoldError("CallerChanged", "the login changed before this command was sent");
 
 /** A string that is the same for the same message to the same actor. */
 export const nameOf = (actor, key, message) => JSON.stringify([actor, [key].flat().map(String), message]);
-
-/** A Web Lock that this page holds until `release`, or null if another page has it. */
-function lock(session, timeout_ms) {
-  return new Promise(settled => {
-    const options = { signal: AbortSignal.timeout(timeout_ms) };
-    navigator.locks.request(`leftfold ${session}`, options, () => new Promise(release => settled(release)))
-      .catch(() => settled(null));
-  });
-}
-
-/** An item of sessionStorage, and the locks of what is in it. Each open connection of the page has its own. */
-class Store {
-  static names = new Set(); // the items of the open connections
-  releases = [];
-  closed = false;
-
-  constructor(url) {
-    this.name = this.firstName = `leftfold ${url}`;
-    for (let count = 1; Store.names.has(this.name); count++) this.name = `${this.firstName} ${count}`;
-    Store.names.add(this.name);
-  }
-
-  get isActive() { return !this.closed && storable(); }
-
-  /** The item of the page before the reload, or of a connection that was closed; else null. */
-  read() {
-    try {
-      return this.isActive ? JSON.parse(sessionStorage.getItem(this.name) ?? this.adopt()) : null;
-    } catch {
-      return null;
-    }
-  }
-
-  /** Take over an item that no connection has, since the page before may have had more of them open. */
-  adopt() {
-    const name = Object.keys(sessionStorage).sort()
-      .find(name => name.startsWith(`${this.firstName} `) && !Store.names.has(name));
-    if (!name) return null;
-    const item = sessionStorage.getItem(name);
-    sessionStorage.removeItem(name);
-    sessionStorage.setItem(this.name, item);
-    return item;
-  }
-
-  /** Whether the page has got this lock. It keeps it until `close`, since a duplicated tab may be waiting for it. */
-  async hold(id) {
-    const release = this.isActive && await lock(id, LOCK_MS);
-    if (release && this.closed) release();
-    else if (release) this.releases.push(release);
-    return Boolean(release);
-  }
-
-  /** Whether the page that had this lock has ended without a word, as when a phone discards its tab. */
-  async isAbandoned(id) {
-    const isFree = () => navigator.locks.query().then(({ held }) => held.every(({ name }) => name !== `leftfold ${id}`), () => false);
-    return await isFree() && await new Promise(done => setTimeout(done, RELOAD_MS)).then(isFree);
-  }
-
-  /** Whether there was room. If not, no item is better than an outdated one. */
-  write(item) {
-    try {
-      sessionStorage.setItem(this.name, JSON.stringify(item));
-      return true;
-    } catch {
-      this.remove();
-      return false;
-    }
-  }
-
-  remove() {
-    try {
-      sessionStorage.removeItem(this.name);
-    } catch { /* Storage may be disabled. */ }
-  }
-
-  close() {
-    this.closed = true;
-    for (const release of this.releases.splice(0)) release();
-    Store.names.delete(this.name);
-  }
-}
 
 /** Tells tokens apart without storing them: FNV-1a. */
 function digestOf(token) {
@@ -117,7 +31,7 @@ function digestOf(token) {
  * once there is one; and the `previous` caller of this tab, which is "" if there was none, and null if the page has
  * changed its user since.
  */
-function isSameUser(login, current) {
+export function isSameUser(login, current) {
   if (login === current) return true;
   if (login.caller !== undefined) return login.caller === current.caller;
   if (!login.token) return login.previous === "" || login.previous === current.caller;
@@ -133,9 +47,8 @@ export class Outbox {
   isLeaving = false;
   next = 1;                     // the next number to send on this connection
 
-  constructor(client, url, types) {
+  constructor(client, url) {
     this.client = client;
-    this.types = types;
     this.store = new Store(url);
     this.saved = this.store.read();  // until it is known whether it belongs to this page
     this.login = { previous: this.saved?.previous === undefined ? this.saved?.caller ?? "" : this.saved.previous };
@@ -176,10 +89,10 @@ export class Outbox {
 
   /** The promise of a stored command is gone, so the `resumed` option gets its outcome. */
   resumed(stored) {
-    const { client } = this, command = { type: this.types.COMMAND, ...stored, isResumed: true };
+    const { client } = this, command = { type: TYPE.COMMAND, ...stored, isResumed: true };
     const tell = (reply, error) => {
       // The page before has seen the reply that the cluster has forgotten.
-      if (command.type !== this.types.COMMAND || error?.name === "AnswerForgotten") return;
+      if (command.type !== TYPE.COMMAND || error?.name === "AnswerForgotten") return;
       const name = command.name ?? client.schema?.messages[command.id]?.name;
       if (client.options.resumed) guarded(() => client.options.resumed(name, reply, error));
       else if (error) console.warn(`${name}, which was called before the page was reloaded, has failed: ${error}`);
@@ -199,7 +112,7 @@ export class Outbox {
       ({ number, type, name, id, version, key: hex(key), body: hex(body) }));
     const left = this.isLeaving ? [session.id, ...saved ? saved.left ?? [saved.id] : []] : [];
     if (store.write({ ...saved ?? session, previous, waiting, unnumbered, left })) return;
-    const lost = [...waiting, ...unnumbered].filter(({ type }) => type === this.types.COMMAND).map(({ name }) => name);
+    const lost = [...waiting, ...unnumbered].filter(({ type }) => type === TYPE.COMMAND).map(({ name }) => name);
     store.write({ ...emptySession(), previous, waiting: [], lost });
   }
 
@@ -283,7 +196,7 @@ export class Outbox {
 
   encode(command) {
     if (!isSameUser(command.login, this.login)) throw callerChanged();
-    this.number(Object.assign(command, this.client.encodeCommand(command)));
+    this.number(Object.assign(command, this.client.requests.encodeCommand(command)));
   }
 
   number(command) {
@@ -354,144 +267,5 @@ export class Outbox {
     this.numbered.clear();
     this.session.last = 0;
     this.next = 1;
-  }
-}
-
-/** Reconciles a page's calls of `onLeave` and `presence` with the cluster, which keeps one command for each actor and
- *  name: that of the newest call that is still in effect. */
-export class Leaving {
-  registrations = new Set();    // of onLeave, oldest first: { name, fields, login }
-  places = new Map();           // of presence, by name: { actor, key, calls, entered }
-  page = randomId();
-
-  constructor(client, types) {
-    this.client = client;
-    this.types = types;
-  }
-
-  async onLeave(actor, key, command, fields) {
-    const { client, types, registrations } = this, { login } = client.outbox;
-    const own = { name: nameOf(actor, key, command), fields: copyOf(fields), login }, ownKey = copyOf(key);
-    const send = (type, { fields }) => client.ask({ type, actor, key: ownKey, name: command, fields, login });
-    const newest = () => [...registrations].findLast(other => other.name === own.name && isSameUser(other.login, login));
-    registrations.add(own);
-    try {
-      await send(types.WILL, own);
-    } catch (error) {
-      registrations.delete(own);
-      throw error;
-    }
-    return async () => {
-      client.requireConnection();
-      const wasInEffect = newest() === own;
-      registrations.delete(own);
-      if (!wasInEffect) return;
-      const previous = newest();
-      // The next user cannot cancel it, and need not hear of that.
-      await send(previous ? types.WILL : types.CANCEL_WILL, previous ?? own).catch(error => {
-        if (error.name !== "CallerChanged") throw error;
-      });
-    };
-  }
-
-  /** `call`: { enter, leave, enterFields, leaveFields, entering, fail }. Returns the function that ends it. */
-  presence(actor, key, { enterFields, leaveFields, ...options }) {
-    const call = { ...options, enterFields: copyOf(enterFields), leaveFields: copyOf(leaveFields) };
-    const name = nameOf(actor, key, call.leave);
-    if (!this.places.has(name)) this.places.set(name, { actor, key: copyOf(key), calls: [], entered: null });
-    const place = this.places.get(name);
-    place.calls.push(call);
-    this.reconcileSoon();
-    return () => {
-      place.calls = place.calls.filter(other => other !== call);
-      this.reconcileSoon();
-    };
-  }
-
-  /** Nobody reports the old page as connected any more, so its user leaves unless this one enters again. */
-  forgetCaller() {
-    this.page = randomId();
-    for (const place of this.places.values()) {
-      this.endAttempt(place);
-      place.entered = null;
-    }
-  }
-
-  /** The page was out of touch with the cluster, perhaps for longer than the grace period. */
-  enterAgain() {
-    for (const place of this.places.values()) place.isStale = true;
-    this.reconcile();
-  }
-
-  /** Not at once, so that an effect which React runs twice enters once. */
-  reconcileSoon() { queueMicrotask(() => this.reconcile()); }
-
-  reconcile() {
-    const { client } = this;
-    for (const [name, place] of this.places) {
-      const call = place.calls.at(-1);
-      if (!call) {
-        this.places.delete(name);
-        this.endAttempt(place);
-        this.leave(place);
-      } else if (client.ready && client.identified && (call !== place.entered || place.isStale)) {
-        this.enter(place, call);
-      }
-    }
-  }
-
-  /** `isRetry`: the guard has just admitted the user, who was refused before. */
-  async enter(place, call, isRetry = false) {
-    const { client, types } = this, { actor, key } = place;
-    const send = (type, name, fields) => client.ask({ type, actor, key, name, fields });
-    const register = () => send(types.PRESENT, call.leave, call.leaveFields);
-    const isMarked = client.routes.get(`command ${actor} ${call.leave}`)?.[1].leaves;
-    this.endAttempt(place);
-    const attempt = {};
-    Object.assign(place, { entered: call, isStale: false, hasLeft: false, attempt });
-    if (call.entering) guarded(call.entering);
-    // In this order, a page that dies in between leaves nobody behind. Entering may be what gives the user access, so
-    // the cluster checks again afterwards whether a marked command may pass its guard.
-    const sent = [register(), send(types.COMMAND, call.enter, call.enterFields), isMarked && register()];
-    const error = await Promise.all(sent).then(() => null, error => error);
-    const isRepeated = ["Disconnected", "Unknown", "CallerChanged"].includes(error?.name);
-    if (error && !isRepeated && place.calls.includes(call)) call.fail(error);
-    if (place.attempt !== attempt) return;
-    if (error?.name === "Forbidden") this.awaitAccess(place, call, isMarked, isRetry);
-    else if (!error && isMarked) {
-      this.watch(place, call, isAllowed => {
-        if (isAllowed) return;
-        this.awaitAccess(place, call, isMarked, false);
-        call.fail(new LeftfoldError("Forbidden", `this caller is no longer allowed to call ${call.enter} here`));
-      });
-    }
-  }
-
-  /** Enter once the guard admits the user. After a retry it must refuse first, or else something else is in the way. */
-  awaitAccess(place, call, isMarked, isRetry) {
-    let mayRetry = !isRetry;
-    if (isMarked) this.leave(place);
-    this.watch(place, call, isAllowed => {
-      if (isAllowed && mayRetry) this.enter(place, call, true);
-      mayRetry ||= !isAllowed;
-    });
-  }
-
-  watch(place, call, tell) {
-    place.stopWatching?.();
-    place.stopWatching = this.client.watchAccess(place.actor, place.key, call.enter, tell);
-  }
-
-  endAttempt(place) {
-    place.stopWatching?.();
-    place.attempt = place.stopWatching = null;
-  }
-
-  /** If this fails, the command still runs when the page is gone. */
-  leave(place) {
-    const { actor, key, entered } = place;
-    if (!entered || place.hasLeft) return;
-    place.hasLeft = true;
-    this.client.ask({ type: this.types.ABSENT, actor, key, name: entered.leave, fields: entered.leaveFields }).catch(() => {});
   }
 }

@@ -24,6 +24,28 @@ export function guarded(action) {
   try { action(); } catch (error) { (globalThis.reportError ?? console.error)(error); }
 }
 
+/** Rejects with the error, or else resolves with what `read` returns. */
+export function settle({ resolve, reject }, error, read) {
+  if (error) return reject(error);
+  try { resolve(read()); } catch (failure) { reject(failure); }
+}
+
+/** Calls the page's callback with the first value, and with each that differs from the one before. */
+export function deduplicated(callback) {
+  let last;
+  return value => {
+    if (value !== last) guarded(() => callback(last = value));
+  };
+}
+
+/** Passes an error to the page's callback, or reports it as uncaught if there is none. */
+export function reporter(callback) {
+  return error => guarded(() => {
+    if (!callback) throw error;
+    callback(error);
+  });
+}
+
 // Creating one of these costs more than using it. A decoder would drop a leading U+FEFF by default.
 const encoder = new TextEncoder(), decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 

@@ -7,13 +7,13 @@
  */
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { readFileSync, readdirSync } from "node:fs";
 
 const [folder, firstSeed, count] = process.argv.slice(2);
 const CALLS_MAX = 40, STEPS = 60;
 const GLOBALS = ["globalThis", "document", "navigator", "sessionStorage", "WebSocket", "AbortSignal", "Date", "Math",
   "setTimeout", "clearTimeout", "setInterval", "clearInterval"];
-const source = ["leftfold-values.js", "leftfold-session.js", "leftfold.js"].map(name => readFileSync(`${folder}/${name}`, "utf8"))
+const source = readdirSync(folder).filter(name => /^leftfold.*\.js$/.test(name)).map(name => readFileSync(`${folder}/${name}`, "utf8"))
   .join("\n").replace(/^import \{[^}]*\} from .*$|^export \{.*$|^export /gm, "").replace("import.meta.url", "''");
 /** Each page gets its own copy of the modules, with its own globals. */
 const load = new Function(...GLOBALS, `${source}; return connect;`);

@@ -4,16 +4,17 @@ import re
 import struct
 
 import pytest
-from paths import ROOT
 
 from leftfold.actors.protocol import slot_layout
 from leftfold.runtime.client.errors import FAILURES
 from leftfold.runtime.protocol.client_frames import CALLER_BYTES_MAX, KEY_BYTES_MAX
 from leftfold.runtime.web import browser_protocol
+from leftfold.runtime.web.script import FOLDER
 
-SCRIPT = (ROOT / "runtime/web/script/leftfold.js").read_text()
+SCRIPT = "".join(file.read_text() for file in FOLDER.glob("leftfold*.js"))
 HEAD = ("length", "type", "tag")
 LAYOUTS = {
+    "HEADER": (slot_layout.HEADER, HEAD),
     "COMMAND": (
         slot_layout.COMMAND,
         (*HEAD, "session", "request", "unanswered", "key_length", "version"),
@@ -32,7 +33,7 @@ LAYOUTS = {
 
 def constants(name: str) -> dict[str, int]:
     """The numbers in one of the script's tables."""
-    (table,) = re.findall(rf"^const {name} = \{{(.*?)\}};", SCRIPT, re.MULTILINE | re.DOTALL)
+    (table,) = re.findall(rf"const {name} = \{{(.*?)\}};", SCRIPT, re.MULTILINE | re.DOTALL)
     return {word: int(number) for word, number in re.findall(r"(\w+): (\d+)", table)}
 
 

@@ -1,0 +1,432 @@
+/** A page's connection: it logs in, notices silence, reconnects, and passes on what the web server sends.
+ *
+ * When a login ends, live queries drop their answers, and all subscriptions wait for the next one.
+ */
+
+import { PING, REQUEST_HEAD_BYTES, TYPE, bodyOf, parseEvents, parseRefusal, parseReply, requestFrame, splitFrames } from "./leftfold-frames.js";
+import { Live } from "./leftfold-live.js";
+import { Leaving } from "./leftfold-presence.js";
+import { Requests } from "./leftfold-requests.js";
+import { Outbox } from "./leftfold-session.js";
+import { Subscriptions } from "./leftfold-subscriptions.js";
+import { LeftfoldError, Reader, guarded, unhex } from "./leftfold-values.js";
+
+const VERSION = 1;
+const PAUSE_MS = [50, 2_000];           // between attempts to connect: the first and the longest
+const LOGIN_PAUSE_MS = [500, 30_000];   // the same after a refused token
+const PAUSE_GROWTH = 1.5;               // gentle, so that a page is back soon after a short outage
+const ATTEMPT_MS = 5_000;               // how long a WebSocket may take to open
+const TOKEN_MS = 10_000;                // how long a token function may take
+const SILENCE_MS = { asking: 2_000, idle: 15_000 };
+const SLOW_BYTES_PER_MS = 2;            // a ping waits behind what was sent before it, on a link this slow
+const SLOWNESS_MAX = 16;
+const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name to a request
+
+/** What a web server supports. Older ones list no features, but their welcome shows some. */
+function featuresOf(welcome) {
+  const features = [...welcome.features ?? []];
+  if (welcome.presence) features.push("presence");
+  if (welcome.caller !== undefined) features.push("onLeave", "synced");
+  return features;
+}
+
+export class Client {
+  schema = null;
+  routes = null;                // the commands and queries of the schema, by kind, actor and name
+  features = [];                // of the web server
+  state = "reconnecting";
+  reason = "";
+  watchers = new Set();
+  decoded = null;               // { id, bytes }: the session's id as frames have it
+  numbers = 0;                  // the last number given to a query or a subscription
+  socket = null;
+  ready = false;                // whether the cluster accepts requests
+  tries = 0;
+  behind = false;
+  heard_ms = 0;
+  pace = 1 - Math.random() / 4; // shortens its timers, so that pages which heard the same event do not ping together
+  slowness = 1;                 // multiplies the timeout; doubles after each connection that falls silent
+  caller = undefined;           // as the web server names it; undefined until it has, and with an older one
+  identified = false;           // whether the caller of a new request is known
+  token = undefined;            // of the last attempt to connect
+  greeted = 0;                  // a log index from before the last welcome
+  refusals = 0;                 // of tokens, since the last login; while there are any, the page is logged out
+  closed = false;
+  listening = new AbortController();
+
+  constructor(urls, options) {
+    this.options = options;
+    this.urls = urls;
+    this.outbox = new Outbox(this, this.urls[0]);
+    this.leaving = new Leaving(this);
+    this.requests = new Requests(this);
+    this.subscriptions = new Subscriptions(this);
+    this.live = new Live(this);
+    if (typeof options.token !== "function") this.outbox.useToken(options.token ?? "");
+    this.begin();
+  }
+
+  get session() { return this.outbox.session; }
+  get cluster() { return this.session.cluster ?? ""; }
+
+  async begin() {
+    const { signal } = this.listening;
+    globalThis.addEventListener?.("pagehide", () => this.outbox.setLeaving(true), { signal });
+    globalThis.addEventListener?.("pageshow", () => this.outbox.setLeaving(false), { signal });
+    await this.outbox.resume();
+    if (this.closed) return;
+    this.hasBegun = true;
+    this.connect();
+    this.watchdog = setInterval(() => this.checkLiveness(), SILENCE_MS.asking / 2 * this.pace);
+    globalThis.addEventListener?.("online", () => {
+      this.tries = 0;
+      if (this.socket) this.reconnect("the network is back");
+      else this.connect();
+    }, { signal });
+    globalThis.document?.addEventListener("visibilitychange", () => {
+      // The user may have logged in on another tab.
+      if (this.refusals && !this.socket && !document.hidden) this.connect();
+      else this.checkLiveness();
+    }, { signal });
+  }
+
+  // Connecting
+
+  /** The token to log in with now. */
+  async currentToken() {
+    const { token } = this.options;
+    if (typeof token !== "function") return token ?? "";
+    let timer;
+    const late = new Promise((_, reject) => { timer = setTimeout(reject, TOKEN_MS, new Error("no answer in time")); });
+    try {
+      return await Promise.race([token(), late]) ?? "";
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  /** Whether only `renew` can connect it again. */
+  get hasEnded() { return this.state === "lost" && !this.refusals; }
+
+  async connect() {
+    if (this.hasEnded) return;
+    clearTimeout(this.retryTimer);
+    const attempt = this.attempt = {};
+    // Only the token that commands were issued under can show whose they are.
+    this.isTokenKept = this.token !== undefined && this.outbox.needsToken;
+    let token;
+    try {
+      token = this.isTokenKept ? this.token : await this.currentToken();
+    } catch (error) {
+      if (this.attempt === attempt) this.retry(`there is no token: ${error?.message ?? error}`);
+      return;
+    }
+    if (this.attempt !== attempt || this.hasEnded) return;
+    this.outbox.useToken(this.token = token);
+    const socket = this.socket = new WebSocket(this.urls[this.tries % this.urls.length]);
+    socket.binaryType = "arraybuffer";
+    this.heard_ms = this.began_ms = Date.now();
+    this.fresh = true;          // it has no subscriptions yet
+    const ifCurrent = action => event => { if (this.socket === socket) action(event); };
+    socket.onopen = ifCurrent(() => this.text({ type: "hello", version: VERSION, session: this.session.id, token }));
+    socket.onmessage = ifCurrent(({ data }) => {
+      this.heard_ms = Date.now();
+      if (this.heard_ms - this.pinged_ms < SILENCE_MS.asking) this.slowness = 1;
+      this.pinged_ms = 0;
+      if (typeof data === "string") this.control(JSON.parse(data));
+      else this.takeFrames(new Uint8Array(data));
+    });
+    socket.onclose = ifCurrent(() => this.reconnect("the connection was closed"));
+  }
+
+  reconnect(reason) {
+    if (!this.socket) return;
+    this.disconnect();
+    this.retry(reason);
+  }
+
+  disconnect() {
+    const old = this.socket;
+    this.socket = this.attempt = null;
+    this.ready = this.behind = false;
+    this.pinged_ms = 0;
+    old?.close();
+  }
+
+  /** A page that is logged out stays "lost" while it tries. */
+  retry(reason) {
+    if (this.hasEnded) return;
+    const [first_ms, longest_ms] = this.refusals ? LOGIN_PAUSE_MS : PAUSE_MS;
+    const failures = this.refusals ? this.refusals - 1 : this.tries;
+    const pause_ms = Math.min(first_ms * PAUSE_GROWTH ** failures, longest_ms);
+    const jitter = 0.5 + Math.random() / 2; // Pages that lost their server together must not return together.
+    if (this.refusals) this.refusals++;
+    this.tries++;
+    clearTimeout(this.retryTimer);
+    this.retryTimer = setTimeout(() => this.connect(), pause_ms * jitter);
+    if (!this.refusals) this.setState("reconnecting", reason);
+  }
+
+  /** The page says that its login has changed. New requests wait until the web server has named the caller. */
+  renew() {
+    if (this.closed) return;
+    this.outbox.endLogin();
+    this.disconnect();
+    this.token = undefined;
+    this.tries = this.refusals = 0;
+    this.forgetCaller();
+    this.setState("reconnecting", "the login has changed");
+    if (this.hasBegun) this.retry("the login has changed");
+  }
+
+  /** The login has ended, or may have: nothing that was received under it may stay on the screen. */
+  forgetCaller() {
+    this.identified = false;
+    this.leaving.forgetCaller();
+    this.live.changes = this.live.changes.filter(({ command }) => command.login === this.outbox.login);
+    for (const subscription of this.subscriptions.all()) subscription.reset();
+  }
+
+  /** A token function is asked again later, since its service may have answered with an error page. */
+  logOut(reason) {
+    if (this.isTokenKept && typeof this.options.token === "function") {
+      this.token = undefined;   // It may just have expired.
+      this.reconnect(reason);
+      return;
+    }
+    const told = this.refusals ? [] : this.subscriptions.all();
+    this.refusals ||= 1;
+    this.end(reason);
+    for (const subscription of told) this.tellLoggedOut(subscription);
+    if (typeof this.options.token === "function" && this.refusals) this.retry(reason);
+  }
+
+  /** It stays subscribed. Being logged out is no failure, so it is never reported as uncaught. */
+  tellLoggedOut({ options: { error, reset } }) {
+    if (this.refusals && error && !reset) guarded(() => error(new LeftfoldError("Disconnected", this.reason)));
+  }
+
+  /** The token expires soon. If there is no new one, the web server closes the connection then. */
+  async sendNewToken() {
+    const { socket } = this;
+    const token = await this.currentToken().catch(() => this.token);
+    if (this.socket === socket && token !== this.token) this.text({ type: "token", token: this.token = token });
+  }
+
+  /** A browser is slow to notice that the network is gone, so ping the web server. */
+  checkLiveness() {
+    const now = Date.now();
+    const { numbered } = this.outbox, asking = numbered.size > 0 || this.requests.queries.size > 0;
+    const silence_ms = asking ? SILENCE_MS.asking : SILENCE_MS.idle * this.pace;
+    if (!this.socket) return;
+    if (this.socket.readyState === WebSocket.CONNECTING) {
+      if (now - this.began_ms > ATTEMPT_MS) this.reconnect("no answer in time");
+    } else if (this.pinged_ms) {
+      const bytes = [...numbered.values(), ...this.requests.queries.values()].reduce((sum, { body }) => sum + (body?.length ?? 0), 0);
+      if (now - this.pinged_ms > SILENCE_MS.asking * this.slowness + bytes / SLOW_BYTES_PER_MS) {
+        this.slowness = Math.min(2 * this.slowness, SLOWNESS_MAX);
+        this.reconnect("the web server is silent");
+      }
+    } else if (now - this.heard_ms > silence_ms) {
+      this.pinged_ms = now;
+      this.send(PING);
+    }
+  }
+
+  setState(state, reason = "") {
+    if (state === this.state && reason === this.reason) return;
+    this.state = state;
+    this.reason = reason;
+    for (const watcher of this.watchers) guarded(() => watcher(state, reason));
+  }
+
+  setConnected() { this.setState(this.behind ? "behind" : "live"); }
+
+  control(message) {
+    switch (message.type) {
+      case "welcome": this.welcome(message); break;
+      case "lost":
+        this.ready = false;
+        this.refusals = 0;
+        if (!this.identified && message.caller !== undefined) this.outbox.useCaller(message.caller);
+        this.setState("reconnecting", `the web server has no connection to the cluster: ${message.why}`);
+        break;
+      case "behind":
+        this.behind = message.behind;
+        if (this.ready) this.setConnected();
+        break;
+      case "subscribed": {
+        const subscription = this.subscriptions.get(message.number);
+        if (subscription) this.subscriptions.subscribed(subscription, message);
+        break;
+      }
+      case "failed":
+        this.subscriptions.get(message.number)?.fail(new LeftfoldError(message.name, message.why));
+        break;
+      case "renew": this.sendNewToken(); break;
+      case "synced": this.live.takeSynced(message.index); break;
+      case "refused":
+        if (message.again === "later") this.reconnect(message.why);
+        else if (message.login) this.logOut(message.why);
+        else this.giveUp(message.why);
+    }
+  }
+
+  welcome(message) {
+    if (this.refusals) {
+      this.refusals = 0;
+      this.state = "reconnecting"; // Watchers hear of the state that follows.
+    }
+    const { outbox } = this;
+    if (this.cluster && this.cluster !== message.cluster) return this.changeCluster(message.cluster);
+    outbox.useCaller(message.caller);
+    if (outbox.isOfAnother(message.caller)) return this.changeCaller(message.caller);
+    this.caller = this.session.caller = message.caller;
+    this.identified = true;
+    this.session.cluster = message.cluster;
+    this.window = message.window;
+    this.greeted = message.index ?? 0;
+    this.bytes_max = message.frame_bytes_max - REQUEST_HEAD_BYTES - CALLER_BYTES_MAX;
+    this.schema = message.schema;
+    this.routes = new Map(Object.entries(this.schema.messages)
+      .map(([id, description]) => [`${description.kind} ${description.actor} ${description.name}`, [id, description]]));
+    this.ready = true;
+    this.tries = 0;
+    this.features = featuresOf(message);
+    const starting = this.fresh ? this.subscriptions.all() : [];
+    if (this.fresh) this.requests.isPageNamed = false;
+    this.fresh = false;
+    const queries = [...this.requests.queries.values()];
+    this.leaving.enterAgain();  // A waiting command may depend on it. From here on, a callback may change the login.
+    if (this.identified) outbox.encodeWaiting();
+    for (const subscription of starting) this.subscriptions.start(subscription);
+    if (!this.ready) return;
+    this.requests.resend();
+    for (const query of queries) this.requests.sendQuery(query);
+    for (const sync of [...this.live.syncs]) this.live.sendSync(sync);
+    if (this.isTokenKept) this.sendNewToken();
+    this.isTokenKept = false;
+    this.setConnected();
+  }
+
+  /** It was restored from a backup, perhaps: it knows nothing of this session, and its events are others. */
+  changeCluster(cluster) {
+    this.session.cluster = cluster;
+    this.requests.written = 0;
+    this.live.changes = this.live.changes.filter(({ command }) => !command.number);
+    for (const sync of this.live.syncs) sync.index = 0;
+    this.requests.expire("the cluster was replaced", true);
+    for (const subscription of this.subscriptions.all()) subscription.startOver?.();
+  }
+
+  changeCaller(caller) {
+    this.outbox.changeCaller(caller);
+    for (const query of this.requests.queries.values()) {
+      if (query.body) this.requests.failQuery(query, new LeftfoldError("CallerChanged", "another user has logged in"));
+    }
+    this.disconnect();
+    this.forgetCaller();
+    this.retry("another user has logged in");
+  }
+
+  /** All calls fail. */
+  end(reason) {
+    this.disconnect();
+    clearTimeout(this.retryTimer);
+    const error = new LeftfoldError("Disconnected", reason);
+    for (const { reject } of [...this.requests.queries.values(), ...this.live.syncs.splice(0)]) reject(error);
+    this.requests.queries.clear();
+    this.outbox.disconnect(reason);
+    if (this.refusals) {
+      this.outbox.endLogin();
+      this.forgetCaller();
+    }
+    this.setState("lost", reason);
+  }
+
+  /** Another token would not help. */
+  giveUp(reason) {
+    this.refusals = 0;
+    this.end(reason);
+    const error = new LeftfoldError("Disconnected", reason);
+    for (const { isStarted, fail } of this.subscriptions.all()) if (!isStarted) fail(error);
+  }
+
+  close() {
+    if (this.closed) return;
+    if (this.session.opened && this.outbox.numbered.size === 0) this.send(this.request(TYPE.CLOSE, 0, 0));
+    this.closed = true;
+    clearInterval(this.watchdog);
+    this.listening.abort();
+    this.giveUp("the page has closed the connection");
+    this.outbox.close();
+  }
+
+  text(message) { this.send(JSON.stringify(message)); }
+  send(bytes) { if (this.socket?.readyState === WebSocket.OPEN) this.socket.send(bytes); }
+
+  // For requests and subscriptions
+
+  /** A frame in the page's session. */
+  request(type, id, number, call, unanswered) {
+    if (this.decoded?.id !== this.session.id) this.decoded = { id: this.session.id, bytes: unhex(this.session.id) };
+    return requestFrame(this.decoded.bytes, type, id, number, call, unanswered);
+  }
+
+  nextNumber() { return ++this.numbers; }
+
+  /** Whether the web server has the page's subscriptions. It keeps them while it looks for a new leader. */
+  get subscribing() { return this.socket !== null && !this.fresh; }
+
+  requireConnection() {
+    if (this.state === "lost") throw new LeftfoldError("Disconnected", this.reason);
+  }
+
+  require(feature) {
+    if (!this.features.includes(feature)) throw new LeftfoldError("Unsupported", `${feature} needs a newer web server`);
+  }
+
+  position(numbers) { return `${this.cluster.slice(0, 8)}:${numbers.join(".")}`; }
+
+  /** A function that decodes a message anew at each call, with the schema that it arrived under. */
+  decoder(id, body) {
+    const { schema } = this;
+    return () => new Reader(body, schema, this.options.bigint).message(id);
+  }
+
+  // Incoming frames
+
+  takeFrames(bytes) {
+    const { socket } = this;
+    const frames = splitFrames(bytes);
+    for (const [at, frame] of frames.entries()) {
+      // A callback may have ended the login, and the rest is then the previous user's.
+      if (this.socket !== socket) return;
+      const next = frames[at + 1];
+      switch (frame.type) {
+        case TYPE.EVENTS: this.subscriptions.takeEvents(parseEvents(frame)); break;
+        case TYPE.REFUSED: this.requests.takeRefusal(parseRefusal(frame)); break;
+        case TYPE.REPLY: this.requests.takeReply(this.replyOf(frame, next)); break;
+        case TYPE.ANSWER: this.requests.takeAnswer(this.replyOf(frame, next)); break;
+        case TYPE.LIVE: case TYPE.PATCHED: this.live.takeAnswer(frame.type, this.replyOf(frame, next));
+      }
+    }
+  }
+
+  replyOf(frame, next) {
+    const reply = parseReply(frame);
+    if (reply.error?.name === "Rejected" && next?.type === TYPE.REJECTION) reply.error.rejection = this.rejectionOf(next);
+    return reply;
+  }
+
+  /** The name and the fields of a subclass of Rejected. */
+  rejectionOf(frame) {
+    const reader = new Reader(bodyOf(frame), this.schema, this.options.bigint);
+    const name = reader.value("str");
+    try {
+      return { name, fields: reader.record(this.schema.rejections?.[name] ?? [], name) };
+    } catch (cause) {  // Such as an integer that needs BigInt. The call was still rejected.
+      return { name, get fields() { throw cause; } };
+    }
+  }
+}

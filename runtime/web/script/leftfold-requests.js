@@ -1,0 +1,214 @@
+/** Encodes and sends a page's commands and queries, and settles their promises.
+ *
+ * Each command runs exactly once, whatever happens to the network, the web server or the leader: it has a number in
+ * the page's session, and is sent again with that number until it is answered. The outbox (leftfold-session.js) keeps
+ * it meanwhile.
+ */
+
+import { TYPE } from "./leftfold-frames.js";
+import { LeftfoldError, Writer, copyOf, encodeKey, joined, settle, writeFields } from "./leftfold-values.js";
+
+const DISK_FULL = 3;                    // a reason for a refusal
+const COMMANDS_WAIT = "commands wait, because the cluster's disk is full";
+const CONFIRMED = "the client said that it has this answer";  // with any other reason, the command itself has run
+const RETRY_MS = 250;                   // before a temporarily refused request is resent
+const KEY_BYTES_MAX = 1024;
+const JOINED_BYTES = 256 * 1024;        // a WebSocket message ends with the command that exceeds this
+
+export class Requests {
+  queries = new Map();          // the unanswered ones, by number
+  written = 0;                  // the log index of the newest reply to a command
+  opening = false;              // whether the cluster has been asked to open the session
+  flushing = false;             // whether a flush is scheduled
+  isPageNamed = false;          // whether this connection has told the web server the page's id
+  resendTimer = null;
+
+  constructor(client) {
+    this.client = client;
+  }
+
+  encode(kind, actor, key, name, fields) {
+    const entry = this.client.routes.get(`${kind} ${actor} ${name}`);
+    if (!entry) {
+      const [other, call] = kind === "command" ? ["query", "query"] : ["command", "ask"];
+      const remedy = this.client.routes.has(`${other} ${actor} ${name}`)
+        ? `it is a ${other}, so use .${call}()`
+        : "give it web=True, or list it in App(web=[...])";
+      throw new TypeError(`${actor} has no ${kind} ${name} for browsers: ${remedy}`);
+    }
+    const [id, { fields: types, version }] = entry;
+    const out = new Writer();
+    writeFields(out, types, fields, name, this.client.schema);
+    const call = { id: Number(id), version, key: encodeKey(this.client.schema.actors[actor].key, key, actor), body: out.done() };
+    // The web server would close the connection, and with it end all other calls of the page.
+    const bytes = call.key.length + call.body.length;
+    if (call.key.length > KEY_BYTES_MAX) {
+      throw new RangeError(`the key of ${actor} has ${call.key.length} bytes: choose one of at most ${KEY_BYTES_MAX}`);
+    }
+    if (bytes > this.client.bytes_max) {
+      throw new RangeError(`${name} has ${bytes} bytes with its key: send it in parts of at most ${this.client.bytes_max}`);
+    }
+    return call;
+  }
+
+  encodeCommand({ type, actor, key, name, fields = {} }) {
+    if (type !== TYPE.COMMAND) this.client.require(type >= TYPE.PRESENT ? "presence" : "onLeave");
+    return this.encode("command", actor, key, name, fields);
+  }
+
+  /** `command`: { type, actor, key, name, fields }, and the `login` that it belongs to if that is not the current one. */
+  ask(command, optimistic) {
+    return new Promise((resolve, reject) => {
+      this.client.requireConnection();
+      Object.assign(command, { resolve, reject });
+      const changes = optimistic ? this.client.live.changesOf(command, optimistic) : [];
+      this.client.outbox.add(command);
+      this.flushSoon();
+      if (changes.length) this.client.live.showChanges(command, changes);
+    });
+  }
+
+  query(actor, key, name, fields = {}) {
+    return new Promise((resolve, reject) => {
+      this.client.requireConnection();
+      const call = this.client.identified ? this.encode("query", actor, key, name, fields) : { given: copyOf([actor, key, name, fields]) };
+      const query = { ...call, number: this.client.nextNumber(), resolve, reject };
+      this.queries.set(query.number, query);
+      this.sendQuery(query);
+    });
+  }
+
+  sendQuery(query) {
+    if (!this.client.ready || !this.queries.has(query.number)) return;
+    try {
+      if (!query.body) Object.assign(query, this.encode("query", ...query.given));
+      this.client.send(this.client.request(TYPE.QUERY, query.id, query.number, query));
+    } catch (error) {
+      this.failQuery(query, error);
+    }
+  }
+
+  failQuery(query, error) {
+    this.queries.delete(query.number);
+    query.reject(error);
+  }
+
+  /** A microtask runs before the page can unload. */
+  flushSoon() {
+    if (this.flushing) return;
+    this.flushing = true;
+    Promise.resolve().then(() => { this.flushing = false; this.flush(); });
+  }
+
+  /** Send the commands that have not been sent on this connection. They are stored first, so that a page that is
+   *  reloaded meanwhile knows their numbers. */
+  flush() {
+    const { outbox } = this.client;
+    outbox.save();
+    if (!this.client.ready || outbox.numbered.size === 0) return;
+    if (!this.client.session.opened) {
+      if (!this.opening) this.client.send(this.client.request(TYPE.OPEN, 0, 0));
+      this.opening = true;
+      return;
+    }
+    const { answered } = outbox;
+    const frames = [];
+    let bytes = 0;
+    for (const command of outbox.takeSendable(this.client.window)) {
+      if (command.type >= TYPE.PRESENT && !this.isPageNamed) {
+        this.client.text({ type: "page", id: this.client.leaving.page });
+        this.isPageNamed = true;
+      }
+      frames.push(this.client.request(command.type, command.id, command.number, command, command.number - answered));
+      bytes += frames.at(-1).length;
+      if (bytes > JOINED_BYTES) {
+        this.client.send(joined(frames.splice(0)));
+        bytes = 0;
+      }
+    }
+    if (frames.length) this.client.send(joined(frames));
+  }
+
+  /** Resend all unanswered commands, in order. */
+  resend() {
+    for (const command of this.client.outbox.numbered.values()) command.isInDoubt = command.sent > 0;
+    this.client.outbox.next = 1;
+    this.opening = false;
+    this.flush();
+  }
+
+  resendLater() {
+    this.resendTimer ??= setTimeout(() => { this.resendTimer = null; this.resend(); }, RETRY_MS);
+  }
+
+  // Replies
+
+  takeAnswer({ id, number, error, body }) {
+    const query = this.queries.get(number);
+    this.queries.delete(number);
+    if (query) settle(query, error, this.client.decoder(id, body));
+  }
+
+  takeReply(reply) {
+    const command = this.client.outbox.numbered.get(reply.number);
+    if (reply.number === 0) this.opened(reply.error);
+    else if (command) this.answer(command, reply);
+  }
+
+  opened(error) {
+    this.opening = false;
+    if (error) this.client.outbox.refuse(error);
+    else this.client.session.opened = true;
+    this.flush();
+  }
+
+  answer(command, { id, index, ordinal, error, body }) {
+    const { outbox, session } = this.client;
+    const status = error?.name;
+    const [lastIndex, lastOrdinal] = session.at;
+    const isNewer = index > lastIndex || (index === lastIndex && ordinal > lastOrdinal);
+    if (status === "SessionExpired") {
+      this.expire("the cluster has forgotten this session");
+    } else if (status === "OutOfOrder" && command.number === outbox.answered + 1 && isNewer) {
+      this.expire("the cluster has lost earlier commands of this session", true);
+    } else if (status === "OutOfOrder" || status === "WindowExceeded") {
+      this.resendLater();       // An earlier command has to come first.
+    } else if (this.isNumberTaken(command, index, error)) {
+      outbox.numbered.delete(command.number);
+      outbox.number(Object.assign(command, { sent: 0 }));
+      this.flushSoon();
+    } else {
+      if (isNewer) session.at = [index, ordinal];
+      this.written = Math.max(this.written, index);
+      outbox.numbered.delete(command.number);
+      Object.assign(command, { index, isInDoubt: false });
+      settle(command, error, this.client.decoder(id, body));
+      this.flushSoon();
+    }
+    if (this.client.reason === COMMANDS_WAIT) this.client.setConnected();
+  }
+
+  /** Whether the reply is to an older command: this tab is a duplicate, and the original has used the number since. */
+  isNumberTaken({ sent, isResumed }, index, error) {
+    const isConfirmed = error?.name === "AnswerForgotten" && error.message === CONFIRMED;
+    return sent === 1 && !isResumed && (isConfirmed || (index > 0 && index <= this.client.greeted));
+  }
+
+  takeRefusal({ number, type, reason }) {
+    if (type === TYPE.QUERY) {
+      const query = this.queries.get(number);
+      if (query) setTimeout(() => this.sendQuery(query), RETRY_MS);
+      return;
+    }
+    if (reason === DISK_FULL && this.client.ready) this.client.setState("behind", COMMANDS_WAIT);
+    const command = this.client.outbox.numbered.get(number);
+    if (command?.sent === 1 && !command.isResumed) command.sent = 0; // It is in no log.
+    this.resendLater();
+  }
+
+  /** A connection belongs to one session. */
+  expire(reason, all = false) {
+    this.client.outbox.expire(reason, all);
+    this.client.reconnect(reason);
+  }
+}
