@@ -216,14 +216,15 @@ export class Client {
   /** A browser is slow to notice that the network is gone, so ping the web server. */
   checkLiveness() {
     const now = Date.now();
-    const { numbered } = this.outbox, asking = numbered.size > 0 || this.requests.queries.size > 0;
-    const silence_ms = asking ? SILENCE_MS.asking : SILENCE_MS.idle * this.pace;
+    const unanswered = [...this.outbox.waiting.values(), ...this.requests.queries.values()];
+    const silence_ms = unanswered.length ? SILENCE_MS.asking : SILENCE_MS.idle * this.pace;
     if (!this.socket) return;
     if (this.socket.readyState === WebSocket.CONNECTING) {
       if (now - this.began_ms > ATTEMPT_MS) this.reconnect("no answer in time");
     } else if (this.pinged_ms) {
-      const bytes = [...numbered.values(), ...this.requests.queries.values()].reduce((sum, { body }) => sum + (body?.length ?? 0), 0);
-      if (now - this.pinged_ms > SILENCE_MS.asking * this.slowness + bytes / SLOW_BYTES_PER_MS) {
+      const bytes = unanswered.reduce((sum, { body }) => sum + (body?.length ?? 0), 0);
+      const upload_ms = bytes / SLOW_BYTES_PER_MS;
+      if (now - this.pinged_ms > SILENCE_MS.asking * this.slowness + upload_ms) {
         this.slowness = Math.min(2 * this.slowness, SLOWNESS_MAX);
         this.reconnect("the web server is silent");
       }
@@ -298,7 +299,7 @@ export class Client {
     this.fresh = false;
     const queries = [...this.requests.queries.values()];
     this.leaving.enterAgain();  // A waiting command may depend on it. From here on, a callback may change the login.
-    if (this.identified) outbox.encodeWaiting();
+    if (this.identified) outbox.numberAll();
     for (const subscription of starting) this.subscriptions.start(subscription);
     if (!this.ready) return;
     this.requests.resend();
@@ -354,7 +355,7 @@ export class Client {
 
   close() {
     if (this.closed) return;
-    if (this.session.opened && this.outbox.numbered.size === 0) this.send(this.request(TYPE.CLOSE, 0, 0));
+    if (this.session.opened && this.outbox.waiting.size === 0) this.send(this.request(TYPE.CLOSE, 0, 0));
     this.closed = true;
     clearInterval(this.watchdog);
     this.listening.abort();

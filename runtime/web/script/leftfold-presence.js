@@ -8,7 +8,7 @@ import { LeftfoldError, copyOf, guarded } from "./leftfold-values.js";
  *  name: that of the newest call that is still in effect. */
 export class Leaving {
   registrations = new Set();    // of onLeave, oldest first: { name, fields, login }
-  places = new Map();           // of presence, by name: { actor, key, calls, entered }
+  places = new Map();           // of presence, by name: { actor, key, calls, entered, isStale, hasLeft, attempt, stopWatching }
   page = randomId();
 
   constructor(client) {
@@ -16,8 +16,10 @@ export class Leaving {
   }
 
   async onLeave(actor, key, command, fields) {
-    const { client, registrations } = this, { login } = client.outbox;
-    const own = { name: nameOf(actor, key, command), fields: copyOf(fields), login }, ownKey = copyOf(key);
+    const { client, registrations } = this;
+    const { login } = client.outbox;
+    const own = { name: nameOf(actor, key, command), fields: copyOf(fields), login };
+    const ownKey = copyOf(key);
     const send = (type, { fields }) => client.requests.ask({ type, actor, key: ownKey, name: command, fields, login });
     const newest = () => [...registrations].findLast(other => other.name === own.name && isSameUser(other.login, login));
     registrations.add(own);
@@ -88,7 +90,8 @@ export class Leaving {
 
   /** `isRetry`: the guard has just admitted the user, who was refused before. */
   async enter(place, call, isRetry = false) {
-    const { client } = this, { actor, key } = place;
+    const { client } = this;
+    const { actor, key } = place;
     const send = (type, name, fields) => client.requests.ask({ type, actor, key, name, fields });
     const register = () => send(TYPE.PRESENT, call.leave, call.leaveFields);
     const isMarked = client.routes.get(`command ${actor} ${call.leave}`)?.[1].leaves;

@@ -105,7 +105,7 @@ export class Requests {
   flush() {
     const { outbox } = this.client;
     outbox.save();
-    if (!this.client.ready || outbox.numbered.size === 0) return;
+    if (!this.client.ready || outbox.waiting.size === 0) return;
     if (!this.client.session.opened) {
       if (!this.opening) this.client.send(this.client.request(TYPE.OPEN, 0, 0));
       this.opening = true;
@@ -131,8 +131,8 @@ export class Requests {
 
   /** Resend all unanswered commands, in order. */
   resend() {
-    for (const command of this.client.outbox.numbered.values()) command.isInDoubt = command.sent > 0;
-    this.client.outbox.next = 1;
+    for (const command of this.client.outbox.waiting.values()) command.isInDoubt = command.sent > 0;
+    this.client.outbox.nextToSend = 1;
     this.opening = false;
     this.flush();
   }
@@ -150,7 +150,7 @@ export class Requests {
   }
 
   takeReply(reply) {
-    const command = this.client.outbox.numbered.get(reply.number);
+    const command = this.client.outbox.waiting.get(reply.number);
     if (reply.number === 0) this.opened(reply.error);
     else if (command) this.answer(command, reply);
   }
@@ -174,13 +174,13 @@ export class Requests {
     } else if (status === "OutOfOrder" || status === "WindowExceeded") {
       this.resendLater();       // An earlier command has to come first.
     } else if (this.isNumberTaken(command, index, error)) {
-      outbox.numbered.delete(command.number);
+      outbox.waiting.delete(command.number);
       outbox.number(Object.assign(command, { sent: 0 }));
       this.flushSoon();
     } else {
       if (isNewer) session.at = [index, ordinal];
       this.written = Math.max(this.written, index);
-      outbox.numbered.delete(command.number);
+      outbox.waiting.delete(command.number);
       Object.assign(command, { index, isInDoubt: false });
       settle(command, error, this.client.decoder(id, body));
       this.flushSoon();
@@ -201,14 +201,14 @@ export class Requests {
       return;
     }
     if (reason === DISK_FULL && this.client.ready) this.client.setState("behind", COMMANDS_WAIT);
-    const command = this.client.outbox.numbered.get(number);
+    const command = this.client.outbox.waiting.get(number);
     if (command?.sent === 1 && !command.isResumed) command.sent = 0; // It is in no log.
     this.resendLater();
   }
 
   /** A connection belongs to one session. */
-  expire(reason, all = false) {
-    this.client.outbox.expire(reason, all);
+  expire(reason, isAllUnknown = false) {
+    this.client.outbox.expire(reason, isAllUnknown);
     this.client.reconnect(reason);
   }
 }

@@ -8,9 +8,11 @@ import { TYPE } from "./leftfold-frames.js";
 import { Store } from "./leftfold-storage.js";
 import { LeftfoldError, guarded, hex, pack, unhex, unpack } from "./leftfold-values.js";
 
-const WAITING_MAX = 100_000;
+const UNNUMBERED_MAX = 100_000; // far more than a user can issue in an outage, so only a loop reaches it
+const FNV_OFFSET = 0xcbf29ce484222325n, FNV_PRIME = 0x100000001b3n;
 
 export const randomId = () => hex(crypto.getRandomValues(new Uint8Array(16)));
+/** `last` is the number of the newest command, and `at` the log position of the newest reply. */
 const emptySession = () => ({ id: randomId(), opened: false, last: 0, at: [0, 0] });
 const unknown = reason => new LeftfoldError("Unknown", `${reason}: this command may or may not have run`);
 const callerChanged = () => new LeftfoldError("CallerChanged", "the login changed before this command was sent");
@@ -20,9 +22,10 @@ export const nameOf = (actor, key, message) => JSON.stringify([actor, [key].flat
 
 /** Tells tokens apart without storing them: FNV-1a. */
 function digestOf(token) {
-  let digest = 0xcbf29ce484222325n;
-  for (const character of String(token)) digest = BigInt.asUintN(64, (digest ^ BigInt(character.codePointAt(0))) * 0x100000001b3n);
-  return token ? digest.toString(16) : "";
+  if (!token) return "";
+  let digest = FNV_OFFSET;
+  for (const character of String(token)) digest = BigInt.asUintN(64, (digest ^ BigInt(character.codePointAt(0))) * FNV_PRIME);
+  return digest.toString(16);
 }
 
 /** Whether a command that was issued under one login may be sent under another, which a web server has named.
@@ -39,24 +42,44 @@ export function isSameUser(login, current) {
   return login.token === current.token && (!login.previous || login.previous === current.caller);
 }
 
-/** A page's commands, from their call to their reply. A command is { type, actor, key, name, fields, login, resolve,
- *  reject }. Once the caller and the schema are known, it is encoded and gets the session's next number. */
+/** The last caller of the page that has stored an item. An older script has stored only the session's caller. */
+function previousCaller(item) {
+  if (item?.previous !== undefined) return item.previous;
+  return item?.caller ?? "";
+}
+
+/** The locks that the page which has stored an item leaves to its successor. An older script always leaves its own. */
+const locksLeftBy = item => item.left ?? [item.id];
+
+/** A page's commands, from their call to their reply.
+ *
+ * A command is { type, actor, key, name, fields, login, sent, resolve, reject }, where `sent` counts how often it may
+ * have reached the cluster. It is `unnumbered` until the caller and the schema are known. Then it is encoded, gets the
+ * session's next number, and is `waiting` for its reply. The stored item uses the same two names.
+ *
+ * Invariants, which outbox_model.mjs checks after every step:
+ * 1. The numbers in `waiting` ascend, and none exceeds `session.last`.
+ * 2. An unnumbered command has never been sent.
+ * 3. While the caller is known, no command is unnumbered, so none can overtake an earlier one.
+ * 4. While there is an `inherited` item, no command has a number, since the session is not decided yet.
+ * 5. Every command of the outbox is in the stored item too, unless the storage has no room.
+ */
 export class Outbox {
-  numbered = new Map();         // by number, in order
-  waiting = [];                 // those after them, with packed keys and fields
-  isLeaving = false;
-  next = 1;                     // the next number to send on this connection
+  waiting = new Map();          // by number
+  unnumbered = [];              // oldest first, with packed keys and fields
+  inherited = null;             // the item of the page before, until it is known which parts belong to this page
+  isLeaving = false;            // whether the page is about to unload
+  nextToSend = 1;               // the lowest number that has not been sent on this connection
 
   constructor(client, url) {
     this.client = client;
     this.store = new Store(url);
-    this.saved = this.store.read();  // until it is known whether it belongs to this page
-    this.login = { previous: this.saved?.previous === undefined ? this.saved?.caller ?? "" : this.saved.previous };
+    this.inherited = this.store.read();
+    this.login = { previous: previousCaller(this.inherited) };
     this.beginSession();
     this.save();
   }
 
-  /** `at` is the log position of the last reply. */
   beginSession(caller) {
     this.session = { ...emptySession(), caller };
     this.store.hold(this.session.id);
@@ -66,30 +89,47 @@ export class Outbox {
 
   /** Continue with what the page before has left, unless that page is still open. */
   async resume() {
-    if (!this.saved) return;
-    const { id, caller, opened, last, at, cluster, waiting = [], unnumbered = [], lost = [], left = [id] } = this.saved;
-    const holders = [...new Set([id, ...unnumbered.map(({ holder }) => holder)])];
-    const hasCommands = waiting.length + unnumbered.length > 0;
-    const areHeld = await Promise.all(holders.map(async holder =>
-      (left.includes(holder) || (hasCommands && await this.store.isAbandoned(holder))) && this.store.hold(holder)));
+    const item = this.inherited;
+    if (!item) return;
+    const held = await this.takeLocks(item);
     if (this.store.closed) return;
-    this.saved = null;
-    if (areHeld[0]) {
-      this.session = { id, caller, opened, last, at, cluster };
-      for (const command of waiting) {
-        this.numbered.set(command.number, this.resumed({ ...command, key: unhex(command.key), body: unhex(command.body), sent: 1 }));
-      }
-      for (const name of lost) this.resumed({ name }).reject(unknown("the page had no room to store its commands"));
-    }
+    this.inherited = null;
+    const hasSession = held.has(item.id);
+    if (hasSession) this.continueSession(item);
     // A tab that has continued the session has also taken over the commands of the pages in between.
-    const own = unnumbered.filter(({ holder }) => areHeld[holders.indexOf(holder)] && (areHeld[0] || left.includes(holder)));
-    this.waiting = [...own.map(command => this.resumed({ ...command, sent: 0 })), ...this.waiting];
+    const isOwn = ({ holder }) => held.has(holder) && (hasSession || locksLeftBy(item).includes(holder));
+    const earlier = (item.unnumbered ?? []).filter(isOwn).map(stored => this.resumed({ ...stored, sent: 0 }));
+    this.unnumbered = [...earlier, ...this.unnumbered];
     this.save();
+  }
+
+  /** Takes those locks of an item whose pages have left or abandoned them. Returns their ids. */
+  async takeLocks(item) {
+    const { id, waiting = [], unnumbered = [] } = item;
+    const holders = new Set([id, ...unnumbered.map(({ holder }) => holder)]);
+    const hasCommands = waiting.length + unnumbered.length > 0;
+    const held = new Set();
+    await Promise.all([...holders].map(async holder => {
+      const isFree = locksLeftBy(item).includes(holder) || (hasCommands && await this.store.isAbandoned(holder));
+      if (isFree && await this.store.hold(holder)) held.add(holder);
+    }));
+    return held;
+  }
+
+  /** The page before may have sent any command that has a number, so each counts as sent. */
+  continueSession({ id, caller, opened, last, at, cluster, waiting = [], lost = [] }) {
+    this.session = { id, caller, opened, last, at, cluster };
+    for (const stored of waiting) {
+      const command = this.resumed({ ...stored, key: unhex(stored.key), body: unhex(stored.body), sent: 1 });
+      this.waiting.set(command.number, command);
+    }
+    for (const name of lost) this.resumed({ name }).reject(unknown("the page had no room to store its commands"));
   }
 
   /** The promise of a stored command is gone, so the `resumed` option gets its outcome. */
   resumed(stored) {
-    const { client } = this, command = { type: TYPE.COMMAND, ...stored, isResumed: true };
+    const { client } = this;
+    const command = { type: TYPE.COMMAND, ...stored, isResumed: true };
     const tell = (reply, error) => {
       // The page before has seen the reply that the cluster has forgotten.
       if (command.type !== TYPE.COMMAND || error?.name === "AnswerForgotten") return;
@@ -101,19 +141,32 @@ export class Outbox {
     return command;
   }
 
-  /** The item has the names that older scripts read: `waiting` is for the numbered commands. */
+  /** Stores the outbox. If there is no room, it stores the commands' names, so that the next page can report them. */
   save() {
-    const { store, saved, session, login } = this;
-    if (!store.isActive) return;
-    const previous = login.caller ?? login.previous;
-    const unnumbered = [...saved?.unnumbered ?? [], ...this.waiting.map(({ type, actor, key, name, fields, login }) =>
-      ({ type, actor, key, name, fields, login, holder: session.id }))];
-    const waiting = saved?.waiting ?? [...this.numbered.values()].map(({ number, type, name, id, version, key, body }) =>
+    if (!this.store.isActive) return;
+    const item = this.toItem();
+    if (this.store.write(item)) return;
+    const lost = [...item.waiting, ...item.unnumbered].filter(({ type }) => type === TYPE.COMMAND).map(({ name }) => name);
+    this.store.write({ ...emptySession(), previous: item.previous, waiting: [], lost });
+  }
+
+  /** The outbox as it is stored. Older scripts read it too, so its names must stay. */
+  toItem() {
+    const { inherited, session } = this;
+    const previous = this.login.caller ?? this.login.previous;
+    const left = this.locksToLeave();
+    const unnumbered = this.unnumbered.map(({ type, actor, key, name, fields, login }) =>
+      ({ type, actor, key, name, fields, login, holder: session.id }));
+    if (inherited) return { waiting: [], ...inherited, previous, left, unnumbered: [...inherited.unnumbered ?? [], ...unnumbered] };
+    const waiting = [...this.waiting.values()].map(({ number, type, name, id, version, key, body }) =>
       ({ number, type, name, id, version, key: hex(key), body: hex(body) }));
-    const left = this.isLeaving ? [session.id, ...saved ? saved.left ?? [saved.id] : []] : [];
-    if (store.write({ ...saved ?? session, previous, waiting, unnumbered, left })) return;
-    const lost = [...waiting, ...unnumbered].filter(({ type }) => type === TYPE.COMMAND).map(({ name }) => name);
-    store.write({ ...emptySession(), previous, waiting: [], lost });
+    return { ...session, previous, left, waiting, unnumbered };
+  }
+
+  locksToLeave() {
+    if (!this.isLeaving) return [];
+    if (!this.inherited) return [this.session.id];
+    return [this.session.id, ...locksLeftBy(this.inherited)];
   }
 
   /** The page is about to unload, or is back from the browser's cache. */
@@ -125,7 +178,7 @@ export class Outbox {
   /** Unanswered commands stay stored, for the page's next connection. */
   close() {
     this.setLeaving(true);
-    if (!this.saved && this.numbered.size + this.waiting.length === 0) this.store.remove();
+    if (!this.inherited && this.waiting.size + this.unnumbered.length === 0) this.store.remove();
     this.store.close();
   }
 
@@ -133,8 +186,10 @@ export class Outbox {
 
   /** The page connects with this token. Unless a web server has named the user of the last one, it may be another's. */
   useToken(token) {
-    const digest = digestOf(token), { login } = this;
-    if (login.caller === undefined && (login.token ?? digest) !== digest) this.login = { previous: null };
+    const { login } = this;
+    const digest = digestOf(token);
+    const hasChanged = login.token !== undefined && login.token !== digest;
+    if (hasChanged && login.caller === undefined) this.login = { previous: null };
     this.login.token = digest;
     this.save();
   }
@@ -142,7 +197,7 @@ export class Outbox {
   /** Whether commands wait for a web server to say whose token they were issued under. */
   get needsToken() {
     const { login } = this;
-    return login.caller === undefined && Boolean(login.token) && this.waiting.some(command => command.login === login);
+    return login.caller === undefined && Boolean(login.token) && this.unnumbered.some(command => command.login === login);
   }
 
   /** A web server has named the caller. */
@@ -157,8 +212,9 @@ export class Outbox {
   endLogin() {
     const { login } = this;
     this.login = { previous: null };
-    if (login.caller === undefined && (login.token === undefined || typeof this.client.options.token !== "function")) {
-      this.dropWaiting(command => command.login === login, callerChanged());
+    const isKnownByToken = login.token !== undefined && typeof this.client.options.token === "function";
+    if (login.caller === undefined && !isKnownByToken) {
+      this.dropUnnumbered(command => command.login === login, callerChanged());
     }
     this.save();
   }
@@ -168,24 +224,24 @@ export class Outbox {
   isOfAnother(caller) {
     const { session } = this;
     if (caller === undefined) return false;
-    if (session.caller === undefined) return caller !== "" && !session.opened && this.numbered.size > 0;
+    if (session.caller === undefined) return caller !== "" && !session.opened && this.waiting.size > 0;
     return session.caller !== caller;
   }
 
-  // Their way
+  // From the call to the reply
 
-  /** Raises what is wrong with it. */
+  /** Takes a new command. Throws if it is invalid, or if there is no room for it. */
   add(command) {
     command.login ??= this.login;
     command.sent = 0;
     if (this.client.identified) return this.encode(command);
-    if (this.waiting.length >= WAITING_MAX) throw new LeftfoldError("TooManyRequests", `${WAITING_MAX} commands wait for a connection`);
-    this.waiting.push(Object.assign(command, { key: pack(command.key), fields: pack(command.fields) }));
+    if (this.unnumbered.length >= UNNUMBERED_MAX) throw new LeftfoldError("TooManyRequests", `${UNNUMBERED_MAX} commands wait for a connection`);
+    this.unnumbered.push(Object.assign(command, { key: pack(command.key), fields: pack(command.fields) }));
   }
 
-  /** The caller and the schema are known. */
-  encodeWaiting() {
-    for (const command of this.waiting.splice(0)) {
+  /** Encodes the unnumbered commands, now that the caller and the schema are known. */
+  numberAll() {
+    for (const command of this.unnumbered.splice(0)) {
       try {
         this.encode(Object.assign(command, { key: unpack(command.key), fields: unpack(command.fields) }));
       } catch (error) {
@@ -201,46 +257,56 @@ export class Outbox {
 
   number(command) {
     command.number = ++this.session.last;
-    this.numbered.set(command.number, command);
+    this.waiting.set(command.number, command);
   }
 
   /** All commands up to this one are answered. */
   get answered() {
-    return (this.numbered.keys().next().value ?? this.session.last + 1) - 1;
+    const [oldest = this.session.last + 1] = this.waiting.keys();
+    return oldest - 1;
   }
 
   /** The commands to send now, which count as sent. */
   takeSendable(window) {
-    const last = Math.min(this.answered + window, this.session.last), commands = [];
-    for (this.next = Math.max(this.next, this.answered + 1); this.next <= last; this.next++) {
-      const command = this.numbered.get(this.next);
-      if (command) commands.push(Object.assign(command, { sent: command.sent + 1 }));
+    const last = Math.min(this.answered + window, this.session.last);
+    const commands = [];
+    this.nextToSend = Math.max(this.nextToSend, this.answered + 1);
+    for (; this.nextToSend <= last; this.nextToSend++) {
+      const command = this.waiting.get(this.nextToSend);
+      if (!command) continue;
+      command.sent++;
+      commands.push(command);
     }
     return commands;
   }
 
-  dropWaiting(isDropped, error) {
-    for (const command of this.waiting) if (isDropped(command)) command.reject(error);
-    this.waiting = this.waiting.filter(command => !isDropped(command));
+  dropUnnumbered(isDropped, error) {
+    for (const command of this.unnumbered) if (isDropped(command)) command.reject(error);
+    this.unnumbered = this.unnumbered.filter(command => !isDropped(command));
   }
 
   /** The page's calls fail. Commands that were sent, or stored by the page before, stay for their user's next login. */
   disconnect(reason) {
     const error = new LeftfoldError("Disconnected", reason);
-    this.dropWaiting(({ isResumed }) => !isResumed, error);
-    for (const { number, sent, isResumed, reject } of [...this.numbered.values()].reverse()) {
+    this.dropUnnumbered(({ isResumed }) => !isResumed, error);
+    for (const { number, sent, isResumed, reject } of [...this.waiting.values()].reverse()) {
       // The session may continue later, so its numbers must have no gap.
-      const isDropped = !sent && number === this.session.last;
-      if (isDropped || !isResumed) reject(isDropped ? error : unknown(reason));
-      if (isDropped) this.numbered.delete(this.session.last--);
+      if (!sent && number === this.session.last) {
+        this.waiting.delete(number);
+        this.session.last--;
+        reject(error);
+      } else if (!isResumed) {
+        reject(unknown(reason));
+      }
     }
     this.save();
   }
 
   /** Continue in a new session. `failure(command)` is the error of a command that cannot move there. */
   replaceSession(failure, caller = this.session.caller) {
-    const commands = [...this.numbered.values()], { cluster } = this.session;
-    this.numbered.clear();
+    const commands = [...this.waiting.values()];
+    const { cluster } = this.session;
+    this.waiting.clear();
     this.beginSession(caller);
     this.session.cluster = cluster;
     for (const command of commands) {
@@ -252,9 +318,9 @@ export class Outbox {
   }
 
   /** The session is gone. A command that was sent once, just now, has not run; the outcome of one that was sent earlier
-   *  is unknown. With `all`, that of each is. */
-  expire(reason, all) {
-    this.replaceSession(({ isResumed, sent }) => (all || isResumed || sent > 1) && unknown(reason));
+   *  is unknown. With `isAllUnknown`, the outcome of every command is unknown. */
+  expire(reason, isAllUnknown) {
+    this.replaceSession(({ isResumed, sent }) => (isAllUnknown || isResumed || sent > 1) && unknown(reason));
   }
 
   changeCaller(caller) {
@@ -263,9 +329,9 @@ export class Outbox {
 
   /** The cluster has not opened the session. */
   refuse(error) {
-    for (const { reject } of this.numbered.values()) reject(error);
-    this.numbered.clear();
+    for (const { reject } of this.waiting.values()) reject(error);
+    this.waiting.clear();
     this.session.last = 0;
-    this.next = 1;
+    this.nextToSend = 1;
   }
 }

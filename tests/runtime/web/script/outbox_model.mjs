@@ -61,6 +61,7 @@ class World {
     const end_ms = this.now_ms + duration_ms;
     for (;;) {
       await new Promise(setImmediate);
+      for (const tab of this.tabs) tab.checkInvariants();
       const next = [...this.timers].reduce((first, timer) => (first?.at_ms <= timer.at_ms ? first : timer), null);
       if (!(next?.at_ms <= end_ms)) break;
       this.timers.delete(next);
@@ -300,6 +301,20 @@ class Tab {
       },
       resumed: (name, _, error) => page.isAlive && this.tell(Number(name.slice("call".length)), `resumed ${error?.name ?? "ran"}`),
     });
+  }
+
+  /** They are numbered as in the description of `Outbox`. */
+  checkInvariants() {
+    const [{ outbox, identified }] = this.app[Symbol.for("leftfold.address")];
+    const { waiting, unnumbered, inherited, session, store } = outbox;
+    const numbers = [...waiting.keys()];
+    const stored = JSON.parse(this.items[store.name]);
+    const storedNames = [...stored.waiting, ...stored.unnumbered].map(({ name }) => name);
+    assert(numbers.every((number, at) => number < (numbers[at + 1] ?? session.last + 1)), "invariant 1");
+    assert(unnumbered.every(({ sent }) => sent === 0), "invariant 2");
+    assert(!identified || unnumbered.length === 0, "invariant 3");
+    assert(!inherited || waiting.size === 0, "invariant 4");
+    assert([...waiting.values(), ...unnumbered].every(({ name }) => storedNames.includes(name)), "invariant 5");
   }
 
   tell(at, outcome) {
