@@ -23,6 +23,7 @@
  *   convert_instances  machine/upgrade/build_change.c         actors for another build of the application
  *   take_commands   machine/recording/slot_columns.c            an entry's commands and events in columns, for the tools
  *   compare_actors  machine/recording/field_changes.c           the fields that a command has changed, for the console
+ *   encodes_in_place  snapshot/in_place.c             writes values of the state without touching them
  *   keys_before     cache/dict_keys.c                 the keys of a dict from any position
  *   plain_sets      cache/plain_sets.c                the cache's SETs without options
  *   SessionCore     runtime/client/session.c          the clients' requests, replies and events; they share the codec
@@ -35,6 +36,7 @@
  * is initialized once per process, and does not support subinterpreters.
  */
 #include "client_request.h"
+#include "in_place.h"
 #include "plain.h"
 #include "recording.h"
 #include "tracked.h"
@@ -89,7 +91,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &shape_spec, &shape_type) && add_type(module, &transaction_spec, &transaction_type) &&
         add_type(module, &actor_base_spec, &actor_base_type) && add_type(module, &method_spec, &method_type) &&
         add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
-        add_index_functions(module) && add_build_change(module) &&
+        add_index_functions(module) && add_build_change(module) && add_in_place(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_pop_orders(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
         add_finalizers(module) && add_slot_columns(module) && add_field_changes(module) &&

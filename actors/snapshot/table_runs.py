@@ -1,7 +1,7 @@
 """Encodes the items of a Table in place (table/encoding.c).
 
 The batches and their bytes are those of a dict with the same items. A batch that holds anything but
-plain values of the declared types is converted to objects and handled like a dict's.
+values of exactly the declared types is converted to objects and handled like a dict's.
 """
 # pyright: reportPrivateUsage=false
 
@@ -12,15 +12,18 @@ from typing import Any, Union, get_args, get_origin
 
 import attrs
 
-from ..codec.message_codec import KINDS, row_codec
+from ..codec import integers
+from ..codec.message_codec import KINDS, kinds_of, row_codec
 from ..codec.unions import tag_of
 from ..table import KEYS, POSITIONS, VALUES, Table
+from . import large_fields
 from .batching import BYTES_MAX, P, cut
+from .layouts import Layout
 
 
 @attrs.define(eq=False)
 class Run:
-    """Some items, encoded. They are known to survive serialization."""
+    """Some items, encoded. They need no further check."""
 
     count: int
     encoded_keys: bytes
@@ -28,26 +31,46 @@ class Run:
 
 
 def runs(
-    table: Table[Any, Any], key: Any, value: Any, encode: Callable[[list[Any], list[Any]], P]
+    table: Table[Any, Any],
+    key: Any,
+    value: Any,
+    encode: Callable[[list[Any], list[Any]], P],
+    *,
+    verify: bool = True,
 ) -> Iterator[Run | P]:
     """The batches of a `Table[key, value]`. `encode` gets the keys and values of the batches that C
-    cannot encode."""
+    cannot encode, or that fail the check of `verify`."""
     codec = None
     if isinstance(value, type) and attrs.has(value) and not tag_of(value):
         cached = vars(value).get("__row_codec__")
         codec = cached or row_codec(value)
-    declared = _plain_kinds(key), _plain_kinds(value), codec
+    is_plain = codec is not None or kinds_of(value)
+    place = None if is_plain else Layout(value).place
+    declared = _plain_kinds(key), _plain_kinds(value), codec, place, large_fields.SPLIT_ITEMS
+    decode = large_fields.decoder(value)
 
     def encode_run(positions: list[int]) -> Run | P:
         first, count = positions[0], len(positions)
         if encoded := table._encode(first, count, BYTES_MAX, *declared):
-            return Run(count, *encoded)
+            run = Run(count, *encoded)
+            if is_plain or not verify or _decodes_unchanged(decode, run.payload):
+                return run
         keys, values = (
             list(islice(table._walk(part, False, first), count)) for part in (KEYS, VALUES)
         )
         return encode(keys, values)
 
     return cut((table._walk(POSITIONS, False),), encode_run)
+
+
+def _decodes_unchanged(decode: Callable[[bytes], list[Any]], payload: bytes) -> bool:
+    """Check the limits, validators and hooks, which C does not know. This touches only new objects."""
+    try:
+        return integers.encode(decode(payload)) == payload
+    except MemoryError:
+        raise
+    except Exception:  # noqa: BLE001 (the writer finds it again, and names the value)
+        return False
 
 
 def _plain_kinds(hint: Any) -> int:

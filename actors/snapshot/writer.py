@@ -4,7 +4,7 @@ Many actors are encoded at once, and large dicts and lists in them piece by piec
 little memory besides the state. With `verify`, each record is decoded immediately by the code that
 restores it, encoded again and compared: the bytes, and the live values with the decoded ones by
 type and identity. A value that would not survive serialization is refused, with its actor, key and
-field. Plain values in a Table are checked while they are written instead (table_runs.py).
+field. Most values in a Table are checked without touching them instead (table_runs.py).
 
 A quarantined actor that would not survive serialization is written as a new one, with or without
 `verify`: no handler will see it again, and only its quarantine matters.
@@ -245,7 +245,8 @@ class Writer:
         def encode(keys: list[bytes], states: list[Any]) -> Actors:
             return self._encode(codec, keys, states, quarantined)
 
-        for batch in runs(instances, bytes, actor.cls, encode):
+        verify = self.verify or bool(quarantined)
+        for batch in runs(instances, bytes, actor.cls, encode, verify=verify):
             if self.verify and not isinstance(batch, Run):
                 self._verify(codec, batch)
             head = records.ACTORS.pack(
@@ -316,7 +317,7 @@ class Writer:
             raise self._refusal(codec, [key], [instance], None)
         path = field.path.encode()
         if isinstance(container, Table):
-            parts = runs(container, field.hints[0], field.hints[1], encode)
+            parts = runs(container, field.hints[0], field.hints[1], encode, verify=self.verify)
         else:
             parts = cut(large_fields.columns(container), encode)
         for part in parts:

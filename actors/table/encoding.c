@@ -1,9 +1,10 @@
 /* Writes a run of a table's keys and values for a snapshot, as two msgpack arrays, in place.
  *
- * It creates no objects and changes no reference counts, so a forked child keeps sharing the pages with its parent. It writes
- * only values of exactly the declared types that nobody else can change, so what it writes needs no round trip as
- * proof. A run with anything else is left to snapshot/writer.py.
+ * It changes no reference counts, so a forked child keeps sharing the pages with its parent. It writes only values of
+ * exactly the declared types that nobody else can change. Plain values and records of them are written here, and others by
+ * snapshot/in_place.h. A run with anything else is left to snapshot/writer.py.
  */
+#include "in_place.h"
 #include "key_runs.h"
 #include "rows.h"
 
@@ -12,6 +13,8 @@ enum { OBJECTS_AHEAD = 16 };
 struct declared {
     unsigned int keys, values;         /* sets of HOLDS_ */
     const struct message_codec *codec; /* for values that are instances; or NULL */
+    PyObject *place;                   /* for values that neither describes; or None */
+    Py_ssize_t items_max;              /* of a container inside such a value */
 };
 
 static int write_key(uint8_t **at, const uint8_t *end, const union stored_key *key, unsigned int holds)
@@ -64,6 +67,10 @@ static int write_record_value(uint8_t **at, const uint8_t *end, const struct tab
         return write_field(at, end, (union row_field){.integer = (int64_t)record->value >> 1}, FIELD_INT, declared->values);
     if (declared->codec)
         return write_instance(at, end, table, record, declared->codec);
+    if (declared->place != Py_None) {
+        struct in_place walk = {.at = at, .end = end, .items_max = declared->items_max};
+        return write_in_place(&walk, declared->place, object_in(record->value), 1);
+    }
     return write_field(at, end, (union row_field){object_in(record->value)}, FIELD_OBJECT, declared->values);
 }
 
@@ -73,7 +80,8 @@ PyObject *table_encode(PyObject *self, PyObject *arguments)
     struct declared declared;
     unsigned int position, count, bytes_max;
     PyObject *codec;
-    if (!PyArg_ParseTuple(arguments, "IIIIIO", &position, &count, &bytes_max, &declared.keys, &declared.values, &codec))
+    if (!PyArg_ParseTuple(arguments, "IIIIIOOn", &position, &count, &bytes_max, &declared.keys, &declared.values, &codec,
+                          &declared.place, &declared.items_max))
         return NULL;
     declared.codec = Py_TYPE(codec) == message_codec_type ? (struct message_codec *)codec : NULL;
     uint8_t *keys = malloc(2 * (size_t)bytes_max);
@@ -91,8 +99,11 @@ PyObject *table_encode(PyObject *self, PyObject *arguments)
                write_record_value(&value_at, end, table, record, &declared);
         count--;
     }
-    PyObject *new_pair =
-        done && !count ? Py_BuildValue("y#y#", keys, key_at - keys, values, value_at - values) : Py_NewRef(Py_None);
+    PyObject *new_pair = NULL;
+    if (done && !count)
+        new_pair = Py_BuildValue("y#y#", keys, key_at - keys, values, value_at - values);
+    else if (!PyErr_Occurred())
+        new_pair = Py_NewRef(Py_None);
     free(keys);
     return new_pair;
 }

@@ -434,7 +434,7 @@ static PyMethodDef methods[] = {
     {"_walk", table_walk, METH_VARARGS,
      "(0 for keys, 1 for values, 2 for items, 3 for positions; backwards[, first position])."},
     {"_key_runs", table_key_runs, METH_VARARGS, "(keys in a run): the keys of a table of actors, packed (key_runs.h)."},
-    {"_encode", table_encode, METH_VARARGS, "(first position, count, max bytes, keys, values, codec): see encoding.c."},
+    {"_encode", table_encode, METH_VARARGS, "(first position, count, max bytes, keys, values, codec, place, max items): see encoding.c."},
     {NULL, NULL, 0, NULL},
 };
 

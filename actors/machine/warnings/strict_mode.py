@@ -2,27 +2,34 @@
 
 After each command every actor that it touched is encoded, decoded and compared, value by value and
 type by type. This finds True in an int field, a tuple in a list field, a value of a subclass, and
-one mutable object in two places. Replies and events are decoded as a client would decode them. The
-cost grows with the size of the actor, so production runs without it.
+one mutable object in two places. Replies and events are decoded as a client would decode them.
+
+The checks are for writes that bypass the undo log, so they have to cover the whole actor. One walk in C
+clears most actors (snapshot/in_place.h), and Python looks only at the others. That walk still grows
+with the actor, so production runs without it.
 """
 
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import is_dataclass
+from functools import lru_cache
 from typing import Any, cast
 
+from ... import _native
 from ...app import App
-from ...codec.message_codec import KINDS
+from ...codec.message_codec import CLASSES_MAX, KINDS
 from ...codec.records import field_names, is_record
 from ...codec.set_order import in_order
 from ...errors import StrictViolation
 from ...indexes.sortable import is_nan
 from ...machine_state.state import State
 from ...schema.routes import ActorType, encode_body
+from ...snapshot.layouts import Layout
 from ...snapshot.round_trip import class_of, parts_of, shared
 from ...table import Table
 
 Touched = tuple[ActorType, bytes]
+_layout_of = lru_cache(CLASSES_MAX)(Layout)
 
 
 def encoded(actor: ActorType, key: bytes, instance: Any) -> bytes:
@@ -61,10 +68,16 @@ def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     """Check that an actor survives serialization unchanged."""
     where = f"{actor.name} {key!r}"
     body = encoded(actor, key, instance)
+    layout = _layout_of(actor.cls)
+    has_exact_types = _native.encodes_in_place(layout.place, instance, body)
+    if has_exact_types and layout.decodes_surely:
+        return
     try:
         decoded = actor.decode(body)
     except Exception as error:
         raise StrictViolation(f"{where} cannot be decoded again: {error}") from error
+    if has_exact_types and encoded(actor, key, decoded) == body:
+        return
     _compare(instance, decoded, where)
     if aliasing := shared(instance, where, {}):
         raise StrictViolation(aliasing)

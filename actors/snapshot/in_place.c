@@ -1,0 +1,273 @@
+/* See in_place.h. */
+#include "in_place.h"
+
+#include "msgpack_writer.h"
+#include "shape.h"
+
+#include <stdio.h>
+
+/* Deeper values are left to Python, so that a cycle or a long chain cannot exhaust the stack. */
+enum { IN_PLACE_DEPTH_MAX = 100 };
+
+/* `Kind` of layouts.py, each with its details. */
+enum {
+    AS_LEAF,       /* msgspec's encoder */
+    AS_MOMENT,     /* the same */
+    AS_DECIMAL,    /* none */
+    AS_UUID,       /* the offset of its number */
+    AS_ARRAY,      /* the place of all items */
+    AS_TUPLE,      /* the place of each item */
+    AS_MAP,        /* the places of the keys and of the values */
+    AS_TYPED_DICT, /* the places by key */
+    AS_RECORD,     /* see RECORD_TAG */
+};
+
+/* The positions in the tuples of layouts.py. */
+enum { PLACE_PLAIN_KINDS, PLACE_FORMS };
+enum { FORM_KIND, FORM_DETAILS, FORM_IS_MUTABLE, FORM_CONVERT };
+enum { RECORD_TAG, RECORD_FIELDS, RECORD_HAS_DICT };
+enum { FIELD_NAME, FIELD_OFFSET, FIELD_PLACE };
+
+static Py_ssize_t number_at(PyObject *tuple, Py_ssize_t position) { return PyLong_AsSsize_t(PyTuple_GetItem(tuple, position)); }
+
+static PyObject *slot_value(PyObject *object, Py_ssize_t offset) { return *(PyObject **)((char *)object + offset); }
+
+static int write_encoded(struct in_place *walk, PyObject *bytes)
+{
+    return write_run(walk->at, walk->end, (const uint8_t *)PyBytes_AsString(bytes), (size_t)Py_SIZE(bytes));
+}
+
+static int write_map_head(struct in_place *walk, Py_ssize_t count)
+{
+    if (count < 16)
+        return write_number(walk->at, walk->end, (uint8_t)(0x80 | count), 0, 0);
+    return count <= UINT16_MAX && write_number(walk->at, walk->end, 0xde, (uint64_t)count, 2);
+}
+
+/* Scalars */
+
+/* `write_value` would store the UTF-8 in a string that is not ASCII. */
+static int write_text(struct in_place *walk, PyObject *text)
+{
+    PyObject *new_utf8 = PyUnicode_AsUTF8String(text);
+    if (!new_utf8)
+        PyErr_Clear(); /* msgspec raises this error again */
+    int done = new_utf8 && write_str(walk->at, walk->end, PyBytes_AsString(new_utf8), (size_t)Py_SIZE(new_utf8));
+    Py_XDECREF(new_utf8);
+    return done;
+}
+
+static int write_leaf(struct in_place *walk, PyObject *encode, PyObject *value)
+{
+    PyObject *new_bytes = PyObject_Vectorcall(encode, &value, 1, NULL);
+    if (!new_bytes)
+        ignore_wrong_value();
+    int done = new_bytes && write_encoded(walk, new_bytes);
+    Py_XDECREF(new_bytes);
+    return done;
+}
+
+static int write_decimal(struct in_place *walk, PyObject *decimal)
+{
+    PyObject *new_text = PyObject_Str(decimal);
+    int done = write_value(walk->at, walk->end, new_text);
+    Py_XDECREF(new_text);
+    return done;
+}
+
+/* msgspec would take a reference to the UUID's number. */
+static int write_uuid(struct in_place *walk, PyObject *number)
+{
+    if (!number || !PyLong_CheckExact(number))
+        return 0;
+    PyObject *new_shift = PyLong_FromLong(64);
+    PyObject *new_high = new_shift ? PyNumber_Rshift(number, new_shift) : NULL;
+    Py_XDECREF(new_shift);
+    if (!new_high)
+        return 0;
+    unsigned long long high = PyLong_AsUnsignedLongLongMask(new_high);
+    unsigned long long low = PyLong_AsUnsignedLongLongMask(number);
+    Py_DECREF(new_high);
+    char text[37];
+    snprintf(text, sizeof text, "%08llx-%04llx-%04llx-%04llx-%012llx", high >> 32, high >> 16 & 0xffff, high & 0xffff, low >> 48,
+             low & 0xffffffffffff);
+    return write_str(walk->at, walk->end, text, sizeof text - 1);
+}
+
+/* Containers */
+
+static int write_array(struct in_place *walk, Py_ssize_t kind, PyObject *details, PyObject *items, Py_ssize_t holders)
+{
+    int is_list = PyList_Check(items);
+    if (kind == AS_TUPLE && Py_SIZE(items) != Py_SIZE(details))
+        return 0;
+    int done = write_array_head(walk->at, walk->end, (size_t)Py_SIZE(items));
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(items); at++) {
+        PyObject *place = kind == AS_TUPLE ? PyTuple_GetItem(details, at) : details;
+        PyObject *item = is_list ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at);
+        done = write_in_place(walk, place, item, holders);
+    }
+    return done;
+}
+
+static int write_map(struct in_place *walk, PyObject *places, PyObject *dict, Py_ssize_t holders)
+{
+    PyObject *key, *value;
+    int done = write_map_head(walk, PyDict_Size(dict));
+    for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);)
+        done = write_in_place(walk, PyTuple_GetItem(places, 0), key, holders) &&
+               write_in_place(walk, PyTuple_GetItem(places, 1), value, holders);
+    return done;
+}
+
+static int write_typed_dict(struct in_place *walk, PyObject *places, PyObject *dict)
+{
+    PyObject *key, *value;
+    int done = write_map_head(walk, PyDict_Size(dict));
+    for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);) {
+        PyObject *place = PyUnicode_CheckExact(key) ? PyDict_GetItem(places, key) : NULL;
+        done = place && write_text(walk, key) && write_in_place(walk, place, value, 1);
+    }
+    return done;
+}
+
+static int write_container(struct in_place *walk, PyObject *form, PyObject *container)
+{
+    Py_ssize_t kind = number_at(form, FORM_KIND);
+    PyObject *details = PyTuple_GetItem(form, FORM_DETAILS);
+    PyObject *convert = PyTuple_GetItem(form, FORM_CONVERT);
+    Py_ssize_t count = PyTuple_Check(container) ? Py_SIZE(container) : PyObject_Size(container);
+    if (count < 0 || count > walk->items_max)
+        return 0;
+    if (convert == Py_None)
+        return kind == AS_MAP ? write_map(walk, details, container, 1) : write_array(walk, kind, details, container, 1);
+    if (!count)
+        return kind == AS_MAP ? write_map_head(walk, 0) : write_array_head(walk->at, walk->end, 0);
+
+    /* The copy is a second holder of each item. */
+    PyObject *new_copy = PyObject_Vectorcall(convert, &container, 1, NULL);
+    int done = 0;
+    if (new_copy && new_copy != Py_None)
+        done = kind == AS_MAP ? write_map(walk, details, new_copy, 2) : write_array(walk, kind, details, new_copy, 2);
+    Py_XDECREF(new_copy);
+    return done;
+}
+
+/* Records */
+
+#ifdef __linux__
+/* The stable ABI cannot borrow an object's __dict__. The symbol is weak, so a Python without it only copies more pages. */
+PyAPI_FUNC(PyObject **) _PyObject_GetDictPtr(PyObject *) __attribute__((weak));
+#endif
+
+static PyObject *borrow_dict(PyObject *record)
+{
+#ifdef __linux__
+    PyObject **dict = _PyObject_GetDictPtr ? _PyObject_GetDictPtr(record) : NULL;
+    if (dict && *dict)
+        return *dict;
+#endif
+    PyObject *new_dict = PyObject_GenericGetDict(record, NULL);
+    Py_XDECREF(new_dict); /* the record keeps it */
+    return new_dict;
+}
+
+static int write_record(struct in_place *walk, PyObject *details, PyObject *record)
+{
+    PyObject *tag = PyTuple_GetItem(details, RECORD_TAG);
+    PyObject *fields = PyTuple_GetItem(details, RECORD_FIELDS);
+    PyObject *dict = NULL;
+    if (PyTuple_GetItem(details, RECORD_HAS_DICT) == Py_True && !(dict = borrow_dict(record)))
+        return 0;
+    Py_ssize_t unwritten = dict ? PyDict_Size(dict) : 0;
+    int done = write_map_head(walk, Py_SIZE(fields) + (Py_SIZE(tag) > 0)) && write_encoded(walk, tag);
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(fields); at++) {
+        PyObject *field = PyList_GetItem(fields, at);
+        PyObject *name = PyTuple_GetItem(field, FIELD_NAME);
+        Py_ssize_t offset = number_at(field, FIELD_OFFSET);
+        PyObject *value = NULL;
+        if (offset) {
+            value = slot_value(record, offset);
+        } else if (dict) {
+            value = PyDict_GetItem(dict, name);
+            unwritten--;
+        }
+        done = write_value(walk->at, walk->end, name) && write_in_place(walk, PyTuple_GetItem(field, FIELD_PLACE), value, 1);
+    }
+    return done && !unwritten; /* a snapshot would lose an attribute that is not a field */
+}
+
+/* Any value */
+
+static int write_form(struct in_place *walk, PyObject *form, PyObject *value)
+{
+    PyObject *details = PyTuple_GetItem(form, FORM_DETAILS);
+    switch (number_at(form, FORM_KIND)) {
+    case AS_LEAF:
+        return write_leaf(walk, details, value);
+    case AS_MOMENT:
+        return is_in_utc(value) && write_leaf(walk, details, value);
+    case AS_DECIMAL:
+        return write_decimal(walk, value);
+    case AS_UUID:
+        return write_uuid(walk, slot_value(value, PyLong_AsSsize_t(details)));
+    case AS_TYPED_DICT:
+        return write_typed_dict(walk, details, value);
+    case AS_RECORD:
+        return write_record(walk, details, value);
+    default:
+        return write_container(walk, form, value);
+    }
+}
+
+int write_in_place(struct in_place *walk, PyObject *place, PyObject *value, Py_ssize_t holders)
+{
+    if (!value || walk->depth == IN_PLACE_DEPTH_MAX)
+        return 0;
+    unsigned int plain_kind = kind_of(value) & (unsigned int)number_at(place, PLACE_PLAIN_KINDS);
+    if (plain_kind)
+        return plain_kind == HOLDS_STR ? write_text(walk, value) : write_value(walk->at, walk->end, value);
+
+    PyTypeObject *class = is_tracked(value) ? shape_of(value)->type : Py_TYPE(value);
+    PyObject *form = PyDict_GetItem(PyTuple_GetItem(place, PLACE_FORMS), (PyObject *)class);
+    struct in_place inside = *walk;
+    inside.depth++;
+    inside.is_shared |= Py_REFCNT(value) > holders;
+    if (!form || (inside.is_shared && PyTuple_GetItem(form, FORM_IS_MUTABLE) == Py_True))
+        return 0;
+    return write_form(&inside, form, value);
+}
+
+static PyObject *encodes_in_place(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *place, *value;
+    const char *expected;
+    Py_ssize_t length;
+    if (!PyArg_ParseTuple(arguments, "O!Oy#", &PyTuple_Type, &place, &value, &expected, &length))
+        return NULL;
+    uint8_t *start = PyMem_Malloc((size_t)length), *at = start;
+    if (!start)
+        return PyErr_NoMemory();
+    struct in_place walk = {.at = &at, .end = start + length, .items_max = PY_SSIZE_T_MAX};
+    int is_same = write_in_place(&walk, place, value, Py_REFCNT(value)) && at == walk.end && memcmp(start, expected, (size_t)length) == 0;
+    PyMem_Free(start);
+    return PyErr_Occurred() ? NULL : PyBool_FromLong(is_same);
+}
+
+static PyObject *slot_offset_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyTypeObject *class;
+    const char *name;
+    size_t offset = PyArg_ParseTuple(arguments, "O!s", &PyType_Type, &class, &name) ? slot_offset(class, name) : 0;
+    return offset ? PyLong_FromSize_t(offset) : NULL;
+}
+
+int add_in_place(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"encodes_in_place", encodes_in_place, METH_VARARGS, "(place, value, bytes): whether in_place.h writes it as these bytes."},
+        {"slot_offset", slot_offset_from_python, METH_VARARGS, "(class, name): where an instance keeps that slot's value."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,195 @@
+"""Describes a declared type to the C that encodes values in place (in_place.c).
+
+A layout lists the classes that a snapshot gives back unchanged, and how msgspec writes each. C declines
+a value of any other class. So whatever is left out here is merely slower: Python then encodes it, and
+checks it by a round trip.
+"""
+
+from collections.abc import Callable
+from decimal import Decimal
+from enum import Flag, IntEnum
+from sys import intern
+from typing import Any, NamedTuple, cast, get_args, get_origin
+from uuid import UUID
+
+import attrs
+import msgspec
+from msgspec import inspect
+
+from .. import _native
+from ..codec.containers import DequeType, TypedDictType
+from ..codec.field_types import class_of_values, scalar_class
+from ..codec.integers import encode_64_bits
+from ..codec.message_codec import KINDS, MOMENT
+from ..codec.records import HOOKS, field_names, is_frozen
+from ..codec.set_order import in_order
+from ..codec.unions import TAG, tag_of
+from ..fields.constraints import members
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..table import Table, table_hint
+from ..transaction.shapes import LIMITS, slot_owner
+
+Kind = IntEnum("Kind", "LEAF MOMENT DECIMAL UUID ARRAY TUPLE MAP TYPED_DICT RECORD", start=0)
+
+
+class Form(NamedTuple):
+    """How the values of one class are written. in_place.c says which details each kind has."""
+
+    kind: Kind
+    details: object = None
+    is_mutable: bool = False
+    convert: Callable[[Any], object] | None = None
+    """For a container that C cannot read: makes the list or dict as which it is written."""
+
+
+class Place(NamedTuple):
+    """What a field, an item or a key may hold."""
+
+    plain_kinds: int
+    forms: dict[type, Form]
+
+
+class Field(NamedTuple):
+    """A field of a record."""
+
+    name: str
+    offset: int
+    """The offset of its slot; 0 if it is in the instance's `__dict__`."""
+    place: Place
+
+
+class Layout:
+    """The layout of the items in a list of this type."""
+
+    def __init__(self, hint: Any) -> None:
+        self.decodes_surely = True
+        """False if a limit, a validator or a hook may refuse or change what C has written."""
+        self._records: dict[tuple[Any, bool], Form] = {}
+        self.place = self._place(inspect.type_info(hint), has_tags=True)
+
+    def _place(self, info: inspect.Type, has_tags: bool) -> Place:
+        """`has_tags`: whether `tagged` of codec/unions.py reaches this place."""
+        plain_kinds = 0
+        forms: dict[type, Form] = {}
+        for member, _ in members(info):
+            if _may_refuse(member):
+                self.decodes_surely = False
+            if isinstance(member, inspect.LiteralType):
+                for value in member.values:
+                    plain_kinds |= KINDS.get(type(value), 0)
+            elif (cls := scalar_class(member)) in KINDS:
+                plain_kinds |= KINDS[cls]
+            elif form := self._form(member, has_tags):
+                cls = class_of_values(member)
+                forms[get_origin(cls) or cls] = form
+        return Place(plain_kinds, forms)
+
+    def _form(self, info: inspect.Type, has_tags: bool) -> Form | None:
+        cls = scalar_class(info)
+        if cls is Decimal:
+            return Form(Kind.DECIMAL)
+        if cls is UUID:
+            return Form(Kind.UUID, _native.slot_offset(UUID, "int"))
+        if cls is MOMENT:
+            return Form(Kind.MOMENT, encode_64_bits)
+        if cls is not None or isinstance(info, inspect.EnumType):
+            return Form(Kind.LEAF, encode_64_bits)
+        if not isinstance(info, inspect.DataclassType):
+            return self._container(info, has_tags)
+        if known := self._records.get((info.cls, has_tags)):
+            return known
+        if isinstance(info, TypedDictType):
+            return self._typed_dict(info, has_tags)
+        return self._record(info, has_tags)
+
+    def _container(self, info: inspect.Type, has_tags: bool) -> Form | None:
+        if hint := table_hint(info):
+            key, value = inspect.multi_type_info(list(get_args(hint)))
+            places = self._place(key, has_tags=False), self._place(value, has_tags)
+            return Form(Kind.MAP, places, is_mutable=True, convert=_items_of_table)
+        if isinstance(info, inspect.DictType):
+            key = self._place(info.key_type, has_tags=False)
+            return Form(Kind.MAP, (key, self._place(info.value_type, has_tags)), is_mutable=True)
+        if isinstance(info, inspect.TupleType):
+            return Form(Kind.TUPLE, tuple(self._place(item, has_tags) for item in info.item_types))
+        if not isinstance(info, inspect.CollectionType):
+            return None
+        item = self._place(info.item_type, has_tags)
+        is_mutable = isinstance(info, inspect.ListType | inspect.SetType)
+        if isinstance(info, inspect.SetType | inspect.FrozenSetType):
+            return Form(Kind.ARRAY, item, is_mutable, _members_of_set)
+        if isinstance(info, DequeType):
+            return Form(Kind.ARRAY, item, is_mutable, list)
+        return Form(Kind.ARRAY, item, is_mutable)
+
+    def _typed_dict(self, info: TypedDictType, has_tags: bool) -> Form:
+        places: dict[str, Place] = {}
+        form = Form(Kind.TYPED_DICT, places, is_mutable=True)
+        self._records[info.cls, has_tags] = form  # It may hold itself.
+        places.update((field.name, self._place(field.type, has_tags)) for field in info.fields)
+        return form
+
+    def _record(self, info: inspect.DataclassType, has_tags: bool) -> Form | None:
+        cls: type = get_origin(info.cls) or info.cls
+        if not _is_only_fields(cls):
+            return None
+        tag = tag_of(cls) if has_tags else None
+        union_fields = vars(cls).get("__union_fields__", ()) if has_tags else ()
+        names = field_names(cls) if tag or union_fields else _written_order(cls)
+        types = {field.name: field.type for field in info.fields}
+        if set(names) != set(types):
+            return None
+        encoded_tag = encode_64_bits(TAG) + encode_64_bits(tag) if tag else b""
+        fields: list[Field] = []
+        details = encoded_tag, fields, cls.__dictoffset__ != 0
+        form = Form(Kind.RECORD, details, is_mutable=not is_frozen(cls))
+        self._records[info.cls, has_tags] = form  # It may hold itself.
+        for name in names:
+            owner = slot_owner(cls, name)
+            offset = _native.slot_offset(owner, name) if owner else 0
+            place = self._place(types[name], has_tags=name in union_fields)
+            fields.append(Field(intern(name), offset, place))
+        return form
+
+
+def _may_refuse(info: inspect.Type) -> bool:
+    """Whether decoding checks more of a value than its class."""
+    if isinstance(info, inspect.LiteralType | inspect.TimeType | TypedDictType | DequeType):
+        return True
+    if isinstance(info, inspect.EnumType):
+        return issubclass(info.cls, Flag)
+    if isinstance(info, inspect.DataclassType):
+        cls: type = get_origin(info.cls) or info.cls
+        has_validator = attrs.has(cls) and any(field.validator for field in attrs.fields(cls))
+        return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
+    return any(getattr(info, limit, None) is not None for limit in LIMITS)
+
+
+def _is_only_fields(cls: type) -> bool:
+    """Whether msgspec writes the stored fields of each instance, all in the same order."""
+    if hasattr(cls, "__del__") or cls.__getattribute__ is not object.__getattribute__:
+        return False
+    if attrs.has(cls) and cls.__dictoffset__:
+        return False
+    names = field_names(cls)
+    slots = {name for base in cls.__mro__ for name in vars(base).get("__slots__", ())}
+    has_property = any(isinstance(getattr(cls, name, None), property) for name in names)
+    return slots <= {*names, "__weakref__", "__dict__"} and not has_property
+
+
+def _written_order(cls: type) -> list[str]:
+    """The fields of a record, in the order in which msgspec writes them."""
+    if not attrs.has(cls):
+        return field_names(cls)
+    empty = cast(Any, object).__new__(cls)
+    for name in field_names(cls):
+        object.__setattr__(empty, name, None)
+    return list(msgspec.msgpack.decode(encode_64_bits(empty)))
+
+
+def _items_of_table(table: Table[Any, Any]) -> dict[Any, Any]:
+    return dict(table.items())
+
+
+def _members_of_set(members: set[Any]) -> list[Any] | None:
+    return in_order(list(members)) if RUNNING_ENTRY.sorts_sets else None
