@@ -25,6 +25,7 @@ from .up import ClusterRunner
 
 APP = "leftfold.tools.orders.live_exchange:app"
 PAGE = Path(__file__).with_name("demo_web.html")
+STYLES = (PAGE.parent.with_name("console") / "page" / "palette.css", PAGE.with_name("demo.css"))
 SYMBOL = "BTC"
 """The book that the page shows."""
 RESTART_S = 2.0
@@ -44,6 +45,8 @@ def serve_page(layout: Layout, page: Path, title: str, host: str, port: int, wor
     pages = layout.directory.with_name("pages")
     pages.mkdir()
     (pages / "index.html").write_bytes(page.read_bytes())
+    for style in STYLES:
+        (pages / style.name).write_bytes(style.read_bytes())
     addresses = ",".join(map(address_text, layout.addresses))
     options = ["--static", str(pages), "--host", host, "--config", os.devnull]
     if not is_loopback(host):

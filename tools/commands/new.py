@@ -9,6 +9,7 @@ from pathlib import Path
 from ...runtime.errors import OperatorError
 
 TEMPLATES = Path(__file__).with_name("new_project")
+PALETTE = Path(__file__).parents[1] / "console" / "page" / "palette.css"
 FILES = {
     "app.py.in": "{module}.py",
     "test_app.py.in": "test_{module}.py",
@@ -60,10 +61,11 @@ def new(name: Path, /, *, react: bool = False) -> None:
     if existing := [str(path) for path in (*paths.values(), *generated) if path.exists()]:
         raise OperatorError(f"This would overwrite {', '.join(existing)}: choose another name.")
     usage = _template("react-usage.md.in" if react else "usage.md.in")
+    palette = PALETTE.read_text(encoding="utf-8")
     try:
         for template, path in paths.items():
             path.parent.mkdir(parents=True, exist_ok=True)
-            text = _template(template).replace("@USAGE@", usage)
+            text = _template(template).replace("@USAGE@", usage).replace("@PALETTE@", palette)
             path.write_text(text.replace("@MODULE@", module), encoding="utf-8", newline="\n")
     except OSError as error:
         raise OperatorError(f"Cannot write {error.filename}: {error.strerror}.") from None

@@ -283,8 +283,15 @@ def _row(entry: EntryHeader, step: Step) -> tuple[object, ...]:
     return (
         *(entry.index, step.ordinal, entry.time_ns, kind, name, step.actor or "", step.key_text),
         *(step.caller or NULL, step.status, bytearray(step.body), outcome, str(step.via)),
-        NULL if step.result is None else text_of(step.result),
+        NULL if step.result is None else _result_text(step),
     )
+
+
+def _result_text(step: Step) -> str:
+    """What a step was given; for an operator's step, a sentence that says who took it and why."""
+    if step.via is Via.OPERATOR:
+        return f"Reason given by {step.result['by'] or 'the operator'}: {step.result['reason']}"
+    return text_of(step.result)
 
 
 def _journal_signature(directory: Path) -> object:

@@ -40,6 +40,7 @@ HOST_NAMES = (HOST, "localhost", "::1")
 PAGE = Path(__file__).parent / "page"
 FILES = {
     "/": ("index.html", "text/html"),
+    "/palette.css": ("palette.css", "text/css"),
     "/console.css": ("console.css", "text/css"),
     "/dom.js": ("dom.js", "text/javascript"),
     "/console.js": ("console.js", "text/javascript"),

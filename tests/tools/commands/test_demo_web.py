@@ -52,11 +52,11 @@ def test_a_user_trades_and_kills_the_leader(tmp_path: Path) -> None:
             term = page.run("replicas.textContent")
             page.run("kill.click()")
             page.run("document.querySelector('button[value=sell]').click()")
-            page.wait("pause.textContent.includes('stood still')")
+            page.wait("story.textContent.includes('stood still')")
             page.wait("answer.textContent.startsWith('Sold')")
-            page.wait("replicas.textContent.includes('is dead')")
+            page.wait("replicas.textContent.includes('dead')")
             page.wait("proof.textContent.startsWith('2 orders of yours')")
-            page.wait("!replicas.textContent.includes('is dead')")
+            page.wait("!replicas.textContent.includes('dead')")
 
             assert page.run("replicas.textContent") != term
             assert page.run("document.documentElement.scrollWidth <= innerWidth")

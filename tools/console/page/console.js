@@ -179,7 +179,7 @@ function stepRow(step, isWide) {
     isWide && h("span.caller", { title: step.caller ?? "" }, step.caller ?? h("span.dim", {}, "–")),
     (isWide || step.key !== state.key) && h("span.actor", {},
       (isWide || step.actor !== state.actor) && h("span.dim", {}, `${step.actor} `), step.key),
-    h("span.grow.mono", {}, !isWide && step.text.startsWith(`${step.actor}.`) ? step.text.slice(step.actor.length + 1) : step.text),
+    h("span.grow.mono", {}, step.text.startsWith(`${step.actor}.`) ? step.text.slice(step.actor.length + 1) : step.text),
     !isWide && step.caller && h("span.caller.dim", { title: step.caller }, step.caller),
     ARRIVALS[step.via] && h("span.fixed.dim", {}, ARRIVALS[step.via]),
     step.status !== "OK" && badge(step.status));
@@ -226,7 +226,7 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
     h("p.dim", {}, `${["timer", "effect"].includes(detail.kind) ? ARRIVALS[detail.via] : detail.kind} ${detail.position}`,
       detail.kind === "command" && ARRIVALS[detail.via] && ` (${ARRIVALS[detail.via]})`, detail.key && [" to ", actorLink(detail)],
       detail.caller && ` from ${detail.caller}`, ` at ${time(detail.time_ms)}`),
-    detail.result && h("p", {}, detail.via === "operator" ? "Who and why: " : "It was given ", h("code", {}, detail.result)),
+    detail.result && h("p", {}, detail.via === "operator" ? detail.result : ["It was given ", h("code", {}, detail.result)]),
     h("p", {}, badge(detail.status), " ", h("code", {}, detail.outcome)),
     h("div.actions", {},
       h("button", { id: "copy", onclick: (event) => copyTest(step, event.target, test) }, "Copy as pytest"),
@@ -319,14 +319,14 @@ const drawLive = pane("#live", async () => {
     return h("div.track", {}, wait, work);
   };
   const card = (title, content) => h("div.card", {}, h("h3", {}, title), content);
-  const percent = (value) => (value === null ? "–" : `${value.toFixed(1)} %`);
+  const percent = (value) => (value === null ? "–" : `${Number(value.toFixed(1))} %`);
   const failure = (step) => [link(step.position, () => go({ tab: "commands", step: step.step, field: null })),
     `${step.actor} ${step.key}`, [badge(step.status), " ", step.outcome]];
   const spanS = Math.min(live.history_s, 60 * Math.ceil((live.history[0]?.age_s ?? 1) / 60));
-  const trend = (title, name, format) => chart(title, live.history, name, format, spanS);
+  const trend = (title, name, format, fullScale) => chart(title, live.history, name, format, spanS, fullScale);
   return [
     h("div.charts", {}, trend("Commands per second", "commands_per_s", count), trend("Latency of a batch", "latency_ns", duration),
-      trend("CPU of logic", "logic_percent", percent), trend("Connections", "connections", count),
+      trend("CPU of logic", "logic_percent", percent, 100), trend("Connections", "connections", count),
       live.history.some(({ pages }) => pages) && [trend("Pages", "pages", count), trend("Live queries", "live_queries", count)]),
     card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections", "Pages", "Live queries"],
       live.replicas.map((replica) => [replica.name, replica.state, replica.role || "–", replica.term,
@@ -357,7 +357,8 @@ function render() {
   document.body.dataset.tab = tab;
   for (const button of document.querySelectorAll("nav button")) button.ariaCurrent = button.dataset.tab === tab;
   for (const section of document.querySelectorAll("section")) section.hidden = !section.dataset.tabs.split(" ").includes(tab);
-  // The grid has the whole width until an actor is chosen.
+  // A list has the whole width until one of its rows is chosen.
+  if (tab === "commands") $("#detail").hidden = step === null;
   if (tab === "actors") $("#inspector").hidden = actor === null;
   if (tab === "actors") $("#detail").hidden = actor === null && step === null;
   document.querySelectorAll(".row[data-actor], .row[data-step]").forEach(markChosen);

@@ -51,19 +51,28 @@ function svg(name, attributes, ...children) {
   return element;
 }
 
+// The smallest round number that a chart's peak fits under. Half of it is a whole number too.
+function roundedUp(peak) {
+  const magnitude = 10 ** Math.floor(Math.log10(Math.max(1, peak)));
+  return [2, 4, 6, 10].map((step) => step * magnitude).find((top) => top >= peak);
+}
+
 // One value of each sample, over `spanS` seconds. A sample without the value leaves a gap.
-export function chart(title, samples, name, format, spanS) {
+// The vertical axis runs from zero to `fullScale`, or else to just above the peak.
+export function chart(title, samples, name, format, spanS, fullScale) {
   const known = samples.filter((sample) => sample[name] !== null);
   const peak = Math.max(0, ...known.map((sample) => sample[name]));
+  const top = fullScale ?? roundedUp(peak);
   const path = samples.map((sample, at) => {
     if (sample[name] === null) return "";
-    const point = `${(spanS - sample.age_s).toFixed(1)} ${(97 - (94 * sample[name]) / (peak || 1)).toFixed(1)}`;
+    const point = `${(spanS - sample.age_s).toFixed(1)} ${(97 - 94 * Math.min(1, sample[name] / top)).toFixed(1)}`;
     return at > 0 && samples[at - 1][name] !== null ? `L${point}` : `M${point}h0`;
   });
   const latest = samples.at(-1)?.[name] ?? null;
   const attributes = { viewBox: `0 0 ${spanS} 100`, preserveAspectRatio: "none", role: "img", "aria-label": title };
   return h("figure.chart", {},
     h("figcaption", {}, h("h3", {}, title), h("b", {}, latest === null ? "–" : format(latest))),
-    svg("svg", attributes, svg("path", { d: path.join("") })),
+    h("div.scale.dim", {}, [format(top), format(top / 2), "0"].map((label) => h("span", {}, label))),
+    svg("svg", attributes, svg("line", { x1: 0, x2: spanS, y1: 50, y2: 50 }), svg("path", { d: path.join("") })),
     h("div.axis.dim", {}, h("span", {}, `${spanS / 60} min ago`), peak > 0 && h("span", {}, `peak ${format(peak)}`), h("span", {}, "now")));
 }
