@@ -133,7 +133,8 @@ class Rests:
         """Make room: drop expired remainders, and the oldest ones while over the limits."""
         while self.by_number:
             number, oldest = next(iter(self.by_number.items()))
-            is_old = not 0 <= now_ms - oldest.used_ms <= KEPT_MS
+            # The age can be negative: a command's time may precede that of the last query.
+            is_old = now_ms - oldest.used_ms > KEPT_MS
             if not is_old and self.size <= KEPT_BYTES_MAX and len(self.by_number) < KEPT_MAX:
                 return
             del self.by_number[number]

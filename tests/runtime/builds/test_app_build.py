@@ -119,7 +119,7 @@ SHIPPED_CODE = {
     "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
-    "cache": "590bbec48e90037e",
+    "cache": "d1b7bc2bb3a34473",
     "fix": "9e2bb80c02775bd2",
     "fx": "3c5952c95fc6f1cf",
 }
