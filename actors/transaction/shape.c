@@ -27,18 +27,31 @@ static PyObject *new_plain(PyTypeObject *type, PyObject *arguments, PyObject *na
 
 int is_tracked(PyObject *value) { return PyType_GetSlot(Py_TYPE(value), Py_tp_getset) == tracked_attributes; }
 
+/* A bound method reads its definition when it is freed, so the definition cannot be a part of the shape. */
+static int add_methods(PyObject *class, const PyMethodDef *methods)
+{
+    for (const PyMethodDef *method = methods; method->ml_name; method++) {
+        PyObject *new_method = PyDescr_NewMethod((PyTypeObject *)class, (PyMethodDef *)method);
+        int done = new_method && PyObject_SetAttrString(class, method->ml_name, new_method) == 0;
+        Py_XDECREF(new_method);
+        if (!done)
+            return 0;
+    }
+    return 1;
+}
+
 PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t count, const PyMethodDef *methods)
 {
     if (!require_known_layouts())
         return NULL;
-    for (size_t at = 0; methods[at].ml_name; at++)
-        shape->methods[at] = methods[at];
     slots[count++] = (PyType_Slot){Py_tp_methods, shape->methods};
     slots[count++] = (PyType_Slot){Py_tp_getset, tracked_attributes};
     slots[count++] = (PyType_Slot){Py_tp_new, new_plain};
     PyType_Spec spec = {.name = "builtins.tracked", .flags = Py_TPFLAGS_DEFAULT, .slots = slots};
     PyObject *new_class = PyType_FromSpecWithBases(&spec, (PyObject *)shape->type);
     if (new_class && PyObject_SetAttrString(new_class, "__shape__", (PyObject *)shape) < 0)
+        Py_CLEAR(new_class);
+    if (new_class && !add_methods(new_class, methods))
         Py_CLEAR(new_class);
     /* A loop that began before the class was replaced goes on through this slot, which is not inherited. */
     if (new_class && has_next_item())
@@ -235,8 +248,8 @@ static int shape_traverse(PyObject *object, visitproc visit, void *arg)
     return 0;
 }
 
-/* There is no tp_clear: a container that is collected together with its shape still needs the shape. Clearing the
- * classes breaks the cycles. */
+/* There is no tp_clear: clearing the classes breaks the cycles. That can free a shape before the containers that are
+ * collected with it, so freeing a container must not read its shape. */
 static void shape_end(PyObject *object)
 {
     struct shape *self = (struct shape *)object;

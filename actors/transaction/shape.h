@@ -17,7 +17,6 @@ enum { DEPTH_MAX = 8000 };
 #else
 enum { DEPTH_MAX = 1600 };
 #endif
-enum { TRACKED_METHODS_MAX = 12 };
 
 /* A PLACE is a field, an item or a key: its parts are the kinds of values that it may hold. */
 enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT, DEQUE };
@@ -45,7 +44,7 @@ struct shape {
         Py_ssize_t rank; /* see get_dict_field */
     } *parts;
     PyObject *owned;                           /* everything above points into this */
-    PyMethodDef methods[TRACKED_METHODS_MAX]; /* those of `tracked`, by whose address it finds its shape */
+    PyMethodDef methods[1]; /* the empty method table of `tracked`, by whose address it finds its shape */
 };
 
 extern PyTypeObject *shape_type;
@@ -58,7 +57,7 @@ static inline struct shape *shape_of(PyObject *container)
 }
 
 int is_tracked(PyObject *value);
-/* Make the class of a container's shape. `slots` has room for three more; `methods` ends with NULL. */
+/* Make the class of a container's shape. `slots` has room for three more; `methods` is static, and ends with NULL. */
 PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t count, const PyMethodDef *methods);
 /* Give a list, dict or set another class with the same layout. */
 void set_class(PyObject *container, PyTypeObject *type);

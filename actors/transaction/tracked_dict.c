@@ -58,10 +58,14 @@ static int reorder(PyObject *dict)
     PyObject *keys = key_order_of(dict);
     if (!keys)
         return 1;
+    /* A key's __hash__ can run any code, which may drop the key order. */
+    PyObject *new_keys = PyList_AsTuple(keys);
+    if (!new_keys)
+        return 0;
     PyObject *new_items = PyList_New(0);
     int done = new_items != NULL;
-    for (Py_ssize_t at = Py_SIZE(keys) - 1; done && at >= 0 && PyDict_Size(dict); at--) {
-        PyObject *key = PyList_GetItem(keys, at), *value = PyDict_GetItemWithError(dict, key);
+    for (Py_ssize_t at = Py_SIZE(new_keys) - 1; done && at >= 0 && PyDict_Size(dict); at--) {
+        PyObject *key = PyTuple_GetItem(new_keys, at), *value = PyDict_GetItemWithError(dict, key);
         done = value ? PyList_Append(new_items, value) == 0 && PyList_Append(new_items, key) == 0 && PyDict_DelItem(dict, key) == 0
                      : !PyErr_Occurred();
     }
@@ -70,6 +74,7 @@ static int reorder(PyObject *dict)
     for (Py_ssize_t at = done ? Py_SIZE(new_items) - 1 : 0; done && at > 0; at -= 2)
         done = PyDict_SetItem(dict, PyList_GetItem(new_items, at), PyList_GetItem(new_items, at - 1)) == 0;
     Py_XDECREF(new_items);
+    Py_DECREF(new_keys);
     return done;
 }
 
@@ -133,9 +138,10 @@ static int undo_write(struct change *change)
 {
     if (change->old)
         return PyDict_SetItem(change->owner, change->key, change->old) == 0;
+    if (PyDict_DelItem(change->owner, change->key) < 0)
+        return 0;
     PyObject *keys = key_order_of(change->owner);
-    return PyDict_DelItem(change->owner, change->key) == 0 &&
-           (!keys || PyList_SetSlice(keys, Py_SIZE(keys) - 1, Py_SIZE(keys), NULL) == 0);
+    return !keys || PyList_SetSlice(keys, Py_SIZE(keys) - 1, Py_SIZE(keys), NULL) == 0;
 }
 
 static int check_entry(struct check *check, struct change *change)
@@ -252,8 +258,10 @@ static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *v
     if (!is_settled(value_place(shape, key), value) || shape->constraint ||
         (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape))))
         set_pending(change, value);
+    if (PyDict_SetItem(dict, key, value) < 0)
+        return 0;
     PyObject *keys = old ? NULL : key_order_of(dict);
-    return PyDict_SetItem(dict, key, value) == 0 && (!keys || PyList_Append(keys, key) == 0);
+    return !keys || PyList_Append(keys, key) == 0;
 }
 
 static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value, Py_ssize_t rank)
@@ -367,7 +375,8 @@ static PyObject *dict_clear(PyObject *self, PyObject *unused)
 
 static void dict_end(PyObject *self)
 {
-    PyTypeObject *plain = shape_of(self)->type;
+    /* The collector may have freed the shape already. A class keeps its base to the end. */
+    PyTypeObject *plain = PyType_GetSlot(Py_TYPE(self), Py_tp_base);
     PyObject_GC_UnTrack(self);
     set_class(self, plain);
     ((destructor)PyType_GetSlot(plain, Py_tp_dealloc))(self);
