@@ -34,7 +34,9 @@ struct client_protocol {
     int (*open)(struct gateway *gateway, struct connection *connection);
     /* Process the complete requests at the start of gateway->scratch, which holds `bytes`, and
      * write slots for the replica to `to`. Returns the bytes processed; the others are passed again
-     * with the next call. Sets `stalled` if a slot had no room. */
+     * with the next call. Sets `stalled` if a slot had no room, since nothing else causes that call
+     * unless the client sends more. With frame_bytes_max of room, it must make progress: the ring
+     * may never offer more. */
     uint64_t (*take)(struct gateway *gateway, struct connection *connection, uint64_t bytes,
                      struct destination *to);
     /* Send a slot of the replica to the client: an answer for one of its sessions, or an event. */

@@ -5,6 +5,13 @@
 #include "frame_connection.h"
 #include <stdlib.h>
 
+#ifdef LEFTFOLD_SANITIZED
+#include <sanitizer/asan_interface.h>
+#else
+#define ASAN_POISON_MEMORY_REGION(at, bytes)
+#define ASAN_UNPOISON_MEMORY_REGION(at, bytes)
+#endif
+
 static const char *const REASONS[] = {
     [WIRE_NO_HELLO] = "the first frame must be HELLO, and soon",
     [WIRE_WRONG_VERSION] = "this replica speaks protocol version 1 of leftfold",
@@ -85,7 +92,8 @@ struct gateway *gateway_new(const struct gateway_limits *limits)
     gateway->epoll = -1;
     gateway->capacity = limits->connections_max + SPARE_CONNECTIONS;
     gateway->connections = calloc(gateway->capacity, sizeof *gateway->connections);
-    gateway->scratch = malloc((size_t)limits->frame_bytes_max + RECEIVE_BYTES_MAX);
+    gateway->scratch_bytes = (uint64_t)limits->frame_bytes_max + RECEIVE_BYTES_MAX;
+    gateway->scratch = malloc(gateway->scratch_bytes);
     gateway->sessions_to_close = calloc(SESSIONS_TO_CLOSE_MAX, sizeof *gateway->sessions_to_close);
     gateway_add_protocol(gateway, &frame_protocol);
     if (!gateway->connections || !gateway->scratch || !gateway->sessions_to_close ||
@@ -410,13 +418,22 @@ int connection_may_read(struct connection *connection)
     return !connection->protocol->may_read || connection->protocol->may_read(connection);
 }
 
+uint64_t connection_input_room(const struct gateway *gateway, const struct connection *connection)
+{
+    uint64_t room = gateway->scratch_bytes - connection->leftover_bytes;
+    return room < RECEIVE_BYTES_MAX ? room : RECEIVE_BYTES_MAX;
+}
+
 /* Let the protocol process the bytes in scratch, and keep what it leaves. */
 void connection_take(struct gateway *gateway, struct connection *connection, uint64_t bytes,
                      struct destination *to)
 {
     connection->stalled = 0;
     connection->received_ns = gateway->now_ns;
+    /* The unused part of scratch would hide a read past the input from the sanitizer. */
+    ASAN_POISON_MEMORY_REGION(gateway->scratch + bytes, gateway->scratch_bytes - bytes);
     uint64_t taken = connection->protocol->take(gateway, connection, bytes, to);
+    ASAN_UNPOISON_MEMORY_REGION(gateway->scratch + bytes, gateway->scratch_bytes - bytes);
     gateway->report.bytes_in += taken;
     gateway->report.blocked |= connection->stalled;
     if (connection->state == CONNECTION_OPEN || connection->state == CONNECTION_GREETING)
@@ -433,7 +450,7 @@ int64_t gateway_feed(struct gateway *gateway, uint32_t number, const uint8_t *by
     if (connection->state != CONNECTION_GREETING && connection->state != CONNECTION_OPEN)
         return 0;
     gateway_write_closes(gateway, &to);
-    if (length > RECEIVE_BYTES_MAX || (connection->stalled && length > 0))
+    if (length > connection_input_room(gateway, connection) || (connection->stalled && length > 0))
         return -1;
     if (!connection_may_read(connection))
         return length ? -1 : (int64_t)to.bytes;
@@ -451,7 +468,7 @@ const uint8_t *gateway_output(struct gateway *gateway, uint32_t number, uint64_t
 {
     struct connection *connection = &gateway->connections[number];
     *length = connection->output_end - connection->output_start;
-    return connection->output + connection->output_start;
+    return connection->output ? connection->output + connection->output_start : NULL;
 }
 
 void gateway_sent(struct gateway *gateway, uint32_t number, uint64_t length)

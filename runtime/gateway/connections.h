@@ -223,6 +223,7 @@ struct gateway {
     int protocols_count;
     uint8_t (*sessions_to_close)[16];
     uint8_t *scratch;         /* the leftover of a connection, and the bytes read after it */
+    uint64_t scratch_bytes;   /* its capacity */
     uint64_t event_serial;
     uint64_t now_ns;
     uint64_t retained_bytes;  /* retained events for one subscriber, still to come */
@@ -266,6 +267,8 @@ void gateway_write_closes(struct gateway *gateway, struct destination *to);
 void connection_make_dirty(struct gateway *gateway, struct connection *connection);
 void connection_done(struct gateway *gateway, struct connection *connection);
 int connection_may_read(struct connection *connection);
+/* How many bytes may be read at once into scratch, after the connection's leftover. */
+uint64_t connection_input_room(const struct gateway *gateway, const struct connection *connection);
 void connection_take(struct gateway *gateway, struct connection *connection, uint64_t bytes,
                      struct destination *to);
 void connection_flush(struct gateway *gateway, struct connection *connection);

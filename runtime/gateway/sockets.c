@@ -176,12 +176,17 @@ int gateway_accept(struct gateway *gateway, int listener, int protocol, int coun
 /* Read once into scratch, after the room for the leftover. Returns the bytes read. */
 static uint64_t receive_some(struct gateway *gateway, struct connection *connection)
 {
-    ssize_t got = recv(connection->fd, gateway->scratch + connection->leftover_bytes,
-                       RECEIVE_BYTES_MAX, MSG_DONTWAIT);
+    uint64_t room = connection_input_room(gateway, connection);
+    if (!room) { /* A read of no bytes would look like the end of the stream. */
+        connection->stalled = 1;
+        return 0;
+    }
+    ssize_t got = recv(connection->fd, gateway->scratch + connection->leftover_bytes, room,
+                       MSG_DONTWAIT);
     if (got > 0) {
         /* Fewer bytes than asked mean that the socket is empty, unless the client has
          * disconnected: then the end of the stream is still to be read. */
-        if (got < RECEIVE_BYTES_MAX && !connection->hangup)
+        if ((uint64_t)got < room && !connection->hangup)
             connection->readable = 0;
         return (uint64_t)got;
     }

@@ -34,6 +34,10 @@ uint64_t forwarder_receive(struct forwarder *forwarder, const struct message_lay
 {
     if (forwarder->needs_python)
         return 0; /* Python has not handled the link yet */
+    if (forwarder->input_bytes > forwarder->frame_bytes_max) {
+        forwarder->needs_python = 1; /* `input` has no room for another read */
+        return 0;
+    }
     ssize_t got = recv(forwarder->fd, forwarder->input + forwarder->input_bytes,
                        forwarder->read_bytes_max, MSG_DONTWAIT);
     if (got <= 0) {

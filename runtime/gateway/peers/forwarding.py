@@ -101,6 +101,7 @@ class Forwarding:
         """Move the incomplete frame in the link's input back to C, which reads the rest of it."""
         forwarder = link.forwarder
         if forwarder is not None and link.input:
+            assert len(link.input) <= forwarder.frame_bytes_max + forwarder.read_bytes_max
             ffi.memmove(forwarder.input, link.input, len(link.input))
             forwarder.input_bytes = len(link.input)
             link.input.clear()

@@ -189,6 +189,8 @@ uint8_t *text_room(struct text *text, uint32_t bytes)
         text->at = grown;
         text->capacity = capacity;
     }
+    if (!text->at)
+        return NULL; /* Nothing was added to an empty text. */
     text->length += bytes;
     return text->at + text->length - bytes;
 }

@@ -130,7 +130,7 @@ static enum client_wait waits(const struct gateway *gateway, const struct connec
 /* --- a batch */
 
 struct resp_batch {
-    uint64_t room;            /* the room for slots in the ring */
+    uint64_t room;            /* the room in the ring, less the OPEN that may precede the slots */
     uint64_t bytes;           /* the size of the slots so far */
     struct resp_part *cache;  /* the cache's commands; no app's command may follow them */
     int queries;            /* there are queries; a command after them might change their results */
@@ -220,9 +220,9 @@ static enum taken cache_part(const struct gateway *gateway, struct resp_client *
     const struct resp_limits *limits = &client->server->limits;
     uint32_t room = resp_payload_room(gateway, client->server);
     int starts = !batch->cache, large = bytes > room;
-    uint64_t new_bytes =
-        (starts ? 2 * WIRE_COMMAND_BYTES + limits->key_bytes + BODY_HEAD_BYTES : 0u) +
-        (large ? room : bytes);
+    uint64_t new_bytes = large ? room : bytes;
+    if (starts)
+        new_bytes += WIRE_COMMAND_BYTES + limits->key_bytes + BODY_HEAD_BYTES;
     if (!starts && (batch->cache != last_part(client) || large || batch->cache->large ||
                     batch->cache->selects || batch->cache->database != client->database ||
                     batch->cache->payload.length + bytes > room))
@@ -522,7 +522,7 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
         return 0;
     while (connection->state == CONNECTION_OPEN && (used < bytes || input->complete) &&
            resp_may_read(connection)) {
-        uint64_t room = to->room - to->bytes, begun = used;
+        uint64_t room = to->room - to->bytes;
         struct resp_batch batch = {
             .room = room > WIRE_COMMAND_BYTES ? room - WIRE_COMMAND_BYTES : 0};
         enum taken taken = TAKEN;
@@ -548,7 +548,7 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
             gateway->report.errors++;
             client->close_after_reply = 1;
         }
-        if (taken == NO_ROOM && begun == used)
+        if (taken == NO_ROOM)
             connection->stalled = 1;
         resp_ask(gateway, connection, to);
         resp_send_replies(gateway, connection);

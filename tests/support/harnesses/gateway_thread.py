@@ -77,15 +77,21 @@ class Echo:
 class Fold:
     """Answers with an app's real machine, including sessions, exactly-once and events."""
 
-    def __init__(self, app: App, limits: Limits | None = None) -> None:
+    def __init__(self, app: App, limits: Limits | None = None, start_ns: int = 0) -> None:
         self.machine = Machine(app, limits or Limits(), 1)
         self.index = 0
+        self.start_ns = start_ns
+
+    @property
+    def time_ns(self) -> int:
+        """The time of the last entry."""
+        return self.start_ns + self.index * 1000
 
     def start_term(self) -> None:
         """Activate the newest cluster version, which plain actors need."""
         self.index += 1
         record = BuildRecord("", NEWEST).encode()
-        self.machine.apply_entry(self.index, self.index * 1000, EntryKind.TERM_START, record)
+        self.machine.apply_entry(self.index, self.time_ns, EntryKind.TERM_START, record)
 
     def answer(self, slots: list[bytes]) -> bytes:
         body: list[bytes] = []
@@ -96,7 +102,7 @@ class Fold:
         if body:
             self.index += 1
             outputs = Outputs()
-            self.machine.apply(self.index, self.index * 1000, 0, b"".join(body), outputs=outputs)
+            self.machine.apply(self.index, self.time_ns, 0, b"".join(body), outputs=outputs)
             out += outputs.egress
         for slot in rest:
             kind = struct.unpack_from("<H", slot, 4)[0]

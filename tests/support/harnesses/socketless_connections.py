@@ -111,6 +111,12 @@ class SocketlessConnections:
         assert produced >= 0
         return bytes(ffi.buffer(self._destination, produced))
 
+    def resume(self) -> bytes:
+        """Continue with the connections that the gateway has queued, as its event loop does;
+        returns what it writes to its ring."""
+        produced = lib.gateway_receive(self.handle, self._destination, self.room, self.now_ns)
+        return bytes(ffi.buffer(self._destination, produced))
+
     def deliver(self, *frames: bytes) -> None:
         """Deliver these frames of logic or consensus to their clients."""
         run = run_of(*frames)

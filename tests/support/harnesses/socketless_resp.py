@@ -58,7 +58,8 @@ class SocketlessRespClients(SocketlessConnections):
             data += self.take(number)
             if self.state(number) != 2:
                 break
-            self.send(number, b"")
+            self.flush()
+            self.slots += slots_of(self.resume())
             if not moved and not self.slots:
                 break
         return replies_in(data)
