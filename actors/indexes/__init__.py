@@ -4,6 +4,7 @@ indexes.py       `index` and `Index`, and which indexes a class keeps
 sortable.py      the order-preserving encoding of values
 keys.py          the order of keys, and conditions on them; tuple_keys.c has the common case
 index.c          keeps an index up to date, in the tree of sorted_entries.c
+tracked_lookups.py  records the ranges that a live query reads
 lookups.py       `all`, `find` and `count`, and their choice of an index
 criteria.py      the conditions and the order of a lookup
 index_paths.py   the ranges of an index that some conditions select

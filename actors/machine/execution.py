@@ -205,6 +205,9 @@ class Executor(ABC):
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:  # noqa: B027
         """See `Machine.observe`."""
 
+    def observe_ranges(self, ranges: list[Any] | None) -> None:  # noqa: B027
+        """Have observed lookups add the ranges that they read to a list, in place of whole types."""
+
     def follow_changes(self, on_change: Callable[[], None]) -> None:
         """See `Machine.follow_changes`. Without commits, an execution ends where the next begins."""
         self._watch = lambda _: on_change()
@@ -418,12 +421,22 @@ class Executor(ABC):
         where = self.context.position, Code.ORPHANED, route.method.name, route.actor, key
         self._failures.add(*where, error, is_parked=True)
 
-    def run_query(self, id: int, version: int, key: bytes, body: bytes, caller: str = "") -> Answer:
-        """Run a query on the state as it is."""
+    def run_query(
+        self,
+        id: int,
+        version: int,
+        key: bytes,
+        body: bytes,
+        caller: str = "",
+        *,
+        is_admitted: bool = False,
+    ) -> Answer:
+        """Run a query on the state as it is. With `is_admitted`, its guard has been checked."""
         target = self._queries.get(id)
         if target is None:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d as a query" % id
-        if id in self.guarded and (forbidden := self.check_query_access(id, key, caller)):
+        needs_check = id in self.guarded and not is_admitted
+        if needs_check and (forbidden := self.check_query_access(id, key, caller)):
             return forbidden
         self.measure_request(id, len(body))
         actor = target.actor

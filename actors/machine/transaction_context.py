@@ -30,6 +30,7 @@ from ..fields.required_fields import NOT_SET, UNSET
 from ..fields.text_keys import Key
 from ..indexes import indexes
 from ..indexes.lookups import SCAN_MAX, CombinedLookup, Lookup
+from ..indexes.tracked_lookups import ReadRange, TrackedLookup
 from ..limit_warnings import (
     ACTORS_REMEDY,
     CHANGES_REMEDY,
@@ -84,6 +85,8 @@ class TransactionContext(Context):
     (actor type id, None) for a lookup."""
     _changes: set[object] | None = field(default=None, init=False)
     """The same for the transactions that change something."""
+    _ranges: list[ReadRange] | None = field(default=None, init=False)
+    """If it is a list, a lookup adds the ranges that it reads here, instead of its type to `_reads`."""
     _on_change: Callable[[], None] | None = field(default=None, init=False)
     """See `Machine.follow_changes`."""
     _creations: CreationLog = field(factory=CreationLog, init=False)
@@ -302,6 +305,10 @@ class TransactionContext(Context):
 
     def _own_lookup(self, cls: type) -> Lookup:
         actor = self._actor_type(cls)
+        if self._ranges is not None:
+            assert self._reads is not None
+            arguments = actor, self._state, self._indexes[actor.id], self._scan_max, self._rules
+            return TrackedLookup(*arguments, reads=self._reads, ranges=self._ranges)
         self._note_read(actor, None)
         known = self._lookups.get(cls)
         if known is None or known.scan_max != self._scan_max:
@@ -334,6 +341,7 @@ class TransactionContext(Context):
         """Raise if the actor is out of service, or is missing and may not be created by any use."""
         self._check_not_quarantined(actor, key)
         if actor.is_created_explicitly and key not in self._state.actors[actor.id]:
+            self._note_read(actor, key)  # A live query must see its creation.
             raise Rejected(f"there is no {_named(actor, key)}")
 
     def _check_creation(self, actor: ActorType, key: bytes) -> None:

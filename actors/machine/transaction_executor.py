@@ -174,6 +174,9 @@ class TransactionExecutor(Executor):
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:
         self.context._reads, self.context._changes = reads, changed
 
+    def observe_ranges(self, ranges: list[Any] | None) -> None:
+        self.context._ranges = ranges
+
     def follow_changes(self, on_change: Callable[[], None]) -> None:
         self.context._on_change = on_change
 

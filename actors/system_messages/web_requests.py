@@ -102,16 +102,28 @@ def actor_hash(actor_type: int, key: bytes) -> int:
     return crc32(key, actor_type)
 
 
+IndexRange = tuple[int, bytes, bytes]
+"""The replica's number for an index, and its entries from the first bound to before the second."""
+
+
 @system_message()
 class Tracked:
+    """Older replicas leave out the fields that have defaults, and answer only the first caller."""
+
     outcome: Outcome
+    """The answer for the first caller who is admitted; if there is none, the first refusal."""
     actors: list[int]
     """The actors that the query looked for, present or not."""
     actor_types: list[int]
-    """The types of these."""
+    """The types of these actors, and of the ranges."""
     whole_types: list[int]
     """The types of which it may have read any actor."""
     reads_time: bool
+    ranges: tuple[IndexRange, ...] = ()
+    refusals: tuple[tuple[str, Outcome], ...] = ()
+    """The callers whom the guard has refused, each with their answer."""
+    is_shared: bool = False
+    """Whether `outcome` is the answer for every caller who is admitted."""
 
 
 @system_message(35, since=6, role="gateway")
@@ -129,6 +141,9 @@ class TrackQuery(Command[Tracked]):
     caller: str
     with_details: bool = added(since=7, default=False)
     """As for `RunOnce`."""
+    with_ranges: bool = False
+    """Whether the web server follows ranges. If not, a lookup reads its whole type."""
+    other_callers: tuple[str, ...] = ()
 
 
 @system_message()
@@ -141,6 +156,9 @@ class Changes:
     has_wills: bool
     created_index: int
     """The last log index at which a handler created an actor for a caller."""
+    entries: tuple[tuple[int, list[bytes] | None], ...] = ()
+    """For each changed index that a query has read: its number, and the entries that were added or
+    removed, or None if they are too many."""
 
 
 @system_message()

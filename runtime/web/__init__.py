@@ -23,7 +23,8 @@ cluster_calls.py       the web server's own requests on it
 active_build.py        follows the cluster to a new build of the app
 exposure.py            the part of a build that browsers may use; web_schema.py describes it
 event_feed.py          the subscriptions to the cluster; event_stream.py keeps their events
-live_queries.py        queries that are rerun when an actor that they read has changed
+live_queries.py        reruns the queries of each page together, and equal ones once
+live_results.py        which of their results a change outdates
 live_answers.py        their answers for one page, whole or as patches (patches.py)
 presence.py            tells the cluster who is connected
 script/                the client in the browser

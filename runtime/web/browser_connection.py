@@ -61,7 +61,7 @@ from .cluster_calls import NO_ROOM
 from .event_stream import Cursor
 from .exposure import LOGIN_NEEDED
 from .live_answers import LiveAnswers
-from .live_queries import WRAPPER_BYTES, Request
+from .live_queries import Request
 from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
 from .page_spans import PageSpans
 from .presence import owner_of, page_owners
@@ -395,9 +395,8 @@ class BrowserConnection:
         request = Request(
             frame.message_id, frame.version, frame.key, frame.body, self.caller.decode()
         )
-        size = COMMAND.size + len(frame.key) + len(frame.body) + len(self.caller) + WRAPPER_BYTES
         count_max = server.limits.caller_live_queries_max
-        if size > server.calls.frame_bytes_max:
+        if request.frame_bytes > server.calls.frame_bytes_max:
             self._fail_query(frame, Status.BAD_REQUEST, TOO_LARGE)
         elif reason := self._limit_reason(number):
             self._fail_query(frame, TOO_MANY_REQUESTS, reason)
@@ -405,7 +404,7 @@ class BrowserConnection:
             self._fail_query(
                 frame, TOO_MANY_REQUESTS, f"A user has at most {count_max} live queries."
             )
-        elif not server.live.watch((self, number), request):
+        elif not server.live.watch(self, number, request):
             self._fail_query(frame, TOO_MANY_REQUESTS, "The web server has too many live queries.")
         else:
             if frame.kind == PATCHED:
@@ -468,7 +467,7 @@ class BrowserConnection:
             self.live.remove(number)
             self._quota.live_queries -= 1
             self._answers.forget(number)
-            self.server.live.unwatch((self, number))
+            self.server.live.unwatch(self, number)
 
     # To the browser
 
@@ -502,9 +501,10 @@ class BrowserConnection:
         """Count a large answer against the caller's rate. Returns the seconds until it is paid for."""
         return self._quota.charge_answer(size, asyncio.get_running_loop().time())
 
-    def send_answer(self, number: int, answer: tuple[int, Outcome] | bytes) -> None:
-        """Send the answer of a live query with the next flush, unless a newer one comes first."""
-        self._answers.add(number, answer)
+    def send_answers(self, answers: dict[int, tuple[int, Outcome] | bytes]) -> None:
+        """Send answers of live queries in one message, unless newer ones come before the flush."""
+        for number, answer in answers.items():
+            self._answers.add(number, answer)
         self._flush_soon()
 
     def send_text(self, message: Any) -> None:
@@ -539,8 +539,7 @@ class BrowserConnection:
             self.send_text(Behind(False))
 
     def _send_synced(self, low: int, high: int) -> None:
-        indexes = (self.server.live.valid_until((self, number)) for number in self.live)
-        valid = min(indexes, default=high)
+        valid = self.server.live.confirm(self) if self.live else high
         if valid >= low:
             self.send_text(Synced(valid))
             self._sync = (valid + 1, high) if valid < high else None

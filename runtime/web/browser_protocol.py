@@ -21,6 +21,9 @@ Binary messages hold frames, as clients and replicas exchange them (actors/proto
                       EVENTS: the EVENT frames for one subscription
                       REJECTION: after a reply, the name and the fields of its error, as two values
 
+After each binary message with live answers, all answers that the page has got on this connection are
+valid at the highest index in that message. An answer with the index 0 does not depend on the state.
+
 A web server that names the caller in its Welcome also supports Token, Sync and wills. The script ignores
 messages and frames that it does not know.
 """
@@ -136,8 +139,8 @@ class Welcome(msgspec.Struct, tag="welcome"):
     """A command that is first sent after this message gets a higher log index."""
     presence: bool = True
     """Older web servers take neither Page, PRESENT nor ABSENT."""
-    features: tuple[str, ...] = ("access", "patches")
-    """Older ones take neither Access nor PATCHED."""
+    features: tuple[str, ...] = ("access", "patches", "together")
+    """Older ones take neither Access nor PATCHED, and send each live answer as it comes."""
 
 
 class Renew(msgspec.Struct, tag="renew"):

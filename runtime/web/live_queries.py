@@ -1,54 +1,54 @@
-"""Live queries: rerun when an actor that they read has changed. No I/O.
+"""Reruns the live queries of all pages, and decides when a page gets its answers. No I/O.
 
-Identical queries of one caller run once, and pages get an answer only when it differs from the
-last. The cluster reports what each run has read, and which actors have changed since an index
-(actors/system_messages/web_requests.py), so an idle query costs nothing. If a cluster reports neither,
-every query depends on everything.
+Guarantees: the answers that a page holds after each delivery are all valid at one log index, which
+never goes back. A page gets only the answers that differ from its last ones. live_results.py knows
+which results are outdated, so an idle query costs nothing.
 
-All answers arrive on one connection, in the order of their indexes. So a query that is answered after
-a report of changes has seen them, and one that was answered before is compared with them. Only a large
-answer can be overtaken by reports, and it is compared with those when it arrives.
+A page advances in *rounds*. Its outdated queries go to the cluster in one write, so the cluster
+nearly always answers them at one index. They are delivered once the page's other queries are known
+to be valid there too. If one of those has changed meanwhile, the next round repeats them all with
+that one. So each failed round makes the next one larger, and steady changes cannot starve a page.
+
+Pages that start a round together share the runs of equal queries, even if their callers differ.
 """
 
-from collections import deque
+import math
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from attrs import define, field
 
 from ...actors.message import message_version
-from ...actors.protocol.slot_layout import Status
+from ...actors.protocol.slot_layout import COMMAND, Status
 from ...actors.schema.routes import encode_body
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
-from ...actors.system_messages.web_requests import Changes, Outcome, TrackQuery
+from ...actors.system_messages.web_requests import Changes, Outcome, Tracked, TrackQuery
 from ..protocol import client_frames as frames
 from ..serving.token_bucket import Bucket
 from .browser_protocol import TOO_MANY_REQUESTS
 from .cluster_calls import RETRY_S, system_reply
+from .live_results import Reads, Result, Results
 from .quotas import BYTES_PER_REQUEST
 
 INTERVAL_S = 0.05
-"""The minimum time between two runs of one query."""
+"""A page's query runs at most once in each interval of this length."""
 BYTES_PER_S_MAX = 4 << 20
 """A query with a large answer is rerun less often, so that its answers stay below this rate."""
 KEPT_BYTES_MAX = 1 << 30
 """The last answers of all queries. Beyond this, a large one is replaced by an error."""
 NO_ROOM = b"the web server holds too many large live answers: try again later"
 NO_ROOM_RETRY_S = 30.0
-REPORTS_KEPT = 64
 CLOCK_S = 1.0
 """How often a query that reads the time is rerun."""
 IN_FLIGHT_MAX = 128
+"""No further page starts a round while this many runs are unanswered."""
 RUNS_PER_S_MAX = 10_000
-WRAPPER_BYTES = 80
+CALLERS_MAX = 256
+"""The callers of one run, whose guards have to fit into the time budget of one query."""
+WRAPPER_BYTES = 112
 """What TrackQuery adds to a query, at most."""
-
-Watcher = tuple[Any, int]
-"""A browser's connection, and its number for the query."""
-Dependency = tuple[str, int]
-"""("actor", its hash); ("type", id) for any actor of a type; ("near", id) for a query that read
-single actors of that type; ANYTHING; or TIME."""
-ANYTHING, TIME = ("anything", 0), ("time", 0)
+CALLER_OVERHEAD_BYTES = 3
+"""What MessagePack adds to a caller's name."""
 
 
 class Request(NamedTuple):
@@ -60,218 +60,403 @@ class Request(NamedTuple):
     body: bytes
     caller: str
 
+    @property
+    def frame_bytes(self) -> int:
+        """The size of the frame that tracks it, at most."""
+        own_bytes = len(self.key) + len(self.body) + len(self.caller.encode())
+        return COMMAND.size + WRAPPER_BYTES + own_bytes
+
 
 @define(eq=False)
 class LiveQuery:
-    """One query, and who wants its answers."""
+    """One caller's query, which any number of pages watch."""
 
-    number: int
     request: Request
-    watchers: dict[Watcher, None] = field(factory=dict[Watcher, None])
+    watches_count: int = 0
+    newest: "Watch | None" = None
+    """The watch that was answered last. A new one starts with its result, if that is current."""
+    is_personal: bool = False
+    """Whether its last run could not be shared with other callers."""
+
+
+@define(eq=False)
+class Watch:
+    """A live query of one page."""
+
+    page: "Page"
+    number: int
+    query: LiveQuery
+    result: Result | None = None
     outcome: Outcome | None = None
-    index: int = -1
-    """The log index of the last answer."""
-    reads: tuple[Dependency, ...] = ()
+    """What that result means for this caller."""
+    delivered: Outcome | None = None
     due_s: float = 0.0
+    is_stopped: bool = False
 
     @property
-    def answer_bytes(self) -> int:
-        """The size of the last answer."""
-        return 0 if self.outcome is None else len(self.outcome.body)
+    def is_current(self) -> bool:
+        """Whether it has a result that is not outdated."""
+        return self.result is not None and self.result.last_index is None
+
+
+@define(eq=False)
+class Page:
+    """The live queries of one connection."""
+
+    connection: Any
+    watches: dict[int, Watch] = field(factory=dict[int, Watch])
+    """By the page's numbers for them."""
+    pending: dict[Watch, None] = field(factory=dict[Watch, None])
+    """The watches of its next round: those that are not current, or not yet delivered."""
+    running_count: int = 0
+    """How many watches of its round are unanswered."""
+    has_news: bool = False
+    """Whether a watch has got a result since the last delivery."""
+    index: int = 0
+    """The log index at which the page was last told that its answers are valid."""
+
+
+@define(eq=False)
+class Run:
+    """One request to the cluster, for equal queries."""
+
+    request: Request
+    is_tracked: bool
+    room_bytes: int
+    """What its frame has left for further callers."""
+    watches: dict[LiveQuery, list[Watch]] = field(factory=dict[LiveQuery, list[Watch]])
+
+
+@define(eq=False)
+class Runs:
+    """Collects the runs of the rounds that start together."""
+
+    is_tracked: bool
+    frame_bytes_max: int
+    all: list[Run] = field(factory=list[Run], init=False)
+    _by_query: dict[LiveQuery, Run] = field(factory=dict[LiveQuery, Run], init=False)
+    _shared: dict[tuple[int, int, bytes, bytes], Run] = field(factory=dict, init=False)
+    """The runs that further callers may join, by their request without its caller."""
+
+    def add(self, watch: Watch) -> None:
+        """Have a watch answered, by an earlier run if possible."""
+        query = watch.query
+        if query not in self._by_query:
+            self._by_query[query] = self._run_for(query)
+        self._by_query[query].watches.setdefault(query, []).append(watch)
+
+    def _run_for(self, query: LiveQuery) -> Run:
+        request = query.request
+        if query.is_personal or not self.is_tracked:
+            return self._new_run(request)
+        run = self._shared.get(request[:-1])
+        caller_bytes = len(request.caller.encode()) + CALLER_OVERHEAD_BYTES
+        if run is None or len(run.watches) >= CALLERS_MAX or caller_bytes > run.room_bytes:
+            run = self._shared[request[:-1]] = self._new_run(request)
+        else:
+            run.room_bytes -= caller_bytes
+        return run
+
+    def _new_run(self, request: Request) -> Run:
+        self.all.append(Run(request, self.is_tracked, self.frame_bytes_max - request.frame_bytes))
+        return self.all[-1]
 
 
 @define(eq=False)
 class LiveQueries:
-    """All live queries. `send` takes frames for the cluster, and `deliver` an answer and its index."""
+    """All live queries."""
 
     session: bytes
     send: Callable[[bytes], Any]
-    deliver: Callable[[Watcher, Outcome, int], Any]
+    """Takes frames for the cluster."""
+    deliver: Callable[[Any, dict[int, Outcome], int], bool]
+    """Takes a connection, its changed answers by number, and their index. If it returns False, they
+    are kept for `offer_again`."""
     count_max: int
-    index: int = 0
-    """Changes are known up to here."""
-    charge: Callable[[Watcher, int], float] = lambda watcher, size: 0.0
+    charge: Callable[[Any, int], float] = lambda connection, size: 0.0
     """Counts a large answer against a caller's rate, and returns the seconds until it is paid for."""
-    _reports: deque[tuple[int, list[Dependency]]] = field(
-        factory=lambda: deque(maxlen=REPORTS_KEPT), init=False
-    )
-    """The last reports of changes, without a gap: the index that each follows, and what it touched."""
+    frame_bytes_max: int = 1024
+    """The smallest possible limit, until the cluster has reported its own."""
+    results: Results = field(factory=Results, init=False)
+    _queries: dict[Request, LiveQuery] = field(factory=dict[Request, LiveQuery], init=False)
+    _pages: dict[Any, Page] = field(factory=dict[Any, Page], init=False)
+    _users: dict[Result, dict[Watch, None]] = field(factory=dict, init=False)
+    """The watches that have each result."""
+    _stale: dict[Page, float] = field(factory=dict[Page, float], init=False)
+    """The pages that need a round, longest waiting first, with the time at which it is due."""
+    _held: dict[Page, None] = field(factory=dict[Page, None], init=False)
+    """The pages whose delivery waits for the next report of changes."""
+    _in_flight: dict[int, Run] = field(factory=dict[int, Run], init=False)
+    _rate: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
     _is_tracking: bool = field(default=True, init=False)
-    _by_request: dict[Request, LiveQuery] = field(factory=dict[Request, LiveQuery], init=False)
-    _watched: dict[Watcher, LiveQuery] = field(factory=dict[Watcher, LiveQuery], init=False)
-    _readers: dict[Dependency, set[LiveQuery]] = field(
-        factory=dict[Dependency, set[LiveQuery]], init=False
-    )
-    _stale: dict[LiveQuery, None] = field(factory=dict[LiveQuery, None], init=False)
-    """The queries to rerun, longest waiting first."""
-    _in_flight: dict[int, tuple[LiveQuery, bool]] = field(
-        factory=dict[int, tuple[LiveQuery, bool]], init=False
-    )
-    """By number, with whether the run is tracked."""
-    _runs: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
     _kept_bytes: int = field(default=0, init=False)
     _last_number: int = field(default=0, init=False)
     _ticked_s: float = field(default=0.0, init=False)
 
     def __len__(self) -> int:
-        return len(self._by_request)
+        return len(self._queries)
 
     @property
     def has_stale(self) -> bool:
-        """Whether a query is waiting to be rerun."""
+        """Whether a page is waiting for a round."""
         return bool(self._stale)
 
-    def watch(self, watcher: Watcher, request: Request) -> bool:
-        """Start sending a page the answers; False if there are too many queries."""
-        query = self._by_request.get(request)
-        if query is None:
+    @property
+    def needs_report(self) -> bool:
+        """Whether answers are waiting for the next report of changes."""
+        return bool(self._held)
+
+    # Pages
+
+    def watch(self, connection: Any, number: int, request: Request) -> bool:
+        """Start sending a page the answers. Returns False if there are too many queries."""
+        if request not in self._queries:
             if len(self) >= self.count_max:
                 return False
-            self._last_number += 1
-            query = self._by_request[request] = LiveQuery(self._last_number, request)
-            self._stale[query] = None
-        query.watchers[watcher] = None
-        self._watched[watcher] = query
-        if query.outcome is not None:
-            self.deliver(watcher, query.outcome, self.valid_until(watcher))
+            self._queries[request] = LiveQuery(request)
+        query = self._queries[request]
+        query.watches_count += 1
+        page = self._pages.setdefault(connection, Page(connection))
+        watch = page.watches[number] = Watch(page, number, query)
+        page.pending[watch] = None
+        if (newest := query.newest) is not None:
+            watch.due_s = newest.due_s
+            if newest.is_current:
+                assert newest.result is not None and newest.outcome is not None
+                self._set_result(watch, newest.result, newest.outcome)
+        self._advance(page)
         return True
 
-    def unwatch(self, watcher: Watcher) -> None:
+    def unwatch(self, connection: Any, number: int) -> None:
         """Stop sending a page the answers."""
-        query = self._watched.pop(watcher)
-        del query.watchers[watcher]
-        if not query.watchers:
-            del self._by_request[query.request]
-            self._stale.pop(query, None)
-            self._set_reads(query, ())
-            self._kept_bytes -= query.answer_bytes
+        page = self._pages[connection]
+        watch = page.watches.pop(number)
+        watch.is_stopped = True
+        page.pending.pop(watch, None)
+        self._drop_result(watch)
+        query = watch.query
+        query.watches_count -= 1
+        if query.newest is watch:
+            query.newest = None
+        if not query.watches_count:
+            del self._queries[query.request]
+        if not page.watches:
+            del self._pages[connection]
+        self._advance(page)
 
-    def valid_until(self, watcher: Watcher) -> int:
-        """The index up to which the page's last answer is known to be valid."""
-        query = self._watched[watcher]
-        is_stale = query in self._stale or query.number in self._in_flight
-        return query.index if is_stale else max(query.index, self.index)
+    def confirm(self, connection: Any) -> int:
+        """Return the newest index at which a page's delivered answers are valid, or -1 while it
+        lacks one. No later delivery is older."""
+        page = self._pages[connection]
+        if any(watch.delivered is None for watch in page.pending):
+            return -1
+        if not page.has_news and (index := self._common_index(page)) is not None:
+            page.index = index
+        return page.index
+
+    def offer_again(self) -> None:
+        """Repeat the deliveries that were not accepted."""
+        for page in self._pages.values():
+            self._advance(page)
+
+    def _common_index(self, page: Page) -> int | None:
+        """Return the newest index at which all results of a page are valid, if there is one."""
+        results = [watch.result for watch in page.watches.values() if watch.result is not None]
+        if not results:
+            return None
+        first = max(page.index, *(result.index for result in results))
+        last = min(map(self.results.valid_through, results))
+        return last if first <= last else None
+
+    def _advance(self, page: Page) -> None:
+        """Deliver a page's answers if they agree, and decide what it waits for next."""
+        if page.running_count:
+            return
+        if page.has_news:
+            self._try_delivery(page)
+        self._held.pop(page, None)
+        if not all(watch.is_current for watch in page.pending):
+            self._stale[page] = max(watch.due_s for watch in page.pending)
+            return
+        self._stale.pop(page, None)
+        if page.pending:
+            self._held[page] = None
+
+    def _try_delivery(self, page: Page) -> None:
+        index = self._common_index(page)
+        if index is None:
+            return
+        changed = {
+            watch.number: watch.outcome
+            for watch in page.pending
+            if watch.outcome is not None and watch.outcome != watch.delivered
+        }
+        if changed and not self.deliver(page.connection, changed, index):
+            return
+        for watch in page.pending:
+            watch.delivered = watch.outcome
+        page.pending = {watch: None for watch in page.pending if not watch.is_current}
+        page.has_news = False
+        page.index = index
+
+    def _set_result(self, watch: Watch, result: Result, outcome: Outcome) -> None:
+        self._drop_result(watch)
+        if result not in self._users:
+            self._users[result] = {}
+            self._kept_bytes += result.size_bytes
+            self.results.add(result)
+        self._users[result][watch] = None
+        watch.result = result
+        watch.outcome = outcome
+        watch.page.has_news = True
+
+    def _drop_result(self, watch: Watch) -> None:
+        result = watch.result
+        if result is None:
+            return
+        watch.result = None
+        del self._users[result][watch]
+        if not self._users[result]:
+            del self._users[result]
+            self._kept_bytes -= result.size_bytes
+            self.results.outdate(result)
+
+    # Changes
 
     def changed(self, index: int, changes: Changes | None) -> None:
-        """Apply the changes between `self.index` and `index`; None if they are unknown."""
-        if index == self.index:
-            return
-        after, self.index = self.index, index
-        if changes is None:
-            self._reports.clear()
-            self._invalidate(self._by_request.values(), index)
-            return
-        touched = [ANYTHING, *(("type", id) for id in changes.actor_types)]
-        if changes.actors is None:
-            touched += (("near", id) for id in changes.actor_types)
-        else:
-            touched += (("actor", actor) for actor in changes.actors)
-        self._reports.append((after, touched))
-        for dependency in touched:
-            self._invalidate(self._readers.get(dependency, ()), index)
-
-    def _invalidate(self, queries: Iterable[LiveQuery], index: float) -> None:
-        for query in queries:
-            if query.index < index and query.number not in self._in_flight:
-                self._stale[query] = None
+        """Apply the changes between `results.index` and `index`; None if they are unknown."""
+        self._rerun(self.results.changed(index, changes), self._held)
 
     def restart(self) -> None:
         """Rerun all, on a new connection or with a new build."""
         self._is_tracking = True
         self._in_flight.clear()
-        self._stale = dict.fromkeys(self._by_request.values())
-        for query in self._stale:
-            self._last_number += 1
-            query.number = self._last_number
+        for page in self._pages.values():
+            page.running_count = 0
+        self._rerun(self.results.outdate_all(), self._pages.values())
+
+    def _rerun(self, outdated: list[Result], other_pages: Iterable[Page] = ()) -> None:
+        pages = dict.fromkeys(other_pages)
+        for result in outdated:
+            for watch in self._users[result]:
+                watch.page.pending[watch] = None
+                pages[watch.page] = None
+        for page in pages:
+            self._advance(page)
+
+    # Rounds
 
     def run_due(self, now_s: float) -> None:
-        """Run the stale queries that may run now."""
+        """Start the rounds that are due."""
         if now_s - self._ticked_s >= CLOCK_S:
             self._ticked_s = now_s
-            self._invalidate(self._readers.get(TIME, ()), float("inf"))
-        due: list[LiveQuery] = []
-        for query in self._stale:
-            if query.due_s > now_s:
-                continue
-            if len(self._in_flight) + len(due) >= IN_FLIGHT_MAX or not self._runs.take(now_s):
+            self._rerun(self.results.expire(now_s))
+        room = min(IN_FLIGHT_MAX - len(self._in_flight), self._rate.available(now_s))
+        if room < IN_FLIGHT_MAX // 2:
+            return  # Pages that start one by one would share nothing.
+        runs = Runs(self._is_tracking, self.frame_bytes_max)
+        started: list[Page] = []
+        for page, due_s in self._stale.items():
+            if len(runs.all) >= room:
                 break
-            due.append(query)
-        for query in due:
-            del self._stale[query]
-            query.due_s = now_s + INTERVAL_S
-            self._in_flight[query.number] = query, self._is_tracking
-        if due:
-            self.send(b"".join(map(self._frame, due)))
+            if due_s <= now_s:
+                started.append(page)
+                for watch in page.pending:
+                    runs.add(watch)
+        for page in started:
+            del self._stale[page]
+            page.running_count = len(page.pending)
+        if started:
+            self._rate.borrow(len(runs.all), now_s)
+            self.send(b"".join(map(self._start, runs.all)))
 
-    def _frame(self, query: LiveQuery) -> bytes:
-        id, version, key, body, caller = query.request
-        if self._is_tracking:
-            id, version, key, caller = SYSTEM, message_version(TrackQuery), NO_KEY, ""
-            body = encode_body(TrackQuery(*query.request, with_details=True))
-        return frames.query(id, self.session, query.number, key, body, version, caller.encode())
+    def _start(self, run: Run) -> bytes:
+        """Number a run, and return its frame."""
+        self._last_number += 1
+        number = self._last_number
+        self._in_flight[number] = run
+        if not run.is_tracked:
+            id, version, key, body, caller = run.request
+            return frames.query(id, self.session, number, key, body, version, caller.encode())
+        _, *others = (query.request.caller for query in run.watches)
+        track = TrackQuery(
+            *run.request, with_details=True, with_ranges=True, other_callers=(*others,)
+        )
+        version = message_version(TrackQuery)
+        return frames.query(SYSTEM, self.session, number, NO_KEY, encode_body(track), version, b"")
 
     def take(self, frame: frames.Frame, now_s: float) -> None:
-        """Handle an answer or a refusal."""
+        """Handle an answer or a refusal. A watch that it leaves unanswered joins the next round."""
         assert isinstance(frame, frames.Answer | frames.Refused)
-        query, is_tracked = self._in_flight.pop(frame.request, (None, False))
-        if query is None or not query.watchers:
+        run = self._in_flight.pop(frame.request, None)
+        if run is None:
             return
+        watches = [watch for of_caller in run.watches.values() for watch in of_caller]
         if isinstance(frame, frames.Refused):
-            self._stale[query], query.due_s = None, now_s + RETRY_S
-            return
-        outcome = Outcome(frame.status, frame.message_id, frame.version, frame.body)
-        reads = [ANYTHING] if is_tracked else [ANYTHING, TIME]
-        if is_tracked and frame.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
+            for watch in watches:
+                watch.due_s = now_s + RETRY_S
+        elif run.is_tracked and frame.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             self._is_tracking = False
-            self._stale[query], query.due_s = None, now_s
-            return
-        if is_tracked and (tracked := system_reply(TrackQuery, frame)) is not None:
-            outcome = tracked.outcome
-            reads = [("actor", actor) for actor in tracked.actors]
-            reads += (("near", id) for id in tracked.actor_types)
-            reads += (("type", id) for id in tracked.whole_types)
-            reads += [TIME] * tracked.reads_time
-        self._set_reads(query, tuple(dict.fromkeys(reads)))
-        query.index = frame.index
-        if self._is_outdated(query):
-            self._stale[query] = None
-        if (size := len(frame.body)) >= BYTES_PER_REQUEST:
-            debt_s = self.charge(next(iter(query.watchers)), size)
-            query.due_s = now_s + max(size / BYTES_PER_S_MAX, debt_s)
-            if self._kept_bytes - query.answer_bytes + size > KEPT_BYTES_MAX:
-                outcome, self._stale[query] = Outcome(TOO_MANY_REQUESTS, 0, 0, NO_ROOM), None
-                query.due_s += NO_ROOM_RETRY_S
-        if outcome != query.outcome:
-            self._kept_bytes += len(outcome.body) - query.answer_bytes
-            query.outcome = outcome
-            for watcher in [*query.watchers]:
-                self.deliver(watcher, outcome, frame.index)
+        else:
+            self._take_answer(run, frame, now_s)
+        for watch in watches:
+            watch.page.running_count -= 1
+            self._advance(watch.page)
 
-    def _is_outdated(self, query: LiveQuery) -> bool:
-        """Whether a report that has overtaken the query's answer may concern it."""
-        if query.index >= self.index:
-            return False
-        reads = {*query.reads}
-        for after, touched in reversed(self._reports):
-            if not reads.isdisjoint(touched):
-                return True
-            if after <= query.index:
-                return False
-        return True
+    def _take_answer(self, run: Run, answer: frames.Answer, now_s: float) -> None:
+        tracked = system_reply(TrackQuery, answer) if run.is_tracked else None
+        outcomes = _outcomes(run, answer, tracked)
+        size_bytes = len(answer.body if tracked is None else tracked.outcome.body)
+        result = Result(answer.index, Reads.of(tracked), size_bytes)
+        if not run.is_tracked or (tracked is not None and tracked.reads_time):
+            result.expires_s = now_s
+        if not self._has_room(run, size_bytes):
+            result = Result(answer.index, Reads(), len(NO_ROOM), now_s + NO_ROOM_RETRY_S)
+            outcomes = dict.fromkeys(outcomes, Outcome(TOO_MANY_REQUESTS, 0, 0, NO_ROOM))
+        for query in run.watches:
+            query.is_personal = tracked is None or not tracked.is_shared
+        for query, outcome in outcomes.items():
+            watches = run.watches[query]
+            due_s = self._next_run_s(watches[0].page, len(outcome.body), now_s)
+            for watch in watches:
+                if not watch.is_stopped:
+                    self._set_result(watch, result, outcome)
+                    watch.due_s = due_s
+                    query.newest = watch
 
-    def repeat_answers(self) -> None:
-        """Send every page its last answers again."""
-        for watcher, query in [*self._watched.items()]:
-            if query.outcome is not None:
-                self.deliver(watcher, query.outcome, query.index)
+    def _has_room(self, run: Run, size_bytes: int) -> bool:
+        if size_bytes < BYTES_PER_REQUEST:
+            return True
+        replaced = {watch.result for watches in run.watches.values() for watch in watches}
+        freed_bytes = sum(result.size_bytes for result in replaced if result is not None)
+        return self._kept_bytes - freed_bytes + size_bytes <= KEPT_BYTES_MAX
 
-    def _set_reads(self, query: LiveQuery, reads: tuple[Dependency, ...]) -> None:
-        if reads == query.reads:
-            return
-        for dependency in query.reads:
-            self._readers[dependency].remove(query)
-            if not self._readers[dependency]:
-                del self._readers[dependency]
-        query.reads = reads
-        for dependency in reads:
-            self._readers.setdefault(dependency, set()).add(query)
+    def _next_run_s(self, page: Page, size_bytes: int, now_s: float) -> float:
+        """Charge for an answer, and return when its query may run again. That is the start of an
+        interval, so that pages which watch the same query become due together."""
+        paid_s = now_s
+        if size_bytes >= BYTES_PER_REQUEST:
+            paid_s += self.charge(page.connection, size_bytes)
+        interval_s = INTERVAL_S
+        while size_bytes > interval_s * BYTES_PER_S_MAX:
+            interval_s *= 2
+        return (math.floor(paid_s / interval_s) + 1) * interval_s
+
+
+def _outcomes(run: Run, answer: frames.Answer, tracked: Tracked | None) -> dict[LiveQuery, Outcome]:
+    """Return the outcome for each caller of a run whom the answer is for."""
+    if tracked is None:
+        if len(run.watches) > 1:
+            return {}  # The run has failed as a whole, perhaps because of one caller.
+        outcome = Outcome(answer.status, answer.message_id, answer.version, answer.body)
+        return dict.fromkeys(run.watches, outcome)
+    refusals = dict(tracked.refusals)
+    outcomes: dict[LiveQuery, Outcome] = {}
+    admitted: list[LiveQuery] = []
+    for query in run.watches:
+        if query.request.caller in refusals:
+            outcomes[query] = refusals[query.request.caller]
+        else:
+            admitted.append(query)
+    answered = admitted if tracked.is_shared else admitted[:1]
+    return outcomes | dict.fromkeys(answered, tracked.outcome)

@@ -38,7 +38,7 @@ from .config import WebConfig
 from .event_feed import EventFeed
 from .exposure import INTERNAL_ERROR, Exposure, Unreadable, is_internal
 from .live_answers import RecentPatches
-from .live_queries import INTERVAL_S, LiveQueries, Watcher
+from .live_queries import INTERVAL_S, LiveQueries
 from .logins import Logins
 from .presence import Presence
 from .quotas import Quotas
@@ -71,7 +71,7 @@ class WebServer:
             self.link.send,
             self._send_live,
             self.limits.live_queries_max,
-            charge=lambda watcher, size: watcher[0].charge_answer(size),
+            charge=BrowserConnection.charge_answer,
         )
         self.silence = SilenceWatch(self.limits)
         self.patches = RecentPatches()
@@ -217,22 +217,34 @@ class WebServer:
             frame += HEADER.pack(HEADER.size + len(details), REJECTION, 0) + details
         return frame
 
-    def _send_live(self, watcher: Watcher, outcome: Outcome, index: int) -> None:
-        connection, number = watcher
-        if not outcome.status and self.exposure.is_current(outcome.message_id, outcome.version):
-            connection.send_answer(number, (index, outcome))
-        elif frame := self._visible(LIVE, number, (index, 0), outcome):
-            connection.send_answer(number, frame)
+    def _send_live(
+        self, connection: BrowserConnection, outcomes: dict[int, Outcome], index: int
+    ) -> bool:
+        """Send a page all of these answers; or none, if something has to wait for a newer build.
+        An answer must not overtake the withheld reply to a command that it reflects."""
+        if self._has_withheld:
+            return False
+        answers: dict[int, tuple[int, Outcome] | bytes] = {}
+        for number, outcome in outcomes.items():
+            if not outcome.status and self.exposure.is_current(outcome.message_id, outcome.version):
+                answers[number] = index, outcome
+            elif frame := self._visible(LIVE, number, (index, 0), outcome):
+                answers[number] = frame
+            else:
+                return False
+        connection.send_answers(answers)
+        return True
 
     # From the cluster
 
     def cluster_connected(self, welcome: frames.Welcome) -> None:
         """Continue everything on the new connection."""
         if self.welcome is not None and self.welcome.cluster_id != welcome.cluster_id:
-            self._checked_index = self.live.index = 0
+            self._checked_index = self.live.results.index = 0
             self.actor_quota.reset()
             self._start_over(self.exposure, "The web server is now connected to another cluster.")
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
+        self.live.frame_bytes_max = welcome.frame_bytes_max
         self._polled_index = 0
         self.writable.set()
         self.live.restart()
@@ -322,6 +334,8 @@ class WebServer:
 
     def _run_live(self) -> None:
         self.live.run_due(asyncio.get_running_loop().time())
+        if self.live.needs_report:
+            self.poll_soon()
         for connection in self.syncing:
             self.flush_soon(connection)
 
@@ -332,7 +346,7 @@ class WebServer:
         while True:
             self._poll.clear()
             polled_s = loop.time()
-            after = self.live.index if self.live else None
+            after = self.live.results.index if self.live else None
             load = WebLoad(self.live.session, len(self.browsers), len(self.live))
             index, changes = await self.calls.system_query(ReadChanges(after, load))
             self._polled_index = index
@@ -365,7 +379,7 @@ class WebServer:
         if self._has_withheld and self.caught_up.is_set():
             self._has_withheld = False
             self._welcome_all()  # Pages resend their unanswered requests.
-            self.live.repeat_answers()
+            self.live.offer_again()
 
     async def _load_build(self) -> None:
         try:

@@ -1,30 +1,42 @@
-"""Which actors recent entries have changed, for the live queries of web servers.
+"""Which actors and index entries have changed recently, for the live queries of web servers.
 
 This is not replicated state: a replica starts recording when it is first asked, and says so when it
 does not know. It may name an actor that has not changed, but never leaves one out.
 """
 
 from collections import deque
-from typing import NamedTuple
+from itertools import takewhile
 
-from attrs import define, field
+from attrs import define, field, frozen
 
+from ... import _native
 from ...system_messages.web_requests import WebLoad, actor_hash
 
 OBSERVED_MAX = 65_536
 """transaction.c stops adding to a set at this size."""
 REPORTED_MAX = 4_000
 """Beyond this many actors, only their types are reported."""
+ENTRIES_MAX = 1_024
+"""An index stops collecting at this many changed entries, since nobody may be asking any more."""
+ENTRIES_BYTES_MAX = 24 * 1024
+"""The entries in one report. With its actors, it must still fit into an answer of one part."""
+ENTRY_OVERHEAD_BYTES = 3
+"""What MessagePack adds to an entry."""
 BATCHES_MAX = 256
 WEB_SERVERS_MAX = 1_024
 
+Entries = dict[int, list[bytes] | None]
+"""By the number of an index: its changed entries, or None if they are too many."""
 
-class Batch(NamedTuple):
+
+@frozen
+class Batch:
     """What changed between two requests."""
 
     last_index: int
     actors: frozenset[int] | None
     actor_types: frozenset[int]
+    entries: Entries
 
 
 @define(eq=False)
@@ -37,6 +49,15 @@ class ChangeLog:
     """What its readers have said about themselves since the metrics last looked."""
     _known_after: int | None = field(default=None, init=False)
     _batches: deque[Batch] = field(factory=deque[Batch], init=False)
+    _followed: dict[tuple[int, str], tuple[int, set[bytes]]] = field(factory=dict, init=False)
+    """By actor type and name: the number of an index, and what it has collected since the last batch."""
+
+    def follow(self, actor_type: int, name: str, index: _native.Index) -> int:
+        """Record the changed entries of an index from now on. Returns its number in reports."""
+        unused = len(self._followed), set[bytes]()
+        number, collected = self._followed.setdefault((actor_type, name), unused)
+        index.collect_changes(collected, ENTRIES_MAX)
+        return number
 
     def forget(self) -> None:
         """The state has changed outside of a transaction."""
@@ -49,31 +70,63 @@ class ChangeLog:
 
     def since(self, after: int, index: int) -> Batch | None:
         """The changes after an index, up to the current one; None if they are not known."""
-        changed, batches = self.changed or set[tuple[int, bytes]](), self._batches
+        self._end_batch(index)
+        assert self._known_after is not None
+        if not self._known_after <= after <= index:
+            return None
+        newer = takewhile(lambda batch: batch.last_index > after, reversed(self._batches))
+        return _merged([*newer], index)
+
+    def _end_batch(self, index: int) -> None:
+        changed = self.changed or set[tuple[int, bytes]]()
+        entries = self._take_entries()
         if self._known_after is None or len(changed) >= OBSERVED_MAX:
             self._known_after = index
-            batches.clear()
+            self._batches.clear()
         elif changed:
             is_small = len(changed) <= REPORTED_MAX
             actors = frozenset(actor_hash(*actor) for actor in changed) if is_small else None
-            batches.append(Batch(index, actors, frozenset(id for id, _ in changed)))
-            if len(batches) > BATCHES_MAX:
-                self._known_after = batches.popleft().last_index
+            self._batches.append(Batch(index, actors, frozenset(id for id, _ in changed), entries))
+            if len(self._batches) > BATCHES_MAX:
+                self._known_after = self._batches.popleft().last_index
         changed.clear()
-        if not self._known_after <= after <= index:
-            return None
-        all_actors: set[int] | None = set()
-        types: set[int] = set()
-        for batch in reversed(batches):
-            if batch.last_index <= after:
-                break
-            types |= batch.actor_types
-            if (
-                all_actors is None
-                or batch.actors is None
-                or len(all_actors) + len(batch.actors) > REPORTED_MAX
-            ):
-                all_actors = None
+
+    def _take_entries(self) -> Entries:
+        entries: Entries = {}
+        for number, collected in self._followed.values():
+            if collected:
+                entries[number] = [*collected] if len(collected) < ENTRIES_MAX else None
+                collected.clear()
+        return _bounded(entries)
+
+
+def _merged(batches: list[Batch], index: int) -> Batch:
+    actors: set[int] | None = set()
+    types: set[int] = set()
+    entries: Entries = {}
+    for batch in batches:
+        types |= batch.actor_types
+        if actors is None or batch.actors is None or len(actors) + len(batch.actors) > REPORTED_MAX:
+            actors = None
+        else:
+            actors |= batch.actors
+        for number, changed in batch.entries.items():
+            known = entries.setdefault(number, [])
+            if known is None or changed is None:
+                entries[number] = None
             else:
-                all_actors |= batch.actors
-        return Batch(index, None if all_actors is None else frozenset(all_actors), frozenset(types))
+                known.extend(changed)
+    listed = None if actors is None else frozenset(actors)
+    return Batch(index, listed, frozenset(types), _bounded(entries))
+
+
+def _bounded(entries: Entries) -> Entries:
+    """Return the entries without the lists for which a report has no room."""
+    bounded: Entries = dict.fromkeys(entries)
+    room_bytes = ENTRIES_BYTES_MAX
+    for number, changed in entries.items():
+        size_bytes = sum(len(entry) + ENTRY_OVERHEAD_BYTES for entry in changed or ())
+        if size_bytes <= room_bytes:
+            bounded[number] = changed
+            room_bytes -= size_bytes
+    return bounded

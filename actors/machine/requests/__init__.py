@@ -3,7 +3,8 @@
 system.py         dispatches them, and handles holds and assigned ids
 effects.py        leases and results, for workers
 imports.py        stream positions and dead letters, for importers
-web_requests.py   idempotency keys, presence and live queries, for web servers
+web_requests.py   idempotency keys, presence and recent changes, for web servers
+tracked_queries.py  runs a live query, and reports what it has read
 pages.py          pages of an operator's lists
 access_verdicts.py  whether a page's user may call an actor, or receive its events
 parked_timers.py  lists, retries and discards timers and results that have failed

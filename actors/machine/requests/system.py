@@ -33,6 +33,7 @@ from .operator_commands import OperatorCommands
 from .parked_timers import ParkedTimers
 from .quarantined_actors import QuarantinedActors
 from .terminal_queries import TerminalQueries
+from .tracked_queries import TrackedQueries
 from .web_requests import WebRequests
 
 DECODERS: dict[int, Callable[[bytes], Any]] = {
@@ -243,7 +244,7 @@ COMMANDS: Methods = {
     operator_requests.Correct: (OperatorCommands, OperatorCommands.correct),
 }
 QUERIES: Methods = {
-    web_requests.TrackQuery: (WebRequests, WebRequests.track_query),
+    web_requests.TrackQuery: (TrackedQueries, TrackedQueries.track),
     web_requests.ReadChanges: (WebRequests, WebRequests.read_changes),
     web_requests.ReadBuild: (WebRequests, WebRequests.read_build),
     web_requests.FindActor: (WebRequests, WebRequests.find_actor),

@@ -1,13 +1,10 @@
 """Answers the system requests of web servers (system_messages/web_requests.py), and runs wills."""
 
-from functools import cache
-from typing import Any
 from zlib import crc32
 
 from attrs import define, evolve
 
 from ...app import App
-from ...context import Context
 from ...limits import OUTSIDE_BYTES_MAX
 from ...machine_state.receipts import GUEST, RETENTION_NS, Receipt
 from ...machine_state.state import State
@@ -16,18 +13,14 @@ from ...post import EncodedCommand
 from ...protocol.rejection import without_details
 from ...protocol.slot_layout import REPLY, Status
 from ...system_messages import web_requests as requests
-from ...system_messages.system_requests import SYSTEM, Done
-from ...system_messages.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome, actor_hash
+from ...system_messages.system_requests import Done
+from ...system_messages.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome
 from ..execution import Answer, Executor
-from ..recording.change_log import OBSERVED_MAX
 from ..recording.creation_log import CreationLog
 from ..transaction_context import TransactionContext
-from .access_verdicts import verdict
 
 OWNERS_PER_ENTRY_MAX = 128
 """One TIME entry runs the wills of at most this many owners."""
-READS_MAX = 256
-"""A query that reads more actors depends on their whole types."""
 NOT_RUN = (
     Status.UNKNOWN_MESSAGE,
     Status.BAD_REQUEST,
@@ -148,35 +141,6 @@ class WebRequests:
 
     # Queries
 
-    def track_query(self, request: requests.TrackQuery) -> requests.Tracked:
-        """Answer a query, with what it has read."""
-        executor, id, key = self.executor, request.message_id, request.key
-        route = self.app.queries.get(id)
-        reads: set[tuple[int, bytes | None]] = set() if route is None else {(route.actor.id, key)}
-        context, cls = executor.context, type(executor.context)
-        watched = context.__class__ = _watching_the_time(cls)
-        watched.has_read_time = False
-        executor.observe(reads, executor.change_log.changed)
-        try:
-            if id == SYSTEM:
-                answer = verdict(self.app, executor, request.body, request.caller, reads)
-            else:
-                answer = executor.run_query(id, request.version, key, request.body, request.caller)
-        finally:
-            executor.observe(None, executor.change_log.changed)
-            context.__class__ = cls
-        if route is not None and route.actor.is_keyless:
-            reads.discard((route.actor.id, key))  # It has no state, but every function touches it.
-        types = {id for id, _ in reads} if len(reads) < OBSERVED_MAX else {*self.app.actor_types}
-        whole_types = types if len(reads) > READS_MAX else {id for id, key in reads if key is None}
-        actors = [
-            actor_hash(id, key) for id, key in reads if key is not None and id not in whole_types
-        ]
-        outcome = _for_server(self._outcome(answer), request.with_details)
-        return requests.Tracked(
-            outcome, actors, [*types - whole_types], [*whole_types], watched.has_read_time
-        )
-
     def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
         """What has changed since an index."""
         state, log = self.state, self.executor.change_log
@@ -191,7 +155,7 @@ class WebRequests:
         if batch is None:
             return requests.Changes(None, [*self.app.actor_types], *status)
         actors = None if batch.actors is None else [*batch.actors]
-        return requests.Changes(actors, [*batch.actor_types], *status)
+        return requests.Changes(actors, [*batch.actor_types], *status, (*batch.entries.items(),))
 
     def read_build(self, request: requests.ReadBuild) -> requests.BuildPart:
         """A part of the active build's record."""
@@ -231,15 +195,3 @@ def _for_server(outcome: Outcome, with_details: bool) -> Outcome:
     if with_details or outcome.status != Status.REJECTED:
         return outcome
     return evolve(outcome, body=without_details(outcome.body))
-
-
-@cache
-def _watching_the_time(cls: type[Context]) -> Any:
-    """A subclass that records reads of `time_ns`. For commands that stays a plain slot."""
-    slot = vars(Context)["time_ns"]
-
-    def time_ns(context: Any) -> int:
-        type(context).has_read_time = True
-        return slot.__get__(context)
-
-    return type(cls.__name__, (cls,), {"__slots__": (), "time_ns": property(time_ns)})

@@ -17,7 +17,6 @@ from leftfold.runtime.web.live_queries import (
     INTERVAL_S,
     LiveQueries,
     Request,
-    Watcher,
 )
 
 
@@ -26,7 +25,7 @@ class Pages:
         self.fold, self.version = Folded(app), version
         self.fold.apply(EntryKind.UPGRADE, BuildRecord("", version).encode())
         self.sent: list[bytes] = []
-        self.delivered: list[tuple[Watcher, Any]] = []
+        self.delivered: list[tuple[tuple[str, int], Any]] = []
         self.live = LiveQueries(b"w" * 16, self.send, self.deliver, count_max)
         self.now_s = 10.0
 
@@ -36,21 +35,26 @@ class Pages:
             self.sent.append(data[:length])
             data = data[length:]
 
-    def deliver(self, watcher: Watcher, outcome: Outcome, index: int) -> None:
-        self.delivered.append(
-            (watcher, outcome.status or app.decode(outcome.message_id, outcome.body))
-        )
+    def deliver(self, page: str, outcomes: dict[int, Outcome], index: int) -> bool:
+        for number, outcome in outcomes.items():
+            answer = outcome.status or app.decode(outcome.message_id, outcome.body)
+            self.delivered.append(((page, number), answer))
+        return True
 
     def watch(self, page: str, key: str, query: object = CountOf(), caller: str = "") -> bool:
         id, body = app.encode(query)
-        return self.live.watch((page, 1), Request(id, 0, key.encode(), body, caller))
+        return self.live.watch(page, 1, Request(id, 0, key.encode(), body, caller))
 
     def step(self, seconds: float = 1.1 * INTERVAL_S) -> int:
         """Poll, and answer the queries that are due. Returns how many ran."""
         self.now_s += seconds
         machine = self.fold.machine
         index = machine.state.index
-        changes = self.fold.ask_system(ReadChanges(self.live.index)) if self.version >= 6 else None
+        changes = (
+            self.fold.ask_system(ReadChanges(self.live.results.index))
+            if self.version >= 6
+            else None
+        )
         self.live.changed(index, changes)
         self.live.run_due(self.now_s)
         sent, self.sent = self.sent, []
@@ -118,12 +122,12 @@ def test_no_change_is_missed_when_there_are_too_many_to_report(
     assert pages.take_counts() == [("one", None), ("one", 1), ("one", 2)]
 
 
-def test_callers_do_not_share_answers() -> None:
+def test_callers_do_not_share_an_answer_that_has_read_the_caller() -> None:
     pages = Pages()
     pages.fold.ask("hall", Say("."))
     for name in ("ann", "bob"):
         pages.watch(name, "hall", caller=name)
-    pages.step()
+    pages.step(), pages.step()
 
     assert [(page, answer.asker) for (page, _), answer in pages.delivered] == [
         ("ann", "ann"),
@@ -139,9 +143,9 @@ def test_a_query_runs_at_most_once_in_an_interval_and_is_stale_meanwhile() -> No
     index = pages.fold.machine.state.index
 
     assert pages.step(INTERVAL_S / 2) == 0
-    assert pages.live.valid_until(("one", 1)) < index
+    assert pages.live.confirm("one") < index
     assert pages.step() == 1
-    assert pages.live.valid_until(("one", 1)) == index
+    assert pages.live.confirm("one") == index
 
 
 def test_a_query_that_reads_the_time_runs_every_second() -> None:
@@ -185,7 +189,7 @@ def test_a_query_ends_with_its_last_page() -> None:
     assert pages.watch("one", "hall")
     assert not pages.watch("two", "other")
     pages.step()
-    pages.live.unwatch(("one", 1))
+    pages.live.unwatch("one", 1)
     pages.fold.ask("hall", Say("."))
 
     assert (len(pages.live), pages.step()) == (0, 0)
