@@ -9,6 +9,7 @@
     │   ├── CorruptJournal      durable bytes changed or vanished: file, offset, why
     │   ├── LostJournal         the log is gone, along with the term and vote
     │   ├── BuildUnavailable    a build that the log names cannot be imported here
+    │   ├── LeftfoldReplaced    another leftfold was installed under a running replica
     │   ├── ForeignSnapshot     a snapshot of another cluster or another replica
     │   └── CorruptSnapshot     a snapshot that fails verification: file, offset, why
     ├── SnapshotFailed          a snapshot could not be written: the previous one stays in use
@@ -72,6 +73,17 @@ class LostJournal(OperatorError):
 
 class BuildUnavailable(OperatorError):
     """A build cannot be imported from the sources that the log keeps."""
+
+
+class LeftfoldReplaced(OperatorError):
+    """The four processes would run another leftfold than their supervisor."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "leftfold was replaced on disk while this replica ran, so it cannot restart its "
+            "processes. Everything acknowledged is safe. Start the replica again, which deploys the "
+            "leftfold and the app that are installed now."
+        )
 
 
 class ForeignSnapshot(OperatorError):

@@ -1,6 +1,7 @@
 """Builds: the versions of an application's code, how each is named, stored in the log and loaded.
 
 load_app.py           finds the application that `module:attribute` names
+source_finder.py      imports it from its sources, whatever bytecode is cached
 environment_reads.py  finds the environment variables that it reads
 app_build.py          which version of the application's code this is
 code_hash.py          the hash of that code, which names the build

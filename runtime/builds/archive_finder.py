@@ -90,7 +90,10 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
 
     def kept_file(self, path: Path) -> Path | None:
         """The build's copy of a file in the application's directory, if it has one."""
-        name = name_within(self.directory, path)
+        try:
+            name = name_within(self.directory, path)
+        except FileNotFoundError:  # The path is relative, and the working directory was deleted.
+            name = name_within(self.directory, self.directory / path)
         if self.root is None or name is None or name not in self.archive.extras.files:
             return None
         return self.root / name

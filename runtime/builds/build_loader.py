@@ -39,7 +39,7 @@ from ..protocol.release import VERSION
 from .app_build import build_of
 from .archive_finder import ArchiveFinder
 from .code_hash import INSTALLED, matches_first_release
-from .data_files import files_read, name_within
+from .data_files import DataFiles, files_read, name_within
 from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
 from .libraries import changes_since
@@ -78,7 +78,9 @@ class BuildLoader:
     """The data files for which the log has no room."""
     scratch: Path | None = field(default=None, kw_only=True)
     """Where builds from the log get their directories; by default a temporary one."""
-    _current_files: dict[str, Path] = field(factory=dict[str, Path], init=False)
+    code_name: str = field(default="", init=False)
+    """The name of the offered code, which leaves out its data files."""
+    local_files: DataFiles = field(factory=lambda: DataFiles({}, {}), init=False)
     """The files of the offered build, which stand in for those that the log does not keep."""
     _decimal: DecimalContext | None = field(default=None, init=False)
     """The recorded context with which the offered code runs."""
@@ -108,12 +110,13 @@ class BuildLoader:
         """
         build = build_of(app, name.partition(":")[0])
         loader = cls(app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch)
+        loader.code_name = str(build)
         bytes_max = min(BYTES_MAX, max(0, entry_bytes_max - NAMES_BYTES))
         try:
             archive = SourceArchive.of(app, name, directory)
             loader._offered_modules, loader._decimal = set(archive.modules), archive.extras.decimal
             loader._tracebacks = archive.tracebacks
-            loader._current_files = archive.local_files.wanted | archive.local_files.others
+            loader.local_files = archive.local_files
             archive, loader.omitted = archive.with_files(bytes_max)
             packed = archive.pack(bytes_max)
         except OperatorError as error:
@@ -129,6 +132,10 @@ class BuildLoader:
             names = build.with_data(archive.extras.files_hash).text
             loader.offered = BuildRecord(names, NEWEST, packed)
         return loader
+
+    @property
+    def _current_files(self) -> dict[str, Path]:
+        return self.local_files.wanted | self.local_files.others
 
     def _try(self, build: Build, archive: SourceArchive) -> str:
         """Why the App in the archive differs from the offered one; empty if it does not."""

@@ -22,7 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from attrs import frozen
+from attrs import field, frozen
 
 from ..replica.identity import IDENTITY_NAME
 from .code_hash import INSTALLED, Source
@@ -68,6 +68,8 @@ class DataFiles:
     """The data files; those that are read at import come first."""
     others: dict[str, Path]
     """All other files in the app's packages. A build from the log sees their current versions."""
+    modules: dict[str, Path] = field(factory=dict[str, Path])
+    """The sources that they belong to, by the names of their modules."""
 
 
 @contextmanager
@@ -131,7 +133,8 @@ def find_data_files(sources: list[Source], directory: Path, read: Iterable[Path]
     kept = {
         name: path for name, path in files.items() if name in wanted and not PRIVATE.search(name)
     }
-    return DataFiles(kept, {name: path for name, path in files.items() if name not in kept})
+    unkept = {name: path for name, path in files.items() if name not in kept}
+    return DataFiles(kept, unkept, {source.name: source.file for source in sources})
 
 
 def name_within(folder: Path, path: Path) -> str | None:

@@ -12,7 +12,7 @@ import importlib
 import sys
 import sysconfig
 import traceback
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -28,6 +28,7 @@ from ...actors.settings import AppSettings, use_settings
 from ..errors import OperatorError
 from ..replica.settings_file import SettingsFile
 from .data_files import files_read
+from .source_finder import without_bytecode
 
 EXAMPLE = "for example leftfold.actors.ledger:app"
 _settings: list[tuple[App, AppSettings]] = []
@@ -62,9 +63,11 @@ def load_app(
     directory: Path = Path("."),
     settings: Mapping[str, str] | None = None,
     failure_hint: str = "",
+    substitute: Callable[[Path], Path | None] = lambda _: None,
 ) -> App:
     """The App that `module:attribute` names; OperatorError if there is none. `failure_hint` is
-    added to the error if the app's own code raises."""
+    added to the error if the app's own code raises. `substitute` may redirect the files that it
+    reads."""
     module_name, colon, attribute = name.partition(":")
     if not colon or not module_name or not attribute:
         raise OperatorError(f"{name!r} does not name an app: {_correction(name)}.")
@@ -74,7 +77,7 @@ def load_app(
     before = use_settings(used)
     known = set(sys.modules)
     try:
-        with files_read() as files:
+        with files_read(substitute) as files:
             module = load_module(module_name, directory, failure_hint)
     finally:
         use_settings(before)
@@ -123,9 +126,10 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
         sys.path.insert(0, where)
     importlib.invalidate_caches()
     try:
-        with all_at_once(with_lines=True):
-            module = importlib.import_module(name)
-        import_own_modules([vars(module)])
+        with without_bytecode(name):
+            with all_at_once(with_lines=True):
+                module = importlib.import_module(name)
+            import_own_modules([vars(module)])
         return module
     except ModuleNotFoundError as error:
         if error.name is None or not (name == error.name or name.startswith(f"{error.name}.")):

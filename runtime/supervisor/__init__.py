@@ -2,6 +2,8 @@
 
 supervisor.py     the supervisor itself, which `leftfold run` starts; begin here
 forked_process.py starts the template, and makes its forks children of the supervisor
+started_code.py   keeps the code that the replica was started with, for use after a crash
+offered_build.py  loads that code within a process
 template.py       imports what the four processes need, and forks them
 child_main.py     the main function of each of the four processes
 crash_counter.py  counts how often one command has crashed logic, and parks the replica

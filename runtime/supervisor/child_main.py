@@ -14,7 +14,6 @@ import gc
 import json
 import os
 import random
-import shutil
 import signal
 import socket
 import traceback
@@ -25,12 +24,9 @@ from typing import TYPE_CHECKING, Any
 from attrs import define
 from setproctitle import setproctitle
 
-from ...actors import App
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.limits import Limits
 from ...shm import Counters, ShmError
-from ..builds.environment_reads import variables_read
-from ..builds.load_app import load_app, settings_of
 from ..errors import EXIT_JOURNAL_FAILED, EXIT_OUT_OF_MEMORY, JournalFailed, OperatorError
 from ..metrics import recording
 from ..protocol.release import Release
@@ -43,6 +39,7 @@ from ..replica.reporting import reporting
 from ..replica.running_command import PID, RunningCommand
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
 from ..replica.wiring import Wiring
+from .offered_build import CodeChanged, StartedBuild, import_app, load_build
 
 if TYPE_CHECKING:
     from ..gateway.peers.links import Peers
@@ -51,11 +48,6 @@ if TYPE_CHECKING:
     from ..gateway.tls_renewal import Certificates
 
 EXIT_OPERATOR = 65
-NO_ENVIRONMENT = (
-    "A replica hides the environment from the app, since it may differ between replicas: if a "
-    "variable is missing, set it in the app's module, as with "
-    'os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings").'
-)
 
 
 @define
@@ -78,6 +70,8 @@ class ProcessContext:
     gateway and consensus."""
     crashed_queries: list[str]
     """The fingerprints of the queries that have crashed earlier logic processes."""
+    started: StartedBuild | None
+    """The build that an earlier generation offered, if one got that far."""
 
     def running_command(self) -> RunningCommand:
         """Map the position."""
@@ -109,11 +103,15 @@ def main(role: str, spec: dict[str, Any]) -> int:
         spec["resp_port"],
         spec["snapshot_socket"],
         spec["crashed_queries"],
+        StartedBuild(**spec["started"]) if spec["started"] else None,
     )
     try:
         return RUN[role](context)
     except OperatorError as error:
         context.report({"fatal": str(error)})
+        return EXIT_OPERATOR
+    except CodeChanged:
+        context.report({"code_changed": True})
         return EXIT_OPERATOR
     except JournalFailed as error:
         context.report({"fatal": error.sentence})
@@ -245,7 +243,7 @@ def _resp(context: ProcessContext) -> "tuple[socket.socket, CommandTable] | None
     config = context.config
     # This port has no TLS.
     require_security([config.resp_host], None, insecure=config.insecure)
-    app = load_app(config.app, Path(config.app_directory), config.app_settings, NO_ENVIRONMENT)
+    app = import_app(config, context.started)
     return listen(config.resp_host, context.resp_port, "--resp"), CommandTable.of(app)
 
 
@@ -339,51 +337,21 @@ def _run_journal(context: ProcessContext) -> int:
     return 0
 
 
-def _offered_app(context: ProcessContext) -> App:
-    """Import the app, and make the checks that `leftfold run` leaves to logic at a restart."""
-    config = context.config
-    with variables_read(config.app) as variables:
-        try:
-            app = load_app(
-                config.app, Path(config.app_directory), config.app_settings, NO_ENVIRONMENT
-            )
-        finally:
-            context.report({"variables": variables})
-    unused = config.app_settings.keys() - settings_of(app).defaults.keys()
-    if unused and config.requires_settings:
-        raise OperatorError(
-            f'{config.app} does not ask for setting("{min(unused)}", ...) while it is imported.'
-        )
-    return app
-
-
 def _run_logic(context: ProcessContext) -> int:
     from ...actors.app_warnings import Listener
     from ...actors.determinism.python_versions import untested
     from ...actors.machine.self_test import check_interpreter
     from ...raft import Role
-    from ..builds.build_loader import BuildLoader
     from ..logic.forked_child import ForkedChild
     from ..logic.handler_logs import HandlerLogs
     from ..logic.muting import muted
     from ..logic.replay_output import ReplayOutput
     from ..logic.startup import start_logic
 
-    directory = context.config.directory
-    config, sources = context.config, Path(context.config.app_directory)
-    entry_bytes_max = config.limits.entry_bytes_max
+    config = context.config
+    directory = config.directory
     Listener().start()
-    offered = _offered_app(context)
-    scratch = directory / "builds"
-    shutil.rmtree(scratch, ignore_errors=True)
-    loader = BuildLoader.of(
-        offered,
-        config.app,
-        sources,
-        entry_bytes_max,
-        scratch=scratch,
-        last_trial=directory / "tried",
-    )
+    loader = load_build(config, context.started, context.report)
     try:
         check_interpreter(with_sets=loader.app.has_sets)
     except RuntimeError as error:

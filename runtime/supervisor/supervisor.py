@@ -3,6 +3,7 @@
 If one of the four exits unexpectedly, the supervisor kills the others and waits until all are gone.
 Then it restarts all four, with new shared memory and a new generation number. They recover from
 disk; nothing in shared memory is reused (I11). That memory has no name, so no crash can leak it.
+They run the code that the replica was started with, whatever is on disk by then (started_code.py).
 
 If a process reports a fatal error (a failed fsync, a full disk, a port in use), the replica exits
 and is not restarted. If the same command crashes logic three times, the replica is parked
@@ -35,7 +36,7 @@ from attrs import define, field
 
 from ...actors.limits import Limits
 from ...shm import Counters, memory_file
-from ..errors import OperatorError
+from ..errors import LeftfoldReplaced, OperatorError
 from ..gateway.listeners import require_addresses
 from ..metrics import definitions as metrics
 from ..protocol import log_line
@@ -54,6 +55,7 @@ from .audit_log import erase_keys, write_audit
 from .forked_process import ForkedProcess, Template, fork_processes, pidfd_open
 from .sd_notify import Notifier
 from .stalls import Stalls
+from .started_code import APP_REPLACED, StartedCode
 from .watchdog import Watchdog
 
 Observer = Callable[[str, dict[str, Any]], None]
@@ -70,6 +72,8 @@ RESTARTS_IN_ROW_MAX = 8
 REPAIRS_IN_ROW_MAX = 3
 """If the replay still differs after this many snapshots from peers, the cause persists."""
 EXIT_STOPPED, EXIT_PARKED = 0, 3
+EXIT_REPLACED = 75
+"""leftfold was replaced on disk. This is EX_TEMPFAIL, after which systemd restarts the replica."""
 PRINTED_BYTES_MAX = 16 * 1024
 """The longest line that is passed on in one piece."""
 MEASURED_S_MIN = 0.2
@@ -169,6 +173,7 @@ class Supervisor:
     """The descriptor of the memory that `running_command` maps, writable even on a full disk."""
     running_command: RunningCommand = field(init=False)
     stalls: Stalls = field(init=False)
+    code: StartedCode = field(init=False)
     restart: bool = field(default=False, init=False)
     """Whether consensus has asked for a new generation."""
     died_status: int = field(default=0, init=False)
@@ -201,6 +206,7 @@ class Supervisor:
         )
         self.config = attrs.evolve(self.config, placement=self.placement.profile)
         self.lock = lock_directory(directory)
+        self.code = StartedCode(directory)
         try:
             require_addresses(self.config, identity.founders.values())
             if self.config.retry_parked or self.config.skip:
@@ -210,7 +216,12 @@ class Supervisor:
             self.generation = self._last_generation()
             with self._signals():
                 return self._run_generations(identity)
+        except LeftfoldReplaced as error:
+            self._publish("failed", error=str(error))
+            self.observer("failed", {"error": str(error)})
+            return EXIT_REPLACED
         finally:
+            self.code.remove_copy()
             os.close(self.lock)
             if self.position >= 0:
                 os.close(self.position)
@@ -282,19 +293,24 @@ class Supervisor:
         logic, journal = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with logic, journal:
             ends = {LOGIC: logic.fileno(), JOURNAL: journal.fileno()}
-            self._fork(identity, ends)
+            with self.code.same_leftfold():
+                self._fork(identity, ends)
 
     def _fork(self, identity: Identity, ends: dict[str, int]) -> None:
         """Start the four processes. `ends` are their snapshot sockets."""
         specs: dict[str, dict[str, Any]] = {}
         parent_ends: dict[str, tuple[int, int]] = {}
         child_ends: list[int] = []
+        started = self.code.prepare()
+        if started and self.code.is_app_replaced:
+            self.observer("notice", {"sentence": APP_REPLACED})
         try:
             for name in PROCESSES:
                 (read_end, write_end), (output, printing) = os.pipe(), os.pipe()
                 parent_ends[name] = read_end, output
                 child_ends += (write_end, printing)
                 specs[name] = self._process_spec(name, write_end, printing, ends.get(name, -1))
+                specs[name]["started"] = started
             forked = fork_processes(specs, clean_environment(identity.hash_seed))
         except BaseException:
             for descriptor in (end for pair in parent_ends.values() for end in pair):
@@ -504,16 +520,6 @@ class Supervisor:
                 self._read_reports(self.children[LOGIC])
                 self.recovered = fields
                 self._serve()
-            case {"messages": names}:
-                self.stalls.names = names
-            case {"migrations": names}:
-                self.stalls.migrations = names
-            case {"ids": ids}:
-                self.ids = ids
-                self._write_record()
-            case {"variables": reads}:
-                for message in environment_warnings(reads):
-                    self._warn(message)
             case {"restart": message}:
                 self._restart(message, report.get("unless_repeated"))
             case {"warning": message}:
@@ -530,6 +536,25 @@ class Supervisor:
             case {"fatal": message}:
                 if self.failure is None:
                     self.failure = message
+            case _:
+                self._take_report_on_the_app(child, report)
+
+    def _take_report_on_the_app(self, child: Child, report: dict[str, Any]) -> None:
+        match report:
+            case {"started": fields}:
+                self.code.keep(**fields)
+            case {"code_changed": _}:
+                self.code.is_app_replaced = True
+            case {"messages": names}:
+                self.stalls.names = names
+            case {"migrations": names}:
+                self.stalls.migrations = names
+            case {"ids": ids}:
+                self.ids = ids
+                self._write_record()
+            case {"variables": reads}:
+                for message in environment_warnings(reads):
+                    self._warn(message)
             case _:
                 raise AssertionError(f"{child.name} reported {report}")
 

@@ -1,0 +1,174 @@
+"""Loads the build that a replica offers, within one of its four processes.
+
+The first logic process tells the supervisor which build that is, and which files it consists of
+(started_code.py). A later one offers the same build, or none.
+"""
+
+import os
+import shutil
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from attrs import frozen
+
+from ...actors import App
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.rules import NEWEST
+from ..builds.build_loader import BuildLoader
+from ..builds.data_files import name_within
+from ..builds.environment_reads import variables_read
+from ..builds.load_app import import_of, load_app, settings_of
+from ..builds.source_finder import OWN, pin_sources
+from ..errors import OperatorError
+from ..replica.config import ReplicaConfig
+
+Report = Callable[[dict[str, Any]], None]
+
+NO_ENVIRONMENT = (
+    "A replica hides the environment from the app, since it may differ between replicas: if a "
+    "variable is missing, set it in the app's module, as with "
+    'os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings").'
+)
+FROM_A_COPY = (
+    "The app has changed on disk, so the replica tried to recover with a copy of the code that it "
+    "was started with. Everything acknowledged is safe. Starting it again deploys the code on disk."
+)
+
+
+class CodeChanged(Exception):
+    """The app's files have changed under this process, so another generation must load it."""
+
+
+@frozen
+class StartedBuild:
+    """The build that the first generation offered."""
+
+    code: str
+    """The name of its code, which leaves out the data files."""
+    names: str
+    sources_hex: str
+    copy: str | None = None
+    """The directory to import it from, if its own files have changed."""
+
+
+def import_app(config: ReplicaConfig, started: StartedBuild | None) -> App:
+    """Import the app that the replica was started with. Raises OperatorError or CodeChanged."""
+    directory = Path(config.app_directory)
+    if started is None or started.copy is None:
+        try:
+            return load_app(config.app, directory, config.app_settings, NO_ENVIRONMENT)
+        except OperatorError:
+            if started is None:
+                raise
+            raise CodeChanged from None  # It could be imported before.
+    copy = Path(started.copy)
+
+    def kept_file(path: Path) -> Path | None:
+        name = name_within(directory, directory / path)
+        return copy / name if name and (copy / name).is_file() else None
+
+    return load_app(config.app, copy, config.app_settings, FROM_A_COPY, kept_file)
+
+
+def load_build(config: ReplicaConfig, started: StartedBuild | None, report: Report) -> BuildLoader:
+    """Logic's loader of builds. Raises OperatorError or CodeChanged."""
+    app = _checked_app(config, started, report)
+    scratch = config.directory / "builds"
+    shutil.rmtree(scratch, ignore_errors=True)
+    loader = BuildLoader.of(
+        app,
+        config.app,
+        Path(config.app_directory),
+        config.limits.entry_bytes_max,
+        scratch=scratch,
+        tried=started is None or started.copy is None,
+        last_trial=config.directory / "tried",
+    )
+    modules = _module_files(loader)
+    if not pin_sources(modules):
+        raise CodeChanged
+    if started is None:
+        report({"started": _description(loader, modules)})
+    elif started.copy is None:
+        if loader.offered.names != started.names:  # A file was added, say.
+            raise CodeChanged
+    elif loader.code_name == started.code:
+        loader.offered = BuildRecord(started.names, NEWEST, bytes.fromhex(started.sources_hex))
+    else:
+        raise OperatorError(
+            f"Build {started.code} of the app cannot be loaded again, since something that it uses "
+            f"has changed, such as a library. {FROM_A_COPY}"
+        )
+    return loader
+
+
+def _checked_app(config: ReplicaConfig, started: StartedBuild | None, report: Report) -> App:
+    """Import the app, and make the checks that `leftfold run` leaves to logic at a restart."""
+    with variables_read(config.app) as variables:
+        try:
+            app = import_app(config, started)
+        finally:
+            report({"variables": variables})
+    unused = config.app_settings.keys() - settings_of(app).defaults.keys()
+    if unused and config.requires_settings:
+        raise OperatorError(
+            f'{config.app} does not ask for setting("{min(unused)}", ...) while it is imported.'
+        )
+    return app
+
+
+def _module_files(loader: BuildLoader) -> dict[str, Path]:
+    """The app's modules by name, including the compiled and empty ones that its hash leaves out."""
+    files = dict(loader.local_files.modules)
+    packages = {name.partition(".")[0] for name in (*files, loader.name.partition(":")[0])}
+    for name, module in list(sys.modules.items()):
+        top = name.partition(".")[0]
+        if top == OWN or (top not in packages and top not in import_of(loader.app).packages):
+            continue
+        file = Path(getattr(module, "__file__", None) or "")
+        if file.is_file():
+            is_beside = name_within(loader.directory, file) == _name_in_copy(name, file)
+            if top in packages or is_beside:
+                files.setdefault(name, file)
+    for name, file in list(files.items()):
+        packages_above = Path(_name_in_copy(name, file)).parents[:-1]
+        for package, folder in zip(packages_above, file.parents, strict=False):
+            if (folder / "__init__.py").is_file():
+                files.setdefault(".".join(package.parts), folder / "__init__.py")
+    return {name: file for name, file in files.items() if name.partition(".")[0] != OWN}
+
+
+def _name_in_copy(module: str, file: Path) -> str:
+    folders = module.split(".")
+    if not file.name.startswith("__init__."):
+        folders.pop()
+    return "/".join((*folders, file.name))
+
+
+def _description(loader: BuildLoader, modules: dict[str, Path]) -> dict[str, Any]:
+    """The arguments of `StartedCode.keep`."""
+    files = {_name_in_copy(name, file): file for name, file in modules.items()}
+    files |= loader.local_files.wanted
+    others = loader.local_files.others
+    files |= {name: path for name, path in others.items() if path in import_of(loader.app).files}
+    return {
+        "build": {
+            "code": loader.code_name,
+            "names": loader.offered.names,
+            "sources_hex": loader.offered.sources.hex(),
+        },
+        "files": _path_texts(files),
+        "links": _path_texts(others),
+    }
+
+
+def _path_texts(files: dict[str, Path]) -> dict[str, str]:
+    """The names and paths, quoted, since a report cannot hold one that is not valid UTF-8."""
+    return {
+        quote(os.fsencode(name)): quote(os.fsencode(path.absolute()))
+        for name, path in files.items()
+        if not name.startswith(f"{OWN}/")
+    }
