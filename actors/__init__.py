@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from .access.web_options import Guest, Unbounded
     from .actor import actor, handler, on_result, on_returned, on_timer, returned, state
     from .app import App
+    from .codec.former_names import Was
     from .context import Context
     from .determinism.handler_code import unchecked
     from .effect import (
@@ -109,6 +110,7 @@ __all__ = [
     "Table",
     "TargetQuarantined",
     "Unbounded",
+    "Was",
     "actor",
     "audience",
     "command",
@@ -148,6 +150,7 @@ _NAMES = {
     "invariants": "invariant",
     "machine_state.jobs": "Job",
     "message": "Command event message",
+    "codec.former_names": "Was",
     "migration": "FormerTimer former migration take_timers",
     "plain.actor_class": "Actor",
     "plain.methods": "command query timer",

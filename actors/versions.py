@@ -40,6 +40,7 @@ from attrs import frozen
 
 from . import _native
 from .class_scope import signature_of
+from .codec.former_names import former_names_of
 from .codec.integers import decoder, encode, read_extension
 from .codec.records import field_names, is_record
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
@@ -132,7 +133,8 @@ class Versions:
     # By source version, without gaps, starting at the oldest.
     steps: dict[int, tuple[str, Lift]]
     fields: frozenset[str] = frozenset()
-    """Those of the current version."""
+    """The names of the fields of the current version."""
+    cls: type = object
 
     def refusal(self, version: int) -> str | None:
         """Why data of this version cannot be read; None if it can."""
@@ -161,8 +163,9 @@ class Versions:
         else:
             fields = self._lift_from(version, fields)
         if is_checked and not self.fields.issuperset(fields):
+            known = self.fields.union(stored, *former_names_of(self.cls).values())
             for name in fields:
-                if name not in self.fields and name not in stored:
+                if name not in known:
                     raise UpcastFailed(self.invention(version, str(name), self.name, self.fields))
         return fields
 
@@ -249,7 +252,7 @@ def versions_of(cls: type, version: int, oldest: int) -> Versions:
         )
     named = {step: (f"{owner}.{name}", lift) for step, (name, lift) in sorted(steps.items())}
     fields = frozenset(field_names(cls) if is_record(cls) else ())
-    return Versions(owner, version, oldest, named, fields)
+    return Versions(owner, version, oldest, named, fields, cls)
 
 
 def upcasters(cls: type) -> list[tuple[str, Lift, int]]:

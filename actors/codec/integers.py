@@ -23,6 +23,7 @@ from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table, dict_hint
 from .containers import is_collection, is_encoded_deque
+from .former_names import Renamer, current_name, oldest_name, renamer_for
 from .object_keys import decode_with_object_keys
 from .records import field_names, is_record
 from .set_order import convert_sorted, in_order
@@ -68,6 +69,8 @@ encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_fr
 
 def encode(value: object) -> bytes:
     """Encode a value as msgpack."""
+    if Renamer.is_needed:
+        value = _with_oldest_names(value)
     if RUNNING_ENTRY.sorts_sets:
         return _native.with_sorted_sets(_encode, value)
     if TaggedUnion.exists:
@@ -76,6 +79,17 @@ def encode(value: object) -> bytes:
         return encode_64_bits(value)
     except OverflowError:
         return _encode(value)
+
+
+def _with_oldest_names(value: object) -> object:
+    """Replace a message that has renamed fields with its plain values (former_names.py)."""
+    cls = type(value)
+    if not vars(cls).get("__has_former_names__") or "__message_id__" not in vars(cls):
+        return value
+    renamer = renamer_for(cls)
+    assert renamer is not None
+    body = _native.with_sorted_sets(_encode, value)
+    return renamer.renamed(decode_any(body), oldest_name)
 
 
 def _encode(value: object) -> bytes:
@@ -109,12 +123,23 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
         except msgspec.ValidationError as error:
             if "`ext`" not in str(error):
                 raise
-            return _convert(_decode_any(body), cls)
+            return _convert(decode_any(body), cls)
 
-    return decode
+    renamer = renamer_for(cls)
+    if renamer is None:
+        return decode
+
+    def decode_under_any_name(body: bytes) -> T:
+        body = bytes(body)  # A memoryview cannot be searched.
+        if any(name in body for name in renamer.encoded_names):
+            body = _encode(renamer.renamed(decode_any(body), current_name))
+        return decode(body)
+
+    return decode_under_any_name
 
 
-def _decode_any(body: bytes) -> Any:
+def decode_any(body: bytes) -> Any:
+    """Like `decode_untyped`, but the key of a dict may be an object."""
     try:
         return decode_untyped(body)
     except (TypeError, msgspec.DecodeError):

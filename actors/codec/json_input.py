@@ -20,6 +20,7 @@ from ..table import Table, dict_hint, table_hint
 from .coercion import coerced
 from .containers import is_collection
 from .field_types import FIELD_TYPES, constants
+from .former_names import current_name, renamer_for
 from .message_codec import CLASSES_MAX
 from .unions import TAG, decode_member, expanded, tag_of
 
@@ -42,7 +43,7 @@ _type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
 
 def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
     """The message in a JSON document. Raises msgspec's errors."""
-    if not NEGATIVE_ZERO.search(text):
+    if not NEGATIVE_ZERO.search(text) and renamer_for(cls) is None:
         with suppress(msgspec.ValidationError):
             return _decoder(cls).decode(text)
     return from_plain(decode_exactly(text), cls)
@@ -76,7 +77,13 @@ def from_plain(
     """The message in parsed JSON. Unless `strict`, a scalar that fits none of its types is coerced,
     so numbers and the like may be strings. With `has_hex_bytes`, bytes are written as in the format
     STATE. Raises msgspec's errors."""
+    data = _with_current_names(data, cls)
     return _convert(_translated(data, _type_info(cls), _Reading(strict, has_hex_bytes)), cls)
+
+
+def _with_current_names(data: object, cls: type) -> object:
+    renamer = renamer_for(cls)
+    return data if renamer is None else renamer.renamed(data, current_name)
 
 
 def from_bare_text(text: str, info: inspect.Type) -> object:
@@ -292,7 +299,7 @@ class UnknownField(NamedTuple):
 
 def unknown_field(data: object, cls: type) -> UnknownField | None:
     """The first one in parsed JSON. msgspec drops it silently, but the sender meant something."""
-    return next(_unknown_fields(data, _type_info(cls), ()), None)
+    return next(_unknown_fields(_with_current_names(data, cls), _type_info(cls), ()), None)
 
 
 def _unknown_fields(

@@ -20,6 +20,7 @@ import msgspec
 from .. import _native
 from ..table import dict_hint
 from .field_types import BY_NAME
+from .former_names import former_names_of
 from .records import field_names, is_record
 
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
@@ -42,7 +43,7 @@ Typed = tuple[int, type, object, object]
 @lru_cache(CLASSES_MAX)
 def codec_for(cls: type) -> _native.MessageCodec | None:
     """The codec for the messages of this class; None: msgspec must read and write them."""
-    if cls is NoneType or not is_bare(cls):
+    if cls is NoneType or not is_bare(cls) or former_names_of(cls):
         return None
     return _codec(cls, get_type_hints(cls, include_extras=True))
 
@@ -113,7 +114,7 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
 
 def _is_passive_record(cls: Any) -> bool:
     """Whether it is a record that msgspec reads and writes as its fields, and runs no code of."""
-    if not is_record(cls) or _native.ActorBase in cls.__mro__:
+    if not is_record(cls) or _native.ActorBase in cls.__mro__ or former_names_of(cls):
         return False
     # msgspec writes whatever is in the __dict__ or the slots of an attrs instance.
     if hasattr(cls, "__attrs_attrs__") and (

@@ -3,7 +3,8 @@
 A union of classes becomes a `TaggedUnion` (codec/unions.py), a deque, a defaultdict or a Counter
 becomes a `Collection` (codec/containers.py), and constraints get a note for msgspec (constraints.py).
 A `datetime` must have a time zone, and a `time` must have none.
-An alias is replaced by what it stands for. Every other annotation is left as it was written. Generic
+An alias is replaced by what it stands for, and `Was` moves to the class (codec/former_names.py).
+Every other annotation is left as it was written. Generic
 classes and recursive aliases are refused here, since msgspec would fail on them without naming the
 field.
 """
@@ -34,6 +35,7 @@ from attrs import Factory, define
 from ..class_scope import evaluated, hiding_members, own_annotations, type_parameters
 from ..codec import set_order
 from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_typed_dict
+from ..codec.former_names import Renamer, Was, former_names_of
 from ..codec.records import (
     encode_private_fields,
     field_names,
@@ -87,6 +89,8 @@ def prepare_annotations(root: type) -> None:
         cast(Any, root).__record_types__ = records
     if divert_hooks((root, *records)):
         cast(Any, root).__has_computed__ = True
+    if any(map(former_names_of, fields)):
+        cast(Any, root).__has_former_names__ = True
     if any(field.has_deque for field in all_fields):
         cast(Any, root).__holds_deques__ = True
     if any(field.has_set for field in all_fields):
@@ -133,7 +137,7 @@ def _prepare(cls: type) -> dict[str, Contents]:
     for name, owner, hint in _hints(cls):
         contents = fields[name] = Contents(is_state="__message_id__" not in vars(cls))
         where, sample = f"{cls.__qualname__}.{name}", partial(default_of, cls, name)
-        rewritten = _rewrite(hint, where, contents, (), sample)
+        rewritten = _rewrite(_without_was(owner, name, hint), where, contents, (), sample)
         if rewritten is hint:
             continue
         owner.__annotations__ = {**own_annotations(owner), name: rewritten}
@@ -141,7 +145,33 @@ def _prepare(cls: type) -> dict[str, Contents]:
         cast(Any, owner).__written__ = {name: hint, **vars(owner).get("__written__", {})}
         if any(map(alias_in, (hint, *get_args(hint)))):  # For `state_fields` in message_codec.py.
             cast(Any, owner).__aliased__ = {*vars(owner).get("__aliased__", ()), name}
+    _check_former_names(cls, {*fields})
     return fields
+
+
+def _without_was(owner: Any, name: str, hint: Any) -> Any:
+    """Record a field's former names on its class. Without that note, the field keeps its fast paths."""
+    if get_origin(hint) is not Annotated:
+        return hint
+    inner, *notes = get_args(hint)
+    former = tuple(name for note in notes if isinstance(note, Was) for name in note.names)
+    if not former:
+        return hint
+    owner.__former_names__ = {**vars(owner).get("__former_names__", {}), name: former}
+    Renamer.is_needed = True
+    others = [note for note in notes if not isinstance(note, Was)]
+    return cast(Any, Annotated)[(inner, *others)] if others else inner
+
+
+def _check_former_names(cls: type, taken: set[str]) -> None:
+    for name, former_names in former_names_of(cls).items():
+        for former in former_names:
+            if former in taken:
+                raise DefinitionError(
+                    f"{cls.__qualname__}.{name}: its former name {former!r} is in use, so stored "
+                    "values would be ambiguous; give the other field a name that was never used"
+                )
+            taken.add(former)
 
 
 def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
@@ -264,6 +294,10 @@ def _rewrite_annotated(
     hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...], sample: Sample
 ) -> Any:
     inner, *notes = get_args(hint)
+    if any(isinstance(note, Was) for note in notes):
+        raise DefinitionError(
+            f'{where}: put Was around the whole type, as in Annotated[int | None, Was("cents")]'
+        )
     if (inner in DATETIME and AWARE in notes) or (inner is time and NAIVE in notes):
         return hint
     rewritten = _rewrite(inner, where, contents, aliases, sample, tuple(notes))

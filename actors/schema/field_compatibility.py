@@ -55,8 +55,9 @@ class FieldComparison:
     def fields(self, was: Schema, now: Schema, name: str, path: str = "") -> Iterator[Fault]:
         """What differs between the fields of a class, or of a class inside it."""
         before = {field["name"]: field for field in was["fields"]}
-        after = {field["name"]: field for field in now["fields"]}
-        added = [field for field in now["fields"] if field["name"] not in before]
+        after = heirs_of(was, now)
+        inherited = {heir["name"] for heir in after.values()}
+        added = [field for field in now["fields"] if field["name"] not in inherited]
         for field, held in before.items():
             where = f"{path}{name}.{field}"
             if field not in after:
@@ -74,7 +75,7 @@ class FieldComparison:
                     yield Fault(
                         f"{where} is gone and {heir} is new and of its type, as if it was renamed: what was written "
                         "in it would be dropped",
-                        remedy="to keep it, or to drop it,",
+                        remedy=f'to keep it, annotate {heir} with Was("{field}"); to drop it,',
                     )
                 continue
             yield from self._field(held, after[field], where)
@@ -221,6 +222,24 @@ class FieldComparison:
                     "is another one",
                     remedy="keep it, or",
                 )
+
+
+def names_of(field: Schema) -> list[str]:
+    """The current name of a field, and then its former ones."""
+    return [field["name"], *field.get("was", ())]
+
+
+def heirs_of(was: Schema, now: Schema) -> dict[str, Schema]:
+    """The fields of the new class that take the old fields' values, by the old fields' names."""
+    unclaimed = {field["name"]: field for field in now["fields"]}
+    old_names = [field["name"] for field in was["fields"]]
+    heirs = {name: unclaimed.pop(name) for name in old_names if name in unclaimed}
+    for field in unclaimed.values():
+        for former in field.get("was", ()):
+            if former in old_names and former not in heirs:
+                heirs[former] = field
+                break
+    return heirs
 
 
 def _changed(where: str, old: Type, new: Type) -> Fault:

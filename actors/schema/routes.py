@@ -20,6 +20,7 @@ from ..access.private_events import DefaultAudience, default_audience
 from ..actor import RESULT_KINDS, Method
 from ..class_scope import referent, type_parameters
 from ..codec import integers
+from ..codec.former_names import former_names_of
 from ..effect import Effect, is_effect
 from ..errors import DefinitionError, UnreadableVersion
 from ..fields.aliases import without_alias
@@ -267,6 +268,7 @@ def known_fields_only(message: type, decode: Decode) -> Decode:
     # If each field is required, a map of that length has no room for another.
     are_required = all(f.init and f.default is attrs.NOTHING and f.alias == f.name for f in fields)
     full_head = bytes([FIXMAP | len(names)]) if are_required and len(names) < 16 else None
+    names = names.union(*former_names_of(message).values())
 
     def decode_known(body: bytes) -> Any:
         decoded = decode(body)

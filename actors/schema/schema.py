@@ -11,8 +11,9 @@
      "enums": {"Side": {"BUY": "buy", "SELL": "sell"}}}
 
 Messages that an actor handles have `taken` and `replies`; the reply 0 is None. A field has a name,
-a type, and whether it has a default. Validators, and hooks that run when an instance is made, are
-listed too. An actor that starts effects or posts commands has their ids as `results`.
+a type, and whether it has a default; `was` has its former names, oldest last. Validators, and hooks
+that run when an instance is made, are listed too. An actor that starts effects or posts commands
+has their ids as `results`.
 
 An app with plain actors also has `ids`, the id of each name (protocol/assigned_ids.py). A reply that is
 `boxed` stands for its one field, and the actor that is `keyless` for the app's functions.
@@ -35,6 +36,7 @@ from attrs import Factory, define
 
 from ..codec.containers import NamedTupleType
 from ..codec.field_types import SCALARS
+from ..codec.former_names import former_names_of
 from ..codec.unions import expanded
 from ..fields.constraints import members
 from ..message import is_boxed, message_versions
@@ -132,13 +134,16 @@ class Description:
         # The class itself, if this is a generic class with arguments.
         cls = cast(type, getattr(info.cls, "__origin__", info.cls))
         attributes = attrs.fields_dict(cls) if attrs.has(cls) else {}
+        former_names = former_names_of(cls)
         fields: list[dict[str, Any]] = []
         for field in info.fields:
-            entry = {
+            entry: dict[str, Any] = {
                 "name": field.name,
                 "type": self.type(field.type),
                 "default": not field.required,
             }
+            if field.name in former_names:
+                entry["was"] = [*former_names[field.name]]
             if attributes and attributes[field.name].validator is not None:
                 entry["validator"] = True
             fields.append(entry)

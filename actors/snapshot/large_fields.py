@@ -17,6 +17,7 @@ from typing import Any, cast, get_args, get_origin, get_type_hints
 import attrs
 from attrs import define, frozen
 
+from ..codec.former_names import former_names_of
 from ..codec.integers import decode_untyped, encode
 from ..fields.hooks import state_decoder
 from ..table import Table
@@ -157,6 +158,16 @@ def find_untyped(state: dict[str, Any], path: str) -> Container:
     for name in path.split("."):
         value = value[name]
     return value
+
+
+def current_path(instance: object, path: str) -> str:
+    """The path that another build has written, with the names that this actor has for its fields."""
+    names: list[str] = []
+    for written in path.split("."):
+        renamed = former_names_of(type(instance)).items()
+        names.append(next((name for name, former in renamed if written in former), written))
+        instance = getattr(instance, names[-1], None)
+    return ".".join(names)
 
 
 def exists(instance: object, path: str) -> bool:

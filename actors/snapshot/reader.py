@@ -255,6 +255,7 @@ class Reader:
             container = large_fields.find_untyped(self._outdated.states[key], path)
             decode, decode_keys = decode_untyped, large_fields.decode_untyped_keys
         else:
+            path = large_fields.current_path(self.state.actors[id][key], path)
             field = next(
                 (candidate for candidate in codec.splittable_fields if candidate.path == path), None
             )

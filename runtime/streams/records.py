@@ -21,6 +21,7 @@ from attrs import Factory, define, field, frozen
 
 from ...actors.access.private_events import decode_audience
 from ...actors.app import App
+from ...actors.codec.former_names import current_name, renamer_for
 from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_input import NESTING, decode_json, unknown_field
 from ...actors.codec.json_values import encode_json
@@ -124,7 +125,10 @@ class EventRecords:
             if version != app.versions.get(id, 0):
                 body = app.lift(id, version, body)
             try:
-                value = encode_json(decode_untyped(body), is_untyped=True)
+                plain = decode_untyped(body)
+                if renamer := renamer_for(app.messages[id]):
+                    plain = renamer.renamed(plain, current_name)
+                value = encode_json(plain, is_untyped=True)
             except (TypeError, msgspec.DecodeError):  # An object as a dict's key needs its class.
                 value = encode_json(app.decode(id, body))
         else:

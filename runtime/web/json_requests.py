@@ -14,6 +14,7 @@ from aiohttp import web
 from msgspec import inspect
 
 from ...actors.codec.containers import described
+from ...actors.codec.former_names import former_names_of
 from ...actors.codec.json_input import (
     alternatives,
     decode_exactly,
@@ -96,7 +97,9 @@ def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str
     field without a default that is left out is None or empty, if it can be. Raises Problem."""
     plain: dict[str, Any] = {}
     forms = parameter_forms(cls)
-    for name, text in parameters:
+    current = {old: new for new, names in former_names_of(cls).items() for old in names}
+    for sent, text in parameters:
+        name = current.get(sent, sent)
         form = forms.get(name)
         if form is None:
             plain[name] = text

@@ -16,7 +16,7 @@ import attrs
 from attrs import Factory, define
 
 from ...codec.records import is_record
-from ...schema.field_compatibility import FieldComparison, Schema
+from ...schema.field_compatibility import FieldComparison, Schema, heirs_of
 from ...schema.routes import encode_body
 from ...schema.schema import Type, split_type
 from ...table import Table
@@ -85,7 +85,7 @@ class Losses:
         return counts
 
     def _compare(self, record: _Record, was: Schema, now: Schema) -> _Record:
-        types = {field["name"]: field["type"] for field in now["fields"]}
+        types = {name: heir["type"] for name, heir in heirs_of(was, now).items()}
         for field in was["fields"]:
             if (name := field["name"]) in types:
                 record.inner[name] = list(self._parts(field["type"], types[name], ()))

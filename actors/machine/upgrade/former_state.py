@@ -102,7 +102,8 @@ class FormerState:
         def read(name: str) -> object:
             if name not in old.versions.fields:
                 raise AttributeError(f"{old.name} had no field {name!r} in the previous build")
-            is_converted = old.version != new.version or (losses and losses.affects(name))
+            is_kept = old.version == new.version and name in new.versions.fields
+            is_converted = not is_kept or (losses and losses.affects(name))
             return self._copy(getattr(stored if is_converted else actor, name))
 
         return FormerFields(read)

@@ -20,7 +20,7 @@ from ...errors import UpcastFailed
 from ...message import message_versions
 from ...protocol.rules import Rules
 from ...schema.compatibility import Incompatibility, compare
-from ...schema.field_compatibility import Schema, alternatives
+from ...schema.field_compatibility import Schema, alternatives, names_of
 from ...schema.schema import split_type
 from ...versions import Versions
 
@@ -121,7 +121,7 @@ def _unknown_keys(
     schema: Schema, record: Schema, owner: str, fields: dict[Any, Any], depth: int
 ) -> Iterator[tuple[str, list[str], Any]]:
     """Each key of an upcaster's result that is not a field, after its class and that one's fields."""
-    types = {field["name"]: field["type"] for field in record["fields"]}
+    types = {name: field["type"] for field in record["fields"] for name in names_of(field)}
     for name, value in fields.items():
         if name in types:
             for inner, found in _objects(schema, types[name], value) if depth < DEPTH_MAX else ():

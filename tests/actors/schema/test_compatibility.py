@@ -240,7 +240,8 @@ CHANGES = {
         [("side: Side = Side.BUY", "direction: Side = Side.BUY")],
         True,
         "Deposit (message 1): Deposit.side is gone and direction is new and of its type, as if it was "
-        "renamed: what was written in it would be dropped; to keep it, or to drop it, " + RAISE,
+        'renamed: what was written in it would be dropped; to keep it, annotate direction with Was("side"); to drop it, '
+        + RAISE,
     ),
     "field replaced by one of another type": (
         [("side: Side = Side.BUY", "note: str | None = None")],

@@ -1,0 +1,195 @@
+"""Fields that were renamed, and the names under which they are written.
+
+Every decoder accepts a field under any of its names. An actor is written with the current names. A
+message is written with the *oldest* ones, because it outlives its build: older clients read it, and
+it waits in timers, effects and retained events. So a rename changes no byte of any message.
+
+msgspec knows only the current names, so the others are replaced in the plain values. A process that
+defines no former name pays nothing for this.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import lru_cache
+from typing import Any, ClassVar, cast
+
+import msgspec
+from attrs import Factory, define, frozen
+from msgspec import inspect
+
+from ..errors import DefinitionError
+from ..table import table_hint
+from .unions import TAG, expanded
+
+HINTS_MAX = 4_096
+"""Renamers are cached by type, and a simulation defines thousands of those."""
+
+
+@frozen(init=False)
+class Was:
+    """Gives the former name of a field or an argument, so that a rename needs no version.
+
+        from typing import Annotated
+
+        class Product(Actor[str]):
+            price: Annotated[int, Was("cents")] = 0
+
+    Stored values are kept, older clients keep working, and the release can be rolled back. After a
+    second rename, list the oldest name last: `Was("price", "cents")`.
+    """
+
+    names: tuple[str, ...]
+
+    def __init__(self, *names: str) -> None:
+        if not names or not all(type(name) is str and name.isidentifier() for name in names):
+            raise DefinitionError('Was(...): give the former names of a field, as in Was("cents")')
+        object.__setattr__(self, "names", names)
+
+
+def former_names_of(cls: type) -> dict[str, tuple[str, ...]]:
+    """The former names of a class's fields, by current name. fields/annotations.py records them."""
+    names: dict[str, tuple[str, ...]] = {}
+    for base in reversed(cls.__mro__):
+        names |= vars(base).get("__former_names__", {})
+    return names
+
+
+Naming = Callable[[type, tuple[str, ...]], Iterable[str]]
+"""Given a class and the names of one of its fields, newest first, it returns those to write."""
+
+
+def current_name(_: type, names: tuple[str, ...]) -> Iterable[str]:
+    """The naming that msgspec reads."""
+    return names[:1]
+
+
+def oldest_name(_: type, names: tuple[str, ...]) -> Iterable[str]:
+    """The naming of messages."""
+    return names[-1:]
+
+
+@define(eq=False)
+class _Record:
+    """A class, with the names and the place of each field. Each of its names leads to a field."""
+
+    cls: type
+    fields: "dict[str, tuple[tuple[str, ...], _Place]]"
+
+
+@define(eq=False)
+class _Place:
+    """Where a value of one type may hold objects. A union fills in several of these attributes."""
+
+    records: dict[str, _Record] = Factory(dict[str, _Record])
+    """The classes that the value itself may have, by name."""
+    item: "_Place | None" = None
+    positions: "list[_Place] | None" = None
+    key_and_value: "list[_Place] | None" = None
+
+
+class Renamer:
+    """Renames the fields in the plain values of one type, at any depth."""
+
+    is_needed: ClassVar[bool] = False
+    """Whether any class of this process has a former name."""
+
+    def __init__(self, hint: Any) -> None:
+        self.encoded_names: set[bytes] = set()
+        """The former names as msgpack. Bytes that hold none of them need no renaming."""
+        self._records: dict[type, _Record] = {}
+        self._root = self._place_for(inspect.type_info(hint))
+
+    def renamed(self, value: object, naming: Naming) -> Any:
+        """A copy of the value with other names. What does not fit is left for a decoder to refuse."""
+        return _renamed(value, self._root, naming)
+
+    def _place_for(self, info: inspect.Type) -> _Place:
+        place = _Place()
+        self._fill(place, info)
+        return place
+
+    def _fill(self, place: _Place, info: inspect.Type) -> None:
+        info = expanded(info)
+        if hint := table_hint(info):
+            info = inspect.type_info(hint)
+        match info:
+            case inspect.UnionType():
+                for member in info.types:
+                    self._fill(place, member)
+            case inspect.DataclassType():
+                record = self._record_for(info)
+                place.records[record.cls.__name__] = record
+            case inspect.CollectionType():
+                place.item = self._place_for(info.item_type)
+            case inspect.TupleType():
+                place.positions = [*map(self._place_for, info.item_types)]
+            case inspect.DictType():
+                place.key_and_value = [*map(self._place_for, (info.key_type, info.value_type))]
+            case _:
+                pass
+
+    def _record_for(self, info: inspect.DataclassType) -> _Record:
+        cls = cast(type, getattr(info.cls, "__origin__", info.cls))
+        if cls not in self._records:
+            # It is noted first, since a class may contain itself.
+            record = self._records[cls] = _Record(cls, {})
+            former = former_names_of(cls)
+            for field in info.fields:
+                names = (field.name, *former.get(field.name, ()))
+                record.fields |= dict.fromkeys(names, (names, self._place_for(field.type)))
+                self.encoded_names.update(map(msgspec.msgpack.encode, names[1:]))
+        return self._records[cls]
+
+
+def renamer_for(hint: Any) -> Renamer | None:
+    """The renamer for a type; None if no field in it has a former name."""
+    return _cached_renamer(hint) if Renamer.is_needed else None
+
+
+@lru_cache(HINTS_MAX)
+def _cached_renamer(hint: Any) -> Renamer | None:
+    renamer = Renamer(hint)
+    return renamer if renamer.encoded_names else None
+
+
+def _renamed(value: Any, place: _Place, naming: Naming) -> Any:
+    kind: type[Any] = value.__class__  # It is kept, since the key of a dict must stay hashable.
+    if issubclass(kind, list | tuple):
+        return value.__class__(_renamed_items(value, place, naming))
+    if not issubclass(kind, dict):
+        return value
+    if place.key_and_value:
+        return value.__class__(_renamed_items(value.items(), place, naming))
+    for name, record in place.records.items():
+        if len(place.records) == 1 or value.get(TAG) == name:
+            return value.__class__(_renamed_fields(value, record, naming))
+    return value
+
+
+def _renamed_items(items: Any, place: _Place, naming: Naming) -> Iterable[Any]:
+    is_array = items.__class__ in (list, tuple)
+    if is_array and place.item:
+        return [_renamed(item, place.item, naming) for item in items]
+    if is_array and place.positions:
+        placed = zip(items, place.positions, strict=False)
+        surplus = items[len(place.positions) :]
+        return [*(_renamed(item, inner, naming) for item, inner in placed), *surplus]
+    if place.key_and_value:  # JSON may have a dict as an array of pairs.
+        pair = _Place(positions=place.key_and_value)
+        return [_renamed(item, pair, naming) for item in items]
+    return items
+
+
+def _renamed_fields(fields: dict[Any, Any], record: _Record, naming: Naming) -> dict[Any, Any]:
+    result: dict[Any, Any] = {}
+    for written, value in fields.items():
+        if written not in record.fields:
+            result[written] = value
+            continue
+        names, place = record.fields[written]
+        for name in naming(record.cls, names):
+            if name in result:
+                raise msgspec.ValidationError(
+                    f"{record.cls.__name__}.{names[0]} is given under two of its names"
+                )
+            result[name] = _renamed(value, place, naming)
+    return result
