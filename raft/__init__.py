@@ -8,6 +8,7 @@ membership.py         who belongs to the cluster, and how that may change
 log.py                which term each index has, and the recent bodies
 progress.py           what a leader knows about one peer
 repair.py             when a replica that lost log entries or its disk may vote again
+doubt.py              how a replica votes after it has dropped an unreadable last batch
 snapshot_transfer.py  the transfer of a snapshot to one peer
 bulk_steps.py         the state exchanged with a shell that replicates on its own fast path
 quorum.py             quorum arithmetic

@@ -41,6 +41,7 @@ between calls: one write, one AppendEntries per peer, and one heartbeat round fo
   reinstate. Configuration entries need no clock: they reuse the previous entry's log time.
 * A replica that lost part of its log, or its whole disk, catches up like any lagging follower.
   Until the rule in repair.py is met, it does not vote, campaign or count toward a quorum.
+* A replica that dropped an unreadable last batch votes as if it still had it (doubt.py).
 * An initial member with an empty disk cannot tell a new cluster from a lost disk. It assumes the
   latter, and votes only for a candidate whose log is also empty. Such a candidate needs pre-votes
   from all initial members, so no cluster is bootstrapped while any of them has, or might have,
@@ -58,6 +59,7 @@ from attrs import define, frozen
 
 from .bulk_steps import FastPathState
 from .config import Config
+from .doubt import Doubt, LogEnd
 from .errors import ProtocolViolation, StateLost
 from .log import Log
 from .membership import Change, Membership, Refused
@@ -143,7 +145,7 @@ class Raft:
     `hard_state` and `log` are what the journal recovered *and has synced*. `applied` is the index
     of the snapshot that logic starts from. `configurations` lists those of the snapshot and of the
     log after it, in order, each with its index; before the first, `config` applies. `damage` is the
-    journal's record of lost entries (ready.py).
+    journal's record of lost entries, and `doubt` that of a dropped batch (ready.py).
     """
 
     def __init__(
@@ -156,6 +158,7 @@ class Raft:
         configurations: Sequence[tuple[int, Membership]] = (),
         damage: Damage | None = None,
         observer: Observer | None = None,
+        doubt: LogEnd | None = None,
     ) -> None:
         applied = log.first - 1 if applied is None else applied
         _check_recovered(hard_state, log, applied, damage)
@@ -171,6 +174,7 @@ class Raft:
         self.leader_id = 0
         self.commit = max(min(hard_state.commit, log.last), applied)
         self._repair = None if damage is None else Repair(damage)
+        self._doubt = None if doubt is None else Doubt(doubt)
         # While the log has no entry of this term: how far an AppendEntries of this term has shown,
         # since this start, that it agrees with the leader's.
         self._matched = 0
@@ -251,10 +255,12 @@ class Raft:
         self._fetch_chunks: list[FetchChunk] = []
         self._restore: int | None = None
         self._repaired = False
+        self._doubt_ended = False
         self._reported = (self.role, self.term, self.leader_id)
         self._reported_membership = self.membership
         if self._repair is not None and self._repair.may_be_emptied:
             self._check_repaired(self._repair)
+        self._check_doubt()
         self._observer = observer
 
     # Read-only state for the shell.
@@ -304,6 +310,11 @@ class Raft:
     def is_damaged(self) -> bool:
         """Is this replica still under repair after losing entries or its disk? See repair.py."""
         return self._repair is not None
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """May this replica have acknowledged a batch that it has dropped? See doubt.py."""
+        return self._doubt is not None
 
     @property
     def waits_to_count(self) -> bool:
@@ -379,6 +390,11 @@ class Raft:
             self._election_timeout = self._election_elapsed + 1 + rank * SUCCESSOR_TICKS
             self._quick_rounds = QUICK_ROUNDS
 
+    def caught_up(self) -> None:
+        """This replica's disk has everything that its leader had at some time since this start."""
+        if self._doubt is not None:
+            self._end_doubt()
+
     def step(self, message: Message) -> None:
         """A peer's message has arrived. Any may be lost, delayed, duplicated or reordered."""
         if message.target != self.id:
@@ -395,7 +411,9 @@ class Raft:
             return
         match message:
             case RequestVote():
+                self._compare_logs(message)
                 self._on_request_vote(message)
+                self._leave_doubted_term()
             case RequestVoteReply():
                 self._on_request_vote_reply(message)
             case AppendEntries():
@@ -556,8 +574,9 @@ class Raft:
             self._observe(EventKind.DURABLE)
         if self._repair is not None:
             self._check_repaired(self._repair)
+        self._check_doubt()
         if self.role is CANDIDATE and self._durable_hard_state.term == self.term:
-            self._count_vote(self.id, granted=True)
+            self._count_vote(self.id, granted=not self.is_in_doubt)
         elif self.role is LEADER:
             self._advance_commit()
 
@@ -668,6 +687,7 @@ class Raft:
             and self.log.last_term == self.term
             and not self._has_work
             and not self._unsettled
+            and self._doubt is None
             and self._peers.keys() <= self.membership.members
             and not self._transfer_target
             and not self._send_waiting
@@ -695,6 +715,7 @@ class Raft:
             and self.voted_for == durable.voted_for
             and not self._has_work
             and not self._catching_up
+            and self._doubt is None
             and not self._undurable_chunk_bytes
             and self._repair is None
             and self._observer is None
@@ -849,6 +870,7 @@ class Raft:
             or restore is not None
             or membership_changed
             or repaired
+            or self._doubt_ended
         ):
             return NOTHING
         ready = Ready(
@@ -864,7 +886,9 @@ class Raft:
             tuple(self._fetch_chunks) if self._fetch_chunks else (),
             self.membership if membership_changed else None,
             repaired,
+            self._doubt_ended,
         )
+        self._doubt_ended = False
         self._restore, self._repaired = None, False
         self._reported = status
         self._reported_membership = self.membership
@@ -1059,7 +1083,7 @@ class Raft:
                     pre_vote=True,
                 )
             )
-        self._count_vote(self.id, granted=True)
+        self._count_vote(self.id, granted=not self.is_in_doubt)
 
     def _campaign(self, *, transfer: bool = False) -> None:
         """§5.2: increment the term, vote for oneself, ask all others."""
@@ -1135,6 +1159,7 @@ class Raft:
         # A replica that lost entries cannot tell whether the candidate has those that it had
         # acknowledged.
         may_vote = may_vote and (self._repair is None or self._may_bootstrap_with(message))
+        may_vote = may_vote and (self._doubt is None or self._doubt.allows(message))
         granted = may_vote and self.log.is_up_to_date(message.last_index, message.last_term)
         reply_term = message.term if granted else self.term
         reply = RequestVoteReply(self.id, message.source, reply_term, granted, message.pre_vote)
@@ -1163,6 +1188,36 @@ class Raft:
         is_from_leader = self.role is FOLLOWER and self.leader_id == message.source
         if is_from_leader and self._repair is None and self._may_campaign():
             self._campaign(transfer=True)
+
+    # A dropped batch (doubt.py).
+
+    def _compare_logs(self, message: RequestVote) -> None:
+        """Take part in the comparison that decides a batch which this replica or the sender dropped."""
+        if message.pre_vote and message.last_index and not self._may_campaign():
+            self._send(RequestVote(self.id, message.source, self.term + 1, 0, 0, pre_vote=True))
+        if self._doubt is not None:
+            self._doubt.compare(message, self.membership.electors - {self.id})
+            self._check_doubt()
+
+    def _leave_doubted_term(self) -> None:
+        """A new term deposes nobody, once all other voters have been looking for a leader."""
+        doubt = self._doubt
+        if doubt is None or self.term > doubt.end.term:
+            return
+        if self.membership.electors - {self.id} <= doubt.heard:
+            self._become_follower(doubt.end.term + 1, 0)
+
+    def _check_doubt(self) -> None:
+        if self._doubt is None:
+            return
+        durable = LogEnd(self.log.term_at(self._durable_last) or 0, self._durable_last)
+        if durable >= self._doubt.end or self._is_alone:
+            self._end_doubt()
+
+    def _end_doubt(self) -> None:
+        self._doubt = None
+        self._doubt_ended = True
+        self._has_work = True
 
     # The follower's log.
 

@@ -51,6 +51,7 @@ longer in `membership` once the commit index reaches `membership_index`.
 **Damage.** If the log has unreadable entries in the middle, pass in the part before the first of
 them, along with `Damage`. The journal records the damage durably, and reports it at every start
 until `Ready.repaired`. It does the same for `Persist.damage`, a loss that the core has found.
+If it has dropped an unreadable last batch, it reports `doubt` at every start until `Ready.doubt_ended`.
 """
 
 from attrs import define, frozen
@@ -172,6 +173,8 @@ class Ready:
     membership: Membership | None = None
     # Repair is complete (repair.py). Remove the durable record of the damage.
     repaired: bool = False
+    # The peers have decided a dropped batch (doubt.py). Remove the durable record of it.
+    doubt_ended: bool = False
 
     def __bool__(self) -> bool:
         return self is not NOTHING

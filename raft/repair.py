@@ -9,9 +9,9 @@ replica rejoins once it has an entry from its leader's term and has recovered an
 acknowledged in that term. What it acknowledged in earlier terms is in that leader's log (leader
 completeness, §5.4.3).
 
-**An unnoticed loss.** A journal cannot tell a damaged last batch from a torn one, and drops it. If it
-was acknowledged, the leader's next heartbeat commits entries that the replica lacks, and the same rule
-applies from then on. Until then the replica may vote, as if it had never had them. If the batch had
+**A loss that the leader reveals.** A journal drops an unreadable last batch (doubt.py), and a faulty
+disk may lose one without a trace. If it was acknowledged, the leader's next heartbeat commits entries
+that the replica lacks, and the same rule applies from then on. If the batch had
 overwritten entries, these are back, and the log may seem long enough. So a heartbeat commits only what
 is known to match the leader's log; for more, the replica asks the leader to compare the logs again.
 

@@ -603,6 +603,8 @@ class Consensus:
                             )
                         }
                     )
+            if ready.doubt_ended:
+                self.journal.write(slots.pack_doubt_ended())
             if ready.term_to_start:
                 self._start_term()
         if done:
@@ -765,6 +767,7 @@ class Consensus:
             self.feed.is_catching_up = False
             self._update_link_policy()
         if self.serving and readiness.has_caught_up(now_ns, applied, serve_from):
+            self.raft.caught_up()
             readiness.report_ready(applied, self.digest)
         else:
             readiness.report_progress(now_ns, applied)

@@ -2,7 +2,9 @@
 
 Ready means that logic has applied and checked everything that was committed when the replica
 started, so that an operator may stop the next one. On a leader, the entries that start its term
-cover that. A follower has to ask (leader_commit.py).
+cover that. A follower has to ask (leader_commit.py). The digests that check those entries are in later
+ones, so it then also applies what has been committed in the meantime. It does that only once: a member
+with a slower disk never draws level while clients write.
 
 A follower whose disk is full cannot catch up before snapshots have made room, and only a replica that
 serves takes them. So it serves what it has, but is not ready until it has caught up.
@@ -19,6 +21,7 @@ from ..replica.config import NS_PER_MS, ReplicaConfig
 from ..replica.identity import Identity
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
+from .state_repair import StateRepair
 
 NEVER_NS = 1 << 63
 REPORT_NS = 100_000_000
@@ -44,8 +47,11 @@ class Readiness:
     raft: Raft
     feed: LogicFeed
     peers: PeerMessages
+    repair: StateRepair
     report: Callable[[dict[str, Any]], None]
     is_ready: bool = field(default=False, init=False)
+    _checked_at: int = field(default=0, init=False)
+    """The commit index when logic had applied all that preceded the start; 0 until then."""
     _next_report_ns: int = field(default=0, init=False)
     _next_notice_ns: int = field(default=0, init=False)
     _lagging_since_ns: int = field(default=NEVER_NS, init=False)
@@ -53,22 +59,25 @@ class Readiness:
 
     def may_serve(self, now_ns: int, applied: int, serve_from: int | None) -> bool:
         """Whether logic has applied all that it can. `serve_from` is None unless this replica leads."""
-        raft, is_halted = self.raft, self.peers.repair.verdict.finding is Finding.HALTED
+        raft = self.raft
+        is_halted = self.repair.verdict.finding is Finding.HALTED
         reached = raft.commit if is_halted else applied
         if serve_from is None and self.peers.disk_low:
             return self._follows() and reached >= max(raft.commit, self.feed.replay_through)
         return self.has_caught_up(now_ns, reached, serve_from)
 
     def has_caught_up(self, now_ns: int, applied: int, serve_from: int | None) -> bool:
-        """Whether logic has applied the log as it was at the start, and what has been committed."""
+        """Whether logic has applied the log as it was at the start, and what was committed then."""
         if serve_from is not None:
             return applied >= serve_from
         if not self._follows():
             return False
         committed = self.peers.leader_commit.index(now_ns, self.config.election_ms * NS_PER_MS)
-        if committed is None:
+        if committed is None or applied < max(committed, self.feed.replay_through):
             return False
-        return applied >= max(committed, self.raft.commit, self.feed.replay_through)
+        if not self._checked_at:
+            self._checked_at = self.raft.commit
+        return applied >= self._checked_at
 
     def _follows(self) -> bool:
         raft = self.raft

@@ -6,7 +6,7 @@ disks. After STANDSTILL_NS, each replica that notices reports it once per stall.
 what a new cluster is waiting for.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 from attrs import define, field
@@ -19,6 +19,11 @@ REMEDY = (
     "A majority of the voters ({}) must be up with their logs: start those that have theirs. "
     "If too few do, `leftfold restore` creates a new cluster from one of them."
 )
+DOUBT = (
+    "No leader can be elected. The last batch of this replica's journal was unreadable, and may have "
+    "held acknowledged commands. The only intact copy may be on replica {}, which cannot be reached: "
+    'start it. If it is lost for good, follow "Quorum loss" in the manual, which uses `leftfold restore`.'
+)
 
 
 @define(eq=False)
@@ -27,6 +32,8 @@ class Standstill:
 
     raft: Raft
     report: Callable[[dict[str, Any]], None]
+    linked: Collection[int] = ()
+    """The replicas to which this one has a link."""
     _seen: tuple[int, int] | None = field(default=None, init=False)
     """The commit index and the leader, unchanged since `_since_ns`."""
     _since_ns: int = field(default=0, init=False)
@@ -41,8 +48,16 @@ class Standstill:
             self._seen, self._since_ns, self._is_reported = seen, now_ns, False
         elif not self._is_reported and now_ns - self._since_ns >= STANDSTILL_NS:
             self._is_reported = True
-            voters = ", ".join(map(str, sorted(raft.membership.electors)))
-            self.report({"warning": f"{cause} {REMEDY.format(voters)}"})
+            self.report({"warning": self._warning(cause)})
+
+    def _warning(self, cause: str) -> str:
+        raft = self.raft
+        voters = sorted(raft.membership.electors)
+        absent = [id for id in voters if id != raft.id and id not in self.linked]
+        if raft.is_in_doubt and absent and not raft.leader_id:
+            return DOUBT.format(" or ".join(map(str, absent)))
+        listed = ", ".join(map(str, voters))
+        return f"{cause} {REMEDY.format(listed)}"
 
     def _cause(self) -> str:
         """Why progress is blocked, as far as this replica knows; empty if it is not."""

@@ -16,6 +16,7 @@ from attrs import define, evolve, field
 
 from ...actors.protocol.build_record import BuildRecord
 from ...raft import Config, Damage, HardState, Log, Membership, Observer, Raft, Stored
+from ...raft.doubt import LogEnd
 from ...shm import Consumer, Counters, Producer
 from ..protocol import slots
 from ..protocol.build_names import Build
@@ -257,7 +258,7 @@ class Startup:
             divergence=DivergenceMonitor(
                 raft, output_checks, state_checks, first_difference, peers, snapshots, apply, report
             ),
-            standstill=Standstill(raft, report),
+            standstill=Standstill(raft, report, peers.serves),
             compaction=compaction,
             forgetting=forgetting,
             queries=queries,
@@ -293,7 +294,9 @@ class Startup:
             ),
             skips=skips,
             repair=peers.repair,
-            readiness=Readiness(config, identity, recovered.last, raft, feed, peers, report),
+            readiness=Readiness(
+                config, identity, recovered.last, raft, feed, peers, peers.repair, report
+            ),
             drain=Drain(raft, feed, snapshots, lag_handover, config.snapshot_at_stop, report),
             admin_replies=admin_replies,
             applied_index=applied,
@@ -394,6 +397,7 @@ def raft_of(
         configurations=configurations,
         damage=damage_of(recovered),
         observer=observer,
+        doubt=recovered.doubt and LogEnd(*recovered.doubt),
     )
     if snapshot:
         stored = Stored(snapshot, recovered.snapshot_term, recovered.snapshot_file_bytes)

@@ -95,6 +95,8 @@ int64_t batch_take(struct batch *b)
         .run = run, .run_bytes = bytes, .last = b->last, .last_term = b->last_term};
     if (!wire_fold(&fold) || (fold.hard_states ? fold.commit : b->commit) > fold.last) /* I6 */
         return 0;
+    if (fold.hard_states && (fold.term != b->term || fold.voted_for != b->voted_for))
+        return 0; /* Python may have to store these twice: see `repeat_vote` in journal.py */
     uint8_t persisted[WIRE_PERSISTED_BYTES];
     int64_t began_ns = b->calls->monotonic_ns();
     struct record_header header = {
@@ -129,11 +131,8 @@ int64_t batch_take(struct batch *b)
     b->last = fold.last;
     if (fold.first)
         b->last_time_ns = fold.last_time_ns;
-    if (fold.hard_states) {
-        b->term = fold.term;
-        b->voted_for = fold.voted_for;
+    if (fold.hard_states)
         b->commit = fold.commit;
-    }
     b->synced_at_ns = (uint64_t)synced_ns;
     wire_header(persisted, WIRE_PERSISTED_BYTES, WIRE_PERSISTED, 0);
     wire_put_u64(persisted + 8, b->last_term);

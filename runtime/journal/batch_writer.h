@@ -1,8 +1,9 @@
 /* batch_writer: the journal's main loop in C, for the common case.
  *
  * It takes a batch of entries from the ring `persist`, writes it to disk, syncs it, reports it on the ring `persisted`,
- * and sleeps until the next. A batch qualifies if it is short, continues the log in its last term (wire_fold) and fits
- * into the segment. Any other batch stays in the ring, and the function returns, so that Python handles it.
+ * and sleeps until the next. A batch qualifies if it is short, continues the log in its last term (wire_fold), changes
+ * neither term nor vote, and fits into the segment. Any other batch stays in the ring, and the function returns,
+ * so that Python handles it.
  *
  * A batch becomes one record (records.h). Header and body are written by one system call, and then
  * synced. Only then are the bytes in `persist` released and PERSISTED sent (I4). A failed write or

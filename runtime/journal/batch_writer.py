@@ -130,7 +130,6 @@ class BatchWriter:
         if taken:
             if batch.last != log_index.last:
                 log_index.last, log_index.last_time_ns = batch.last, batch.last_time_ns
-            log_index.term, log_index.voted_for = batch.term, batch.voted_for
             log_index.commit = batch.commit
             for at in range(batch.place_count):
                 segment = self.journal.current.header.segment_id

@@ -11,7 +11,8 @@ Recovery depends on how the previous process exited:
     It died after it had written a batch, and there is no mark.
         The batch may be in the page cache only, and after a failed sync the kernel may have marked
         the pages as clean. So recovery writes the batch again, into a new segment, whose header
-        ends the old segment before the batch. If the batch is torn, it is dropped in the same way.
+        ends the old segment before the batch. If the batch is torn, it is dropped in the same way,
+        and a replica with peers records that (dropped_batch.py).
     Data that was synced is damaged.
         `open` raises CorruptJournal with file and offset, and changes nothing. But if the replica
         has peers, it keeps the log up to the damage, and gets the rest from them (salvage.py).
@@ -41,10 +42,12 @@ from typing import Protocol
 
 from attrs import define, evolve, field, frozen
 
+from ...raft.doubt import LogEnd
 from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal, OperatorError
 from ..protocol import slots
 from ..protocol.snapshot_file import SnapshotHeader
 from ..replica.durable_files import create_directory
+from . import dropped_batch
 from .direct_io import BlockBuffer, huge_pages
 from .log_index import Inconsistent, LogIndex
 from .reader import Extent, Reader
@@ -58,6 +61,7 @@ from .records import (
     Record,
     Scan,
     SegmentHeader,
+    decode_record_header,
     encode_record_header,
 )
 from .salvage import NOTE_NAME, NOTHING_KNOWN, Note, salvage
@@ -115,6 +119,10 @@ class Journal:
     """A description of the torn batch that recovery dropped, if any."""
     note: Note | None = field(default=None, init=False)
     """The record of damage that the peers have not repaired yet (salvage.py)."""
+    doubt: LogEnd | None = field(default=None, init=False)
+    """Where a dropped batch may have ended, until the peers have decided it."""
+    _repeated_vote: tuple[int, int] = field(default=(0, 0), init=False)
+    """The newest term and vote that a batch before the last one is known to hold."""
     _has_peers: Callable[[bytes], bool] = field(default=lambda members: False, init=False)
     _first_entry_ns: int = field(default=0, init=False)
     _unsynced: bool = field(default=False, init=False)
@@ -188,6 +196,8 @@ class Journal:
         """A summary of the journal, for consensus."""
         self._settle_time()
         summary = self.log_index.recovered()
+        if self.doubt is not None:
+            summary = evolve(summary, doubt=(self.doubt.term, self.doubt.index))
         if self.note is None:
             return summary
         return evolve(summary, damage=(self.note.last, self.note.last_term))
@@ -230,6 +240,17 @@ class Journal:
         if self._unsynced:
             self.current.sync()
             self._unsynced = False
+
+    def repeat_vote(self) -> None:
+        """If the last batch has changed the term or the vote, store them again in another batch.
+
+        Recovery drops a damaged last batch, and a replica that forgot its vote could vote twice.
+        """
+        vote = self.log_index.term, self.log_index.voted_for
+        if vote != self._repeated_vote:
+            self.write(self.log_index.hard_state_slot())
+            self.sync()
+            self._repeated_vote = vote
 
     @property
     def is_marked(self) -> bool:
@@ -488,6 +509,7 @@ class Journal:
         self._refuse_gap(headers[0], covered)
         self.log_index.begin(headers[0].first, headers[0].last_term, headers[0].last_time_ns)
         self.note = Note.read(self.directory)
+        self.doubt = dropped_batch.read(self.directory)
         try:
             for (_, path), header, following in zip(segments, headers, headers[1:], strict=False):
                 self._recover_segment(path, header, following.sealed)
@@ -515,10 +537,8 @@ class Journal:
         first = segments[0][1]
         log_index.begin(first.first, first.last_term, first.last_time_ns)
         salvaged = salvage(segments, log_index)
-        configured = [body for _, body in log_index.configurations]
-        members = (configured or [covered.membership if covered else b""])[-1]
         note = self.note if salvaged.note is None else salvaged.note.with_older(self.note)
-        if note is None or not self._has_peers(members):
+        if note is None or not self._has_peers(_newest_members(log_index, covered)):
             raise damage
         self.note = note
         self.note.write(self.directory)
@@ -567,6 +587,23 @@ class Journal:
             self.disk.remove(self.directory / NOTE_NAME)
             self.disk.sync_directory(self.directory)
             self.note = None
+
+    def end_doubt(self) -> None:
+        """Remove the record of a dropped batch, because the peers have decided it."""
+        if self.doubt is not None:
+            self.disk.remove(self.directory / dropped_batch.FILE_NAME)
+            self.disk.sync_directory(self.directory)
+            self.doubt = None
+
+    def _record_doubt(self, scan: Scan, covered: SnapshotHeader | None) -> None:
+        """Record the torn batch at which the scan has stopped, if a commit may depend on it."""
+        if scan.bad_offset != scan.length:
+            return  # These bytes follow a mark, which a batch would have overwritten.
+        header = decode_record_header(scan.content, scan.bad_offset, scan.seed, scan.bad_offset)
+        end = dropped_batch.doubted_end(header, self.log_index.term)
+        if end is not None and self._has_peers(_newest_members(self.log_index, covered)):
+            self.doubt = max(end, self.doubt or end)
+            dropped_batch.write(self.directory, self.doubt)
 
     def _refuse_gap(self, oldest: SegmentHeader, covered: SnapshotHeader | None) -> None:
         """Raise CorruptJournal if entries between the snapshot and the log are missing."""
@@ -635,9 +672,11 @@ class Journal:
             missing = path.with_name(segment_name(header.segment_id + 1))
             raise CorruptJournal(missing, 0, "it is missing, and with it the newest term and vote")
         if scan.verdict == TORN:
+            self._record_doubt(scan, covered)
             self.torn = f"{path} at offset {scan.bad_offset}: {scan.reason}; the batch was dropped"
         file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         size = os.fstat(file).st_size
+        self._repeated_vote = self.log_index.term, self.log_index.voted_for
         end = scan.synced
         current = self.current = Segment(path, file, header, size, self.disk, offset=end)
         current.filled = max(end, filled_until(file, size, end))
@@ -685,3 +724,11 @@ class Journal:
         if (self.log_index.last, self.log_index.last_term) != (record.last, record.last_term):
             reason = f"the log should end with entry {record.last} of term {record.last_term} here"
             raise CorruptJournal(path, record.offset, reason)
+
+
+def _newest_members(log_index: LogIndex, covered: SnapshotHeader | None) -> bytes:
+    """Return the newest membership on disk, or empty bytes if it has never changed."""
+    if log_index.configurations:
+        _, body = log_index.configurations[-1]
+        return body
+    return covered.membership if covered else b""

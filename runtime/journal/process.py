@@ -131,6 +131,8 @@ class JournalProcess:
     counters: Counters | None = None
     threaded: bool = True
     """Whether the snapshot writer has its own thread. A simulation steps it instead."""
+    repeats_votes: bool = False
+    """Whether term and vote are stored twice, as a member of a cluster needs."""
     more: bool = field(default=True, init=False)
     """Whether there may be work that no ring shows: more pieces of an answer, or files to
     prepare."""
@@ -170,6 +172,8 @@ class JournalProcess:
 
     def __attrs_post_init__(self) -> None:
         self.disk_limits.check(self.journal.segment_bytes)
+        if self.repeats_votes:
+            self.journal.repeat_vote()
         self._ends = (self.persist, self.snapshot, self.persisted, self.read, self.restore)
         self._batch_writer = BatchWriter(self.journal, self.persist, self.persisted, self.counters)
         if isinstance(self.persist.own_bell, Waiter):
@@ -359,6 +363,8 @@ class JournalProcess:
         self.journal.sync()
         synced_ns = self.clock.monotonic_ns()
         self._uncounted.append((size, written_ns - started_ns, synced_ns - written_ns))
+        if self.repeats_votes:
+            self.journal.repeat_vote()
 
     # A snapshot from the leader
 
@@ -429,6 +435,8 @@ class JournalProcess:
             self._restores.append(restoring)
         elif kind == slots.DAMAGED:
             self.journal.damaged(*slots.unpack_damaged(slot))
+        elif kind == slots.REPAIRED and tag == slots.DOUBT_ENDED:
+            self.journal.end_doubt()
         elif kind == slots.REPAIRED:
             self.journal.repaired()
         elif kind == slots.NEW_SEGMENT:

@@ -30,7 +30,7 @@ If a record is invalid, `Scan` decides what that means:
        next is written, so the invalid one was durable. (`synced` of the later one says the same.)
     3  Otherwise it is torn: it is the last batch, and no mark follows it. Either the process died
        before the sync, and the batch was never acknowledged; or it was damaged later. A replica
-       with peers finds out from its leader (raft/repair.py); a single one cannot tell. To make this
+       with peers lets them decide (raft/doubt.py); a single one cannot tell. To make this
        case rare, the journal writes a *mark* when it is idle and when it closes: a record with an
        empty body, whose `synced` is its own offset. The next batch overwrites it.
 """

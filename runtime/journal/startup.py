@@ -57,6 +57,7 @@ def start_journal(
         DiskLimits(config.disk_bytes_max, config.disk_reserve_bytes),
         wiring.counters,
         threaded,
+        repeats_votes=bool(config.peer_address),
     )
 
 

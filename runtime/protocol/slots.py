@@ -128,7 +128,7 @@ HARD_STATE_FIELDS = struct.Struct("<IHHQQQ")
 _READ = struct.Struct("<IHHQQQ")
 TRUNCATE_FIELDS = struct.Struct("<IHHQ")
 _SKIP = struct.Struct("<IHHQII")
-_RECOVERED = struct.Struct("<IHHQQQQQqQQQQQQQQIIIII")
+_RECOVERED = struct.Struct("<IHHQQQQQqQQQQQQQQQQIIIII")
 _INDEX = struct.Struct("<IHHQ")
 _RESTORE = struct.Struct("<IHHQQ")
 _TAKE_SNAPSHOT = struct.Struct("<IHHQQ")
@@ -268,6 +268,15 @@ def unpack_damaged(slot: memoryview) -> tuple[int, int]:
     return _DAMAGED.unpack_from(slot)[3:]
 
 
+DOUBT_ENDED = 1
+"""The tag of a REPAIRED slot that is about a dropped batch."""
+
+
+def pack_doubt_ended() -> bytes:
+    """Consensus tells the journal that the peers have decided the batch that it dropped."""
+    return HEADER.pack(HEADER_BYTES, REPAIRED, DOUBT_ENDED)
+
+
 def pack_repaired() -> bytes:
     """Consensus tells the journal that the entries lost to damage have been recovered."""
     return HEADER.pack(HEADER_BYTES, REPAIRED, 0)
@@ -362,6 +371,8 @@ class Recovered:
     damage: tuple[int, int] | None = None
     """Set if the log was damaged after `last`: the index and term that it had reached before, or
     zeros if they are unknown."""
+    doubt: tuple[int, int] | None = None
+    """Set if an unreadable last batch was dropped: the term and index that it may have reached."""
 
 
 def pack_recovered(recovered: Recovered) -> bytes:
@@ -393,6 +404,7 @@ def pack_recovered(recovered: Recovered) -> bytes:
         recovered.origin_term,
         recovered.snapshot_file_bytes,
         *(recovered.damage or (0, 0)),
+        *(recovered.doubt or (0, 0)),
         len(recovered.boundaries),
         len(recovered.skips),
         len(build),
@@ -453,6 +465,7 @@ def unpack_recovered(slot: memoryview) -> Recovered:
         file_bytes,
         tuple(configurations),
         (fields[15], fields[16]) if fields[2] else None,
+        (fields[17], fields[18]) if fields[17] else None,
     )
 
 

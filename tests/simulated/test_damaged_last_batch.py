@@ -1,6 +1,6 @@
-"""The last batch of a journal has the newest term and vote, and no later batch repeats them. If a mark
-follows it, damage is recognized, and the member must be replaced. If none does, it looks like a write
-that a crash interrupted, and is dropped."""
+"""If a mark follows the last batch of a journal, damage to it is recognized, and the member must be
+replaced. If none does, it looks like a write that a crash interrupted: the batch is dropped, and the
+peers decide whether anything depends on it."""
 
 import pytest
 from counting import Add, Read
@@ -70,6 +70,11 @@ def test_entries_that_the_dropped_batch_had_overwritten_are_not_applied():
             cluster.run(0.005)
         cluster.network.cuts |= (no_clients := {(CLIENTS, replica.id) for replica in cluster})
         leader = cluster.leader(other_than=deposed).consensus.raft
+        # A batch that also changed the term would not be the last.
+        cluster.network.cuts = no_clients | {(leader.id, deposed.id)}
+        cluster.network.release()
+        cluster.run_until(lambda: deposed.consensus.raft.term == leader.term)
+        cluster.run(0.01)
         cluster.network.cuts = no_clients
         cluster.network.release()
         cluster.run_until(lambda: leader.progress[deposed.id].match)
@@ -103,3 +108,94 @@ def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry(re
         leader.start()
         cluster.converge()
         assert cluster.query("a", Read()).value == 11
+
+
+@pytest.mark.parametrize("in_header", [False, True])
+def test_the_cluster_waits_for_the_member_with_the_only_intact_copy(in_header):
+    with Cluster("counting:app", idle_digest_ms=0) as cluster:
+        leader = cluster.leader()
+        damaged, behind = cluster.followers()
+        cluster.ask("a", Add(1))
+        behind.kill()
+        cluster.ask("a", Add(10))
+        leader.kill()
+        damaged.damage_last_batch(in_header=in_header)
+        damaged.start()
+        cluster.run(0.5)
+        damaged.cut_power()  # The next start finds an intact journal.
+        damaged.start()
+        behind.start()
+        cluster.run_until(lambda: damaged.said(f"intact copy may be on replica {leader.id},"))
+        assert damaged.said("Quorum loss") and cluster.current_leader() is None
+
+        leader.start()
+        cluster.converge()
+        assert cluster.query("a", Read()).value == 11
+        cluster.run_until(lambda: not damaged.is_in_doubt)
+
+
+def test_a_member_that_has_the_batch_is_elected_while_the_leader_is_down():
+    with Cluster("counting:app", idle_digest_ms=0) as cluster:
+        leader = cluster.leader()
+        damaged, _ = cluster.followers()
+        cluster.ask("a", Add(1))
+        cluster.run(0.002)
+        leader.kill()
+        assert not damage_last_batch(damaged)
+        damaged.start()
+        assert cluster.ask("a", Add(1)).value == 2
+
+
+def test_a_batch_of_unknown_extent_is_decided_by_a_leader_that_stays():
+    with Cluster("counting:app", idle_digest_ms=0) as cluster:
+        leader = cluster.leader()
+        damaged, _ = cluster.followers()
+        cluster.ask("a", Add(1))
+        cluster.run(0.002)
+        damaged.damage_last_batch(in_header=True)
+        damaged.start()
+        cluster.converge()
+        assert cluster.leader() is leader
+        leader.kill()
+        assert cluster.ask("a", Add(1)).value == 2
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 5])
+@pytest.mark.parametrize("in_header", [False, True])
+def test_a_cluster_starts_by_itself_after_a_power_cut_has_torn_every_journal(size, in_header):
+    with Cluster("counting:app", size, idle_digest_ms=0) as cluster:
+        client = cluster.open_client()
+        cluster.complete(client.ask("a", Add(1)))
+        cluster.run(0.1)
+        leader = cluster.leader()
+        leader.pause("journal")
+        for follower in cluster.followers():
+            cluster.cut(follower.id, leader.id)
+        unanswered = cluster.spawn(client.ask("a", Add(10)))
+        cluster.run(0.001)
+        leader.resume()
+        leader.pause("consensus")
+        cluster.run(0.002)
+        for replica in cluster:
+            replica.damage_last_batch(in_header=in_header)
+        assert not unanswered.done()
+
+        cluster.heal()
+        for replica in cluster:
+            replica.start()
+        assert cluster.complete(unanswered, within_s=5).value == 11
+        assert all(replica.said("was torn") for replica in cluster)
+
+
+def test_a_vote_survives_damage_to_the_last_batch():
+    with Cluster("counting:app", fast_path=False) as cluster:
+        followers = cluster.followers()
+        cluster.leader().kill()
+        (winner,) = cluster.run_until(lambda: [r for r in followers if r.consensus.leader])
+        (voter,) = (replica for replica in followers if replica is not winner)
+        term = winner.consensus.raft.term
+        winner.kill()
+        assert not damage_last_batch(voter)
+        voter.start()
+        raft = cluster.run_until(lambda: voter.consensus).raft
+        assert (raft.term, raft.voted_for) == (term, winner.id)

@@ -91,3 +91,13 @@ def test_a_joining_member_is_ready_only_when_it_has_caught_up():
         committed = cluster.checks.committed
         cluster.wait_until_ready(new := cluster.join())
         assert ready_at(new) > committed
+
+
+def test_a_follower_with_a_slower_disk_becomes_ready_while_clients_write():
+    with loaded(pause_s=0.02) as (cluster, _):
+        slow = cluster.followers()[0]
+        cluster.stop(slow)
+        slow.disk.sync_ns = 100 * MS
+        slow.start()
+        cluster.run_until(lambda: slow.is_ready, "it is ready", within_s=3)
+        assert slow.applied < cluster.checks.committed

@@ -289,15 +289,16 @@ def test_c_and_python_agree_on_many_random_scripts(steps, monkeypatch):
 
 
 def test_common_case_batches_never_return_to_python(started):
+    vote = started.journal.log_index.term, started.journal.log_index.voted_for
     with started.fast_path_only():
         for index in range(2, 302):
-            started.step(entries(index, index) + slots.pack_hard_state(1, 1, index - 1))
+            started.step(entries(index, index) + slots.pack_hard_state(*vote, index - 1))
         waits = started.waits
     print(f"{waits} waits")
     durable = [slots.unpack_persisted(memoryview(slot))[1] for _, _, slot in started.taken]
     assert durable == list(range(2, 302))
     log = started.journal.log_index
-    assert (log.commit, log.last, log.voted_for) == (300, 301, 1)
+    assert (log.commit, log.last) == (300, 301)
     assert heads(started.journal.read(1, 301, 1 << 20)) == [(index, 1) for index in range(1, 302)]
 
 

@@ -62,11 +62,20 @@ def test_the_checksum_matches_zlib():
         assert lib.crc32_of(start, ffi.from_buffer(content), size) == zlib.crc32(content, start)
 
 
+def test_a_new_vote_is_written_twice(rings, journal, monkeypatch):
+    by_python = record_python_writes(journal, monkeypatch)
+    rings.process.repeats_votes = True
+    rings.persist.write(vote := slots.pack_hard_state(2, 3, 1))
+    assert rings.process.work()
+    assert by_python == [vote, vote]
+
+
 def test_c_writes_the_same_record_as_python(rings, journal, monkeypatch):
     by_python = record_python_writes(journal, monkeypatch)
+    vote = journal.log_index.term, journal.log_index.voted_for
     at, taken = journal.current.offset, 0
     for index in range(2, 60):
-        run = entries(index, index, body_bytes=index) + slots.pack_hard_state(1, 1, index - 1)
+        run = entries(index, index, body_bytes=index) + slots.pack_hard_state(*vote, index - 1)
         rings.persist.write(run)
         assert rings.process.work()
         ((kind, _, slot),) = rings.take(rings.persisted)
@@ -81,7 +90,7 @@ def test_c_writes_the_same_record_as_python(rings, journal, monkeypatch):
 
     assert by_python == []
     log = journal.log_index
-    assert (log.term, log.voted_for, log.commit, log.last) == (1, 1, 58, 59)
+    assert (log.term, log.voted_for, log.commit, log.last) == (*vote, 58, 59)
     journal.close()
     reopened = Journal.open(journal.directory, OWNER, segment_bytes=SEGMENT_BYTES)
     assert heads(reopened.read(1, 59, 1 << 20)) == [(index, 1) for index in range(1, 60)]
@@ -140,7 +149,7 @@ def test_unusual_runs_are_written_by_python(rings, journal, monkeypatch, run):
 
 
 def test_a_commit_index_beyond_the_log_fails_an_assertion(rings):
-    rings.persist.write(slots.pack_hard_state(1, 1, 9))
+    rings.persist.write(slots.pack_hard_state(0, 0, 9))
     with pytest.raises(Exception, match="commit 9 exceeds the last index 1"):  # I6
         rings.process.work()
 

@@ -81,16 +81,9 @@ class Checks:
         self._durable.pop(replica.id, None)
 
     def lost_unnoticed(self, replica):
-        """It may vote before it learns what it has lost."""
+        """It may vote while it lacks entries, for a candidate that has them."""
         self.emptied(replica)
         self._owed.pop(replica.id, None)
-
-    def is_dispensable(self, replica, voters):
-        """Whether a majority without it has its whole log, which ends in its current term. Then
-        nothing depends on its vote or on its acknowledgements."""
-        own, others = self._durable[replica.id], (self._durable[id] for id in voters - {replica.id})
-        holders = sum(other.last_term == own.term and other.last >= own.last for other in others)
-        return own.last_term == own.term and 2 * holders > len(voters)
 
     def ready(self, replica, index):
         committed, consensus = self._committed_at_start[replica.id], replica.generation.consensus

@@ -62,8 +62,10 @@ class Chaos:
         return is_unknown or bool(replica.said("a member of") or replica.said("was removed"))
 
     def intact(self):
-        """The voters that count toward a quorum: they have been ready since their disk was new."""
-        return [self.cluster[id] for id in sorted(self.voters) if self.cluster[id].has_served]
+        """The voters that count toward a quorum: they have been ready since their disk was new, and
+        need not wait for the others to decide a torn batch."""
+        voters = [self.cluster[id] for id in sorted(self.voters)]
+        return [voter for voter in voters if voter.has_served and not voter.is_in_doubt]
 
     def may_lose_a_disk(self):
         return len(self.intact()) == len(self.voters) >= 3 and not self.is_changing_members
@@ -242,8 +244,8 @@ async def damaged_journal(chaos):
 
 @fault
 async def damaged_last_batch(chaos):
-    """The journal drops it, so the others must be able to do without it."""
-    replica, checks = chaos.victim(), chaos.cluster.checks
+    """The journal drops it, though it may have been acknowledged."""
+    replica = chaos.victim()
     synced_ns = replica.disk.synced_ns
     for _ in range(1000):
         await asyncio.sleep(0.002)  # A mark follows a batch within 5 ms.
@@ -253,9 +255,8 @@ async def damaged_last_batch(chaos):
         return
     replica.kill()
     await chaos.a_while()
-    is_safe = chaos.may_lose_a_disk() and checks.is_dispensable(replica, chaos.voters)
-    if is_safe and not replica.is_up and replica.may_drop_last_batch:
-        replica.damage_last_batch()
+    if chaos.may_lose_a_disk() and not replica.is_up and replica.may_drop_last_batch:
+        replica.damage_last_batch(in_header=chaos.rng.random() < 0.3)
     await chaos.start_later(replica)
 
 

@@ -12,7 +12,8 @@ import socket
 from attrs import evolve
 
 from leftfold.runtime.errors import JournalFailed, OperatorError
-from leftfold.runtime.journal.records import BLOCK_BYTES, Scan, SegmentHeader
+from leftfold.runtime.journal import dropped_batch
+from leftfold.runtime.journal.records import BLOCK_BYTES, TORN, Scan, SegmentHeader
 from leftfold.runtime.journal.segments import list_segments
 from leftfold.runtime.journal.snapshot_store import list_snapshots
 from leftfold.runtime.metrics.definitions import schema
@@ -191,11 +192,12 @@ class Replica:
         self.cluster.checks.emptied(self)
         return path, offset
 
-    def damage_last_batch(self):
+    def damage_last_batch(self, *, in_header=False):
         """Kill it, and flip a bit in the last batch of its journal."""
         self.kill()
         path, records = self._newest_segment()
-        self._flip_bit(path, [record for record in records if record.body][-1].end - 16)
+        batch = [record for record in records if record.body][-1]
+        self._flip_bit(path, batch.offset + 16 if in_header else batch.end - 16)
         self.note("has a damaged last batch")
         self.cluster.checks.lost_unnoticed(self)
 
@@ -206,12 +208,24 @@ class Replica:
         if len(records) < 2 or not records[-1].body:
             return False
         snapshots = list_snapshots(self.directory / "snapshots")
-        return all(index < records[-1].first for index, _ in snapshots)
+        first = records[-1].first or records[-1].last + 1
+        return all(index < first for index, _ in snapshots)
+
+    @property
+    def is_in_doubt(self):
+        """Whether its journal has dropped a batch that is not decided, or will at its next start."""
+        _, scan = self._scan_newest_segment()
+        list(scan)
+        return scan.verdict == TORN or dropped_batch.read(self.directory / "journal") is not None
 
     def _newest_segment(self):
+        path, scan = self._scan_newest_segment()
+        return path, list(scan)
+
+    def _scan_newest_segment(self):
         _, path = list_segments(self.directory / "journal")[-1]
         content = memoryview(path.read_bytes())
-        return path, [*Scan(content, SegmentHeader.decode(content[:BLOCK_BYTES]).seed, None)]
+        return path, Scan(content, SegmentHeader.decode(content[:BLOCK_BYTES]).seed, None)
 
     def _flip_bit(self, path, offset):
         content = bytearray(path.read_bytes())

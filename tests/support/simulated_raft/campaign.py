@@ -30,6 +30,7 @@ NEEDED = (
     "joint changes",
     "lost unsynced tails",
     "repaired logs",
+    "decided batches",
     "emptied disks",
 )
 NEEDED_IN_EPISODES = (

@@ -13,10 +13,16 @@ from typing import Any
 from attrs import evolve
 
 from leftfold.raft import Change, InstallSnapshot, Message, Refused, Role
-from simulated_raft.cluster import SimulatedCluster
+from simulated_raft.cluster import SimulatedCluster, SimulatedReplica
 
 REPLICAS_MAX = 9
 FLIP_PROBABILITY = 0.01
+
+
+def is_intact(replica: SimulatedReplica) -> bool:
+    disk = replica.disk
+    is_repairing = replica.raft is not None and replica.raft.is_damaged
+    return not (disk.damage or is_repairing or (disk.has_dropped and disk.doubt))
 
 
 class Chaos:
@@ -162,13 +168,16 @@ class Chaos:
         if len(disk.pending) > whole and rng.random() < 0.5:
             torn = rng.randint(-1, len(disk.pending[whole].entries))
         self.cluster.crash(id, whole, torn)
-        healthy = all(replica.disk.damage is None for replica in self.cluster.replicas.values())
+        healthy = all(map(is_intact, self.cluster.replicas.values()))
         newest = disk.newest
         first_uncovered = disk.first if newest is None else max(disk.first, newest.index + 1)
         # Damage no disk until something is committed: an operator would just recreate the cluster.
         can_damage = bool(self.cluster.committed) and disk.last >= first_uncovered
         if self.damages and healthy and can_damage and rng.random() < 0.3:
             self.cluster.damage_entry(id, rng.randint(first_uncovered, disk.last))
+        elif self.damages and healthy and can_damage and rng.random() < 0.5:
+            first = rng.randint(first_uncovered, disk.last)
+            disk.drop_last_batch(first, has_header=rng.random() < 0.7)
         elif self.damages and healthy and rng.random() < 0.2:
             self.cluster.wipe(id)
 

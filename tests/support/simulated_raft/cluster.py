@@ -132,6 +132,7 @@ class SimulatedCluster:
             applied,
             configurations=configurations,
             damage=disk.damage,
+            doubt=disk.doubt,
         )
         newest = disk.newest
         if newest is not None:
@@ -425,7 +426,8 @@ class SimulatedCluster:
         for _ in range(1000):
             # Before ready(), which may switch to the next configuration.
             self._check(replica, raft)
-            assert replica.disk.damage or not raft.is_damaged, "an intact replica starts a repair"
+            has_lost = replica.disk.damage or replica.disk.has_dropped
+            assert has_lost or not raft.is_damaged, "an intact replica starts a repair"
             ready = raft.ready()
             self._check_complete(raft, ready)
             if not ready:
@@ -433,6 +435,9 @@ class SimulatedCluster:
             self._note_role(replica, raft)
             if ready.membership is not None:
                 self.trace(f"{id} adopts {describe_membership(ready.membership)}")
+            if ready.doubt_ended:
+                replica.disk.doubt = None
+                self.counts["decided batches"] += 1
             if ready.repaired:
                 damage, replica.disk.damage = replica.disk.damage, None
                 replica.disk.former = None
@@ -529,6 +534,8 @@ class SimulatedCluster:
         disk = replica.disk
         damaged = disk.damage is not None
         match message:
+            case RequestVote(pre_vote=True, last_index=0):
+                return  # It claims nothing.
             case RequestVote(pre_vote=True) | RequestVoteReply(pre_vote=True, granted=True):
                 # An initial member with an empty disk may take part in bootstrapping.
                 assert not damaged or disk.damage == Damage(1), (

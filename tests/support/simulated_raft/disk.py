@@ -16,6 +16,7 @@ from leftfold.raft import (
     Received,
     SnapshotChunk,
 )
+from leftfold.raft.doubt import ANY_INDEX, LogEnd
 
 
 @frozen
@@ -64,12 +65,15 @@ class Disk:
     incoming_bytes: bytearray = Factory(bytearray)
     pending: deque[Persist] = Factory(deque[Persist])
     damage: Damage | None = None
+    doubt: LogEnd | None = None
     # The disk as it was before it was wiped; kept until the replica is repaired.
     former: "Disk | None" = None
     # The entries that the last truncation removed. They are needed again if the record that
     # replaced them is damaged.
     replaced: list[Entry] = Factory(list[Entry])
     replaced_from: int = 0
+    # Whether it has ever dropped entries that were durable.
+    has_dropped: bool = False
 
     @property
     def last(self) -> int:
@@ -95,6 +99,8 @@ class Disk:
             return True
         if self.damage is not None and index <= self.damage.last:
             return True
+        if self.doubt is not None and LogEnd(term, index) <= self.doubt:
+            return True
         known = self.term_at(index)
         if known is not None and index >= self.first:
             return known == term
@@ -106,6 +112,7 @@ class Disk:
         sequence = 0
         for _ in range(count):
             write = self.pending.popleft()
+            self.damage = write.damage or self.damage
             for chunk in write.chunks:
                 self._receive(chunk)
             self._cut(write)
@@ -131,6 +138,8 @@ class Disk:
                 self._cut(write)
                 self._extend(write.entries[:torn])
                 lost -= len(write.entries[:torn])
+                if write.entries[torn:] and write.entries[-1].term <= self.hard_state.term:
+                    self._doubt(LogEnd(write.entries[-1].term, write.entries[-1].index))
         self.pending.clear()
         self.incoming = None
         self.incoming_bytes.clear()
@@ -159,6 +168,19 @@ class Disk:
         self.damage = damage
         self.entries[index - self.first :] = reappearing
         self.hard_state = evolve(self.hard_state, commit=min(self.hard_state.commit, index - 1))
+
+    def drop_last_batch(self, first: int, *, has_header: bool) -> None:
+        """Drop the entries from `first` on, as the journal does with a batch that looks torn."""
+        if has_header:
+            self._doubt(LogEnd(self.entries[-1].term, self.last))
+        else:
+            self._doubt(LogEnd(self.hard_state.term, ANY_INDEX))
+        self.has_dropped = True
+        del self.entries[first - self.first :]
+        self.hard_state = evolve(self.hard_state, commit=min(self.hard_state.commit, first - 1))
+
+    def _doubt(self, end: LogEnd) -> None:
+        self.doubt = max(end, self.doubt or end)
 
     def recover(self) -> tuple[Log, int, list[tuple[int, Membership]]]:
         """What the journal reports at startup: the entries' terms without their bodies, the
