@@ -34,7 +34,7 @@ from .snapshot_transfer import Outgoing, Stored
 
 
 class ProgressState(Enum):
-    """See the module docstring."""
+    """How the leader sends its log to a peer."""
 
     PROBE = "probe"
     REPLICATE = "replicate"

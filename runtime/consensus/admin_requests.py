@@ -48,7 +48,7 @@ class Addition:
 
 @define(eq=False)
 class AdminRequests:
-    """See the module docstring."""
+    """Executes or refuses an operator's requests to this replica."""
 
     identity: Identity
     raft: Raft

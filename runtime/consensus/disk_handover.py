@@ -29,7 +29,7 @@ RETRY_NS = 10_000_000_000
 
 @define(eq=False)
 class DiskHandover:
-    """See the module docstring. `poll` is called several times a second."""
+    """Watches the leader's disk. `poll` is called several times a second."""
 
     raft: Raft
     members: MemberClocks

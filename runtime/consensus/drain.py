@@ -20,7 +20,7 @@ from .snapshot_schedule import SnapshotSchedule
 
 @define(eq=False)
 class Drain:
-    """See the module docstring. Consensus calls it only while it drains."""
+    """The last steps of a graceful stop. Consensus calls it only while it drains."""
 
     raft: Raft
     feed: LogicFeed

@@ -45,7 +45,7 @@ class Copy(NamedTuple):
 
 @define(eq=False)
 class ForgettingSchedule:
-    """See the module docstring."""
+    """Schedules the sweeps, snapshots and segments by which old data ages out."""
 
     raft: Raft
     compaction: LogCompaction

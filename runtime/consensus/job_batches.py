@@ -11,7 +11,7 @@ from ..protocol.job_slots import Offer, unpack_offer
 
 @define(eq=False)
 class JobBatches:
-    """See the module docstring."""
+    """Decides when the leader proposes a batch of jobs."""
 
     is_offered: bool = field(default=False, init=False)
     _offer: Offer = field(default=Offer(), init=False)

@@ -36,7 +36,7 @@ MAKE_ROOM_RETRY_NS = 5_000_000_000
 
 @define(eq=False)
 class LogCompaction:
-    """See the module docstring."""
+    """Decides when to take a snapshot, and which entries to discard."""
 
     raft: Raft
     snapshots: SnapshotSchedule

@@ -93,7 +93,7 @@ class LogicLag:
 
 @define(eq=False)
 class LagHandover:
-    """See the module docstring."""
+    """Hands over the lead when this replica's logic keeps clients waiting."""
 
     raft: Raft
     lag: LogicLag

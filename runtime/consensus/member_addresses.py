@@ -27,7 +27,7 @@ LOST_NS = 3_000_000_000
 
 @define(eq=False)
 class MemberAddresses:
-    """See the module docstring. `poll` is called several times a second."""
+    """Updates the members' addresses. `poll` is called several times a second."""
 
     raft: Raft
     peers: PeerMessages

@@ -93,7 +93,7 @@ def level_of(in_use_bytes: int, logic_bytes: int, limit_bytes: float) -> int:
 
 @define(eq=False)
 class MemoryRoom:
-    """See the module docstring."""
+    """Tracks how full this replica's memory is."""
 
     gauge: MemoryGauge
     running: RunningCommand | None

@@ -57,7 +57,7 @@ DECLINE_NS = 20_000_000
 
 @define(eq=False)
 class PeerMessages:
-    """See the module docstring."""
+    """Sends messages to the other replicas, and dispatches theirs."""
 
     raft: Raft
     send: Producer

@@ -21,7 +21,7 @@ from .peer_messages import PeerMessages
 
 @define(eq=False)
 class Queries:
-    """See the module docstring."""
+    """Passes queries to logic once Raft has confirmed the leader, or refuses them."""
 
     raft: Raft
     feed: LogicFeed

@@ -15,7 +15,7 @@ PATIENCE_FACTOR = 2
 
 @define(eq=False)
 class CheckTimer:
-    """See the module docstring."""
+    """Times the wait for the digests of a CHECK entry."""
 
     repetitions: int = field(default=0, init=False)
     """How many CHECK entries this leader has repeated since its last snapshot."""

@@ -43,7 +43,7 @@ HAND_OVER_NS = NS_PER_S
 
 @define(eq=False)
 class DivergenceMonitor:
-    """See the module docstring."""
+    """Runs this replica's comparisons with its peers, and acts on their results."""
 
     raft: Raft
     output_checks: OutputChecks

@@ -57,7 +57,7 @@ class Verdict:
 
 @define(eq=False)
 class OutputChecks:
-    """See the module docstring."""
+    """Compares the replicas' digests of their outputs."""
 
     raft: Raft
     base: int = field(default=0, init=False)
