@@ -160,6 +160,7 @@ class CommandLoop:
         at: int,
         waiting: list[bytes],
         position: tuple[int, int, int],
+        timers_ceiling: int,
         /,
     ) -> tuple[int, BaseException | None]: ...
     def answer(self, slot: bytes | memoryview, index: int, /) -> bytes | None: ...

@@ -40,7 +40,7 @@ from .limit_warnings import (
     near_limit,
 )
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
-from .machine_state.jobs import Job, StoredJob
+from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
 from .machine_state.timers import Schedule, Timer
@@ -143,6 +143,15 @@ class JobSteps:
     keys: list[bytes]
     first_ordinal: int
     is_final: bool
+    has_read_counts: bool = False
+
+    def identity(self, ordinal: int) -> object:
+        """Return what identifies the step with this ordinal in the keys of its effects."""
+        job = self.job
+        key = self.keys[ordinal - self.first_ordinal]
+        if job.cause:
+            return job.cause, self.is_final, key
+        return job.id, job.started_ns, job.retries, self.is_final, key  # Version 8 has started it.
 
 
 JobChange = StoredJob | CancelJob
@@ -216,7 +225,7 @@ class Context:
     _cause: object = attrs.field(default=None, repr=False)
     # The effects of this command, by actor and class. Other outputs, which new code may add, change
     # no key.
-    _starts: dict[object, int] = attrs.field(factory=dict[object, int], repr=False)
+    _starts: dict[Origin, int] = attrs.field(factory=dict[Origin, int], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
     _now: datetime | None = attrs.field(default=None, init=False, repr=False)
     _now_ns: int = attrs.field(default=0, init=False, repr=False)
@@ -336,13 +345,13 @@ class Context:
 
     @abstractmethod
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
-        """Start a job that sends the command to every actor of its class, or to those that `find`
-        returns for these filters now. A base that the App does not list stands for its subclasses.
-        Returns an id for `cancel_job`.
+        """Start a job that sends the command to every actor of its class, or to those that match the
+        filters now. These are as in `find`, without `order_by`, `limit` and `after`. A base that the
+        App does not list stands for its subclasses. Returns an id for `cancel_job`.
 
         Each actor gets it exactly once, in a later transaction of its own. A rejection or a failure
         is counted, and does not stop the job. `then` is a message for this actor or for a function,
-        which is sent at the end; its method finds the counts in `job`.
+        which is sent whenever the job ends; its method should test `job.is_complete`.
         """
         raise NotImplementedError
 
@@ -360,6 +369,7 @@ class Context:
         self._check_jobs("job")
         if type(steps := self._cause) is not JobSteps or not steps.is_final:
             raise ContextMisuse("context.job is for the method that for_each names in `then`")
+        steps.has_read_counts = True
         return steps.job.progress()
 
     def _check_jobs(self, name: str) -> None:
@@ -508,17 +518,8 @@ class Context:
         return self._start(route, body, patience_ns(route.message))
 
     def _start(self, route: Route, body: bytes, span_ns: int | None) -> str:
-        # A restored backup fires timers, gets results and imports messages again, at other
-        # positions: their effects have to get the keys that they had. New commands reuse old
-        # positions there, so the time gives their effects different keys.
-        cause = self._cause or (self._index, self._position[1], self.time_ns)
-        if type(cause) is Timer:
-            cause = cause.id, cause.deadline_ns, cause.body
-        elif type(cause) is JobSteps:
-            job, key = cause.job, cause.keys[self._position[1] - cause.first_ordinal]
-            cause = job.id, job.started_ns, job.retries, cause.is_final, key
         origin = route.actor.id, self._key, route.message_id
-        key = effect_key(self._state, (self._seed, cause, origin, self._count_start(origin)))
+        key = effect_key(self._state, self._identify_start(origin))
         end_ns = NEVER_NS if span_ns is None else self.time_ns + span_ns
         version = route.versions.current
         pending = PendingEffect(key, route.message_id, version, body, self.time_ns, end_ns)
@@ -549,11 +550,26 @@ class Context:
         )
         self._put(Post(cluster, by_name(encoded, route.message), route.actor.id, self._key))
 
-    def _count_start(self, origin: object) -> int:
-        starts, position = self._starts, (self._index, self._position[1])
+    def _identify_start(self, origin: Origin) -> object:
+        """Return what tells the effect or the job that is being started from all others."""
+        position = self._index, self._position[1]
+        starts = self._starts
         if self._starts_position != position:
             starts.clear()
             self._starts_position = position
+        # A restored backup fires timers, gets results and imports messages again, at other
+        # positions: their effects have to get the keys that they had. New commands reuse old
+        # positions there, so the time gives their effects different keys.
+        cause = self._cause or (*position, self.time_ns)
+        if type(cause) is Timer:
+            cause = cause.id, cause.deadline_ns, cause.body
+        elif type(cause) is JobSteps:
+            if cause.is_final and self._rules.jobs_accounted:
+                starts = cause.job.final_starts
+            cause = cause.identity(self._position[1])
+        return self._seed, cause, origin, self._count_start(starts, origin)
+
+    def _count_start(self, starts: dict[Origin, int], origin: Origin) -> int:
         starts[origin] = count = starts.get(origin, 0) + 1
         return count
 
@@ -662,13 +678,19 @@ class Context:
             raise LimitExceeded(self._with_remedy(problem, OUTPUTS_REMEDY))
 
 
+def hash_of(identity: object) -> bytes:
+    """Return the 16 bytes that stand for the identity of an effect or a job."""
+    hasher = EMPTY_HASH.copy()
+    hasher.update(encode_64_bits(identity))
+    return hasher.digest()
+
+
 def effect_key(state: State, origin: object) -> str:
     """A key for an effect with this origin that no pending effect uses. It is a UUID, since some
     services accept no other idempotency keys."""
     while True:
         # The text of a version 4 UUID with these bytes, in a third of the time that `UUID` takes.
-        (hasher := EMPTY_HASH.copy()).update(encode_64_bits(origin))
-        text = hasher.hexdigest()
+        text = hash_of(origin).hex()
         variant = VARIANTS[text[16]]
         origin = key = f"{text[:8]}-{text[8:12]}-4{text[13:16]}-{variant}{text[17:20]}-{text[20:]}"
         if key not in state.timers.effects.by_key:

@@ -20,6 +20,7 @@ OUTPUTS_REMEDY = (
     "use context.for_each, or raise App(outputs_per_command_max=...) if it must be atomic"
 )
 TIMERS_REMEDY = "raise App(timers_max=...)"
+DEBTS_REMEDY = "finish or discard them with `leftfold jobs`"
 JOBS_REMEDY = "start fewer and larger ones"
 BYTES_REMEDY = "keep the data in an actor, send its key, and read it with a query"
 AUDIENCE_REMEDY = "emit the event several times, each with a part of the audience in `to=`"

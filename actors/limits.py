@@ -25,7 +25,9 @@ STREAM_NAME_BYTES_MAX = 128
 CLUSTER_NAME_MAX = 48
 DEAD_LETTERS_MAX = 100
 JOBS_MAX = 10_000
-"""That run at the same time."""
+"""This many jobs may run at the same time."""
+DEBTS_MAX = 100_000
+"""No job starts while this many are debts. An app in which one fails each hour has eleven years."""
 MIGRATION_OUTPUTS_MAX = 20_000_000
 """A migration may emit an event, or set a timer, for every actor."""
 RAISED_MAX = {"outputs_per_command_max": MIGRATION_OUTPUTS_MAX, "timers_max": 100_000_000}

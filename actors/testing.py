@@ -39,6 +39,7 @@ from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
 from .limit_warnings import NEAR_LIMIT
 from .limits import SECOND_NS, Limits
+from .machine.jobs.waits import Waits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
 from .machine.upgrade.upgrade_checks import warn_of_broken_methods
@@ -70,7 +71,7 @@ from .schema.routes import encode_body, key_and_message, reply_types
 from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)
 from .snapshot.reader import LoadBuild
 from .system_messages import system_requests as requests
-from .system_messages.job_requests import RetryJob
+from .system_messages.job_requests import CancelJob, DiscardJob, ResumeJob, RetryJob
 from .transaction.conversion import warn_of_subclasses
 
 A = TypeVar("A")
@@ -451,21 +452,40 @@ class Folded:
         """The running and the ended jobs, oldest first."""
         return sorted((job.progress() for job in self.machine.state.jobs), key=lambda job: job.id)
 
-    def run_jobs(self, steps: int | None = None) -> None:
-        """Run the jobs to their end, or for this many visits and final methods. If one of those has
-        failed, CommandFailed is raised afterwards."""
-        before, left = self.machine.failures.counts.total(), inf if steps is None else steps
-        while left > 0 and (running := self.machine.state.jobs.running):
-            job = next(iter(running.values()))
+    def run_jobs(self, steps: int | None = None, *, id: int | None = None) -> None:
+        """Run the jobs until each has ended or has to wait, or for this many visits and final methods.
+        With `id`, only that job runs, so it can overtake the others. If a step has failed,
+        CommandFailed is raised afterwards."""
+        before = self.machine.failures.counts.total()
+        left = inf if steps is None else steps
+        while left > 0:
+            ready = Waits(self.machine.state, self.machine.active_limits.timers_max).ready_jobs()
+            job = next((job for job in ready if id in (None, job.id)), None)
+            if job is None:
+                break
             count = int(min(left, job.steps_left, BATCH_STEPS_MAX))
             self.apply(EntryKind.TIME, encode_batch([(job.id, count)]))
-            left -= count
+            left -= sum(taken for _, taken in self.machine.steps_taken)
         self._raise_if_failed_since(before)
 
+    def cancel_job(self, id: int) -> None:
+        """Cancel a job as an operator would, and run its final method."""
+        self.ask_system(CancelJob(id))
+        self.run_jobs(id=id)
+
+    def resume_job(self, id: int) -> None:
+        """Visit the actors that a cancelled job has left, as an operator would."""
+        self.ask_system(ResumeJob(id))
+        self.run_jobs()
+
     def retry_job(self, id: int) -> None:
-        """Visit again the actors that an ended job has missed, as an operator would."""
+        """Repeat the rejected and the failed visits of an ended job, as an operator would."""
         self.ask_system(RetryJob(id))
         self.run_jobs()
+
+    def discard_job(self, id: int) -> None:
+        """Forget an ended job, as an operator would."""
+        self.ask_system(DiscardJob(id))
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry at the current time; returns its outputs."""

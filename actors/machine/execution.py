@@ -219,6 +219,11 @@ class Executor(ABC):
             self.transaction.set_witnessed(type(witness) is not Witness)
 
     @property
+    def rules(self) -> Rules:
+        """The rules of the active cluster version."""
+        return self._rules
+
+    @property
     def is_observed(self) -> bool:
         """Whether Python must see each execution, which rules out the C loops of timers and jobs."""
         has_witness = type(self.witness) is not Witness
@@ -587,11 +592,7 @@ class Executor(ABC):
                 number += 1
                 self._emit(*output.event, number, output.audience)
             elif type(output) is Lifetime:
-                if output.begins or state.creations.table or self.timers:
-                    lifetimes.apply(state, output, self.context.position)
-                has_dropped = state.timers.dropped or state.timers.dropped_timers
-                if has_dropped and not output.begins and self._rules.dropped_orphans_refused:
-                    state.timers.orphan_dropped((output.actor_type, output.key))
+                self._commit_lifetime(output)
             elif type(output) is SetTimer and output.key in state.actors[output.actor_type]:
                 state.timers.restore(
                     Timer(
@@ -610,10 +611,23 @@ class Executor(ABC):
                 number += 1
                 self.emit_post(output, number)
             elif type(output) is StoredJob:
-                state.jobs.running[output.id] = output
+                state.jobs.add(output)
             elif type(output) is CancelJob:
-                state.jobs.cancel(output.id)
+                state.jobs.cancel(output.id, self._rules)
         outputs.clear()
+
+    def _commit_lifetime(self, change: Lifetime) -> None:
+        state = self._state
+        if change.begins or state.creations.table or self.timers:
+            lifetimes.apply(state, change, self.context.position)
+        if change.begins:
+            return
+        owner = change.actor_type, change.key
+        has_dropped = state.timers.dropped or state.timers.dropped_timers
+        if has_dropped and self._rules.dropped_orphans_refused:
+            state.timers.orphan_dropped(owner)
+        if owner in state.jobs.by_owner and self._rules.jobs_accounted:
+            lifetimes.orphan_jobs(self._app, state, owner)
 
     def emit_post(self, post: Post, number: int) -> None:
         """Emit a post. The first one to a cluster creates a hold, since its exporter may start

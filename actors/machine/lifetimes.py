@@ -1,14 +1,16 @@
 """The consequences of creating or deleting an actor, applied when its command commits.
 
-A deleted actor's timers and pending effects end. A post that returns to it is parked: it must not
-be lost, and must not reach a new actor with the same key. So the state records when each actor that
-can post was created, and a post that is older than its sender was sent by an earlier one. A cluster
-before version 6 does not report the age of a post that it returns, so only a missing sender is
-noticed then.
+A deleted actor's timers and pending effects end, and its jobs lose their final method.
+
+A post that returns to a deleted actor is parked: it must not be lost, and must not reach a new actor
+with the same key. So the state records when each actor that can post was created, and a post that is
+older than its sender was sent by an earlier one. A cluster before version 6 does not report the age of
+a post that it returns, so only a missing sender is noticed then.
 """
 
 from msgspec import UNSET
 
+from ..app import App
 from ..context import Lifetime
 from ..machine_state.pending_effects import EFFECT, PendingEffect, decode_effect
 from ..machine_state.state import State
@@ -30,6 +32,14 @@ def apply(state: State, change: Lifetime, position: tuple[int, int]) -> None:
     for timer in state.timers.of_actor(*name):
         if timer.message_id != EFFECT or not is_returned_post(decode_effect(timer.body)):
             state.timers.take(timer.id)
+
+
+def orphan_jobs(app: App, state: State, owner: tuple[int, bytes]) -> None:
+    """Drop the final methods of an actor that is gone. A function has no actor to lose."""
+    actor_type, _ = owner
+    actor = app.actor_types.get(actor_type)
+    if actor is not None and not actor.is_keyless:
+        state.jobs.orphan(owner)
 
 
 def adapt_dropped(state: State, rules: Rules) -> None:

@@ -109,6 +109,8 @@ class Machine:
         """What the leader has to put into the log after this entry (quarantines.py)."""
         self.fired: list[Timer] = []
         """The timers that the last TIME entry has fired, by ordinal."""
+        self.steps_taken: Batch = []
+        """The steps that jobs have taken in the last batch."""
         self.dropped_holds: dict[str, str] = {}
         """Why holds were dropped, by name. Each is removed once it is reported."""
         self.failures = Failures(self.limits.reason_bytes_max)
@@ -241,7 +243,8 @@ class Machine:
             executor = self._executor
             assert isinstance(executor, TransactionExecutor)
             self.fired = []
-            Visits(state, executor, self._commands, self._job_steps).run(batch)
+            visits = Visits(state, executor, self._commands, self._job_steps, self.active_rules)
+            self.steps_taken = visits.run(batch)
         elif kind == EntryKind.TIME:
             may_sweep = len(body) and self.active_rules.old_data_forgotten
             if may_sweep and (sweep := Sweep.read(bytes(body))):

@@ -5,7 +5,7 @@ older than a quarter of the period. The rest is for the snapshots and the log th
 (runtime/consensus/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
-that an exporter still needs stay, and so do parked timers and jobs with failures: the state then says
+that an exporter still needs stay, and so do parked timers and jobs that are debts: the state then says
 which is the oldest.
 """
 

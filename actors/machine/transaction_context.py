@@ -22,7 +22,7 @@ from ..codec.message_codec import codec_for
 from ..codec.records import field_names
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
-from ..context import Context, EmitTo, Lifetime, Output, SetTimer
+from ..context import Context, EmitTo, Lifetime, Output, SetTimer, hash_of
 from ..effect import Effect, patience_ns
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
 from ..fields.constraints import StateCheck, checker
@@ -39,6 +39,7 @@ from ..limit_warnings import (
     OUTPUTS_REMEDY,
     near_limit,
 )
+from ..machine_state.jobs import Origin
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain.missing_actor import MissingActor
@@ -180,6 +181,8 @@ class TransactionContext(Context):
         starter = JobStarter(
             app=self._app,
             state=self._state,
+            rules=self._rules,
+            running_message_id=self._position[2],
             position=self.position,
             time_ns=self.time_ns,
             actor=self._actor,
@@ -187,10 +190,15 @@ class TransactionContext(Context):
             subclasses_of=self._subclasses,
             lookup_of=self._own_lookup,
             encode=self._encode_checked,
+            cause_of=self._job_cause,
         )
         job = starter.new_job(command, filters, then)
         self._put(job)
         return job.id
+
+    def _job_cause(self, message_id: int) -> bytes:
+        assert self._actor is not None
+        return hash_of(self._identify_start((self._actor.id, self._key, message_id)))
 
     def _encode_checked(self, message: object) -> bytes:
         self._check_constraints(message)
@@ -251,9 +259,9 @@ class TransactionContext(Context):
             self._check_room()
         outputs.append(output)
 
-    def _count_start(self, origin: object) -> int:
-        count = Context._count_start(self, origin)
-        _native.on_rollback(self._starts.update, ((origin, count - 1),))
+    def _count_start(self, starts: dict[Origin, int], origin: Origin) -> int:
+        count = Context._count_start(self, starts, origin)
+        _native.on_rollback(starts.update, ((origin, count - 1),))
         return count
 
     def _check_not_quarantined(self, actor: ActorType, key: bytes) -> None:

@@ -6,6 +6,9 @@ its fields, to the indexes or to the build, and a job ends even if its command c
 A job advances only in a *batch*: a TIME entry whose body names jobs, and how many steps each takes.
 The leader chooses both (machine/jobs/pacing.py), so how fast a job runs is in the log, and is no part
 of the state. machine/jobs/ starts and runs them.
+
+A job that ends with work still owed is a *debt* (`StoredJob.is_debt`). It is kept, with its keys, until
+an operator completes or discards it. Other ended jobs expire.
 """
 
 from collections.abc import Iterator
@@ -13,8 +16,11 @@ from struct import Struct
 from typing import Any
 
 import msgspec
-from attrs import Factory, define, frozen
+from attrs import Factory, define, field, fields, frozen
 
+from ..app_warnings import running_handler
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.rules import Rules
 from ..table import Table
 
 RUN_KEYS = 1_024
@@ -24,9 +30,9 @@ MARK_BYTES = 2
 MISSES_SHOWN = 5
 """A job keeps the reasons for this many misses, so that a page of jobs fits into a reply."""
 ENDED_MAX = 1_000
-"""This many ended jobs are kept for operators to look at."""
+"""This many ended jobs are kept for operators to look at, besides the debts."""
 ENDED_KEYS_MAX = 2_000_000
-"""Ended jobs without any failure keep this many keys for a retry, which is some tens of megabytes."""
+"""Ended jobs that are not debts keep this many keys for a retry, which is some tens of megabytes."""
 BATCH_STEPS_MAX = 4_096
 """Each step has an ordinal, which must fit into a timer's id (timers.py)."""
 
@@ -35,6 +41,8 @@ _PART = Struct("<QI")
 
 Batch = list[tuple[int, int]]
 """Pairs of a job's id and a number of steps. A step is a visit, or the call of the final method."""
+Origin = tuple[int, bytes, int]
+"""The type and the key of an actor, and the message id of an effect or a job that it starts."""
 
 encode_keys = msgspec.msgpack.Encoder().encode
 decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -66,6 +74,8 @@ class Job:
 
     ```python
     class Branch(Actor[str]):
+        has_paid: bool = False
+
         @command
         def pay_bonus(self) -> None:
             self.context.for_each(Account.deposit(5), then=Branch.report())
@@ -73,13 +83,13 @@ class Job:
         @timer
         def report(self) -> None:
             job: Job = self.context.job
-            print(job.done, "of", job.total)
+            self.has_paid = job.is_complete
 
     fold = Folded(App(actors=[Account, Branch]))
     fold.at(Account, "alice").deposit(100)
     fold.at(Branch, "north").pay_bonus()
     fold.advance()
-    assert fold.jobs[0].done == 1
+    assert fold.actor(Branch, "north").has_paid
     ```
 
     Of the `total` actors, each is `done`, `rejected`, `failed`, `deleted` before its turn, or `left`.
@@ -95,6 +105,13 @@ class Job:
     left: int
     cancelled: bool
     retries: int
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every actor is done or deleted: none was rejected, has failed or is left."""
+        if not RUNNING_ENTRY.rules.jobs_accounted and running_handler() is not None:
+            raise AttributeError("is_complete needs cluster version 9: upgrade all replicas")
+        return self.done + self.deleted == self.total
 
 
 @frozen
@@ -117,19 +134,26 @@ class Miss:
     """The position of the visit's command in the job's `commands`."""
 
 
+SINCE_9 = {"since": 9}
+"""Marks a field that cluster version 8 lacks. Its default must be false, and a snapshot leaves the
+field out while it has that value."""
+
+
 @define
 class StoredJob:
     """One job, running or ended.
 
     Each of its `total` actors is counted once: as done, rejected, failed, deleted or left. The keys of
-    those that are left are in `waiting`, unless the job was cancelled. The keys of the rejected and the
-    failed are in `missed`, except for the `unexamined`. `check` verifies this.
+    those that are left are in `waiting` or `unvisited`, unless cluster version 8 has forgotten them at a
+    cancellation. The keys of the rejected and the failed are in `missed`, except for the `unexamined`.
+    `check` verifies this.
     """
 
     id: int
     started_ns: int
     command: StoredCall
     then: StoredCall | None
+    """The call of the final method; None if there is none, or if its actor was deleted."""
     then_key: bytes
     total: int
     waiting: list[bytes]
@@ -155,6 +179,22 @@ class StoredJob:
     others: list[StoredCall] = Factory(list[StoredCall])
     """The commands for further classes, if the job is for all subclasses of a base. Each run then
     begins with the number of its command."""
+    unvisited: list[bytes] = field(factory=list[bytes], metadata=SINCE_9)
+    """The runs of keys that were waiting when the job was cancelled."""
+    unexamined_keys: list[bytes] = field(factory=list[bytes], metadata=SINCE_9)
+    """The runs of keys of the `unexamined`, for an operator to read."""
+    owes_unvisited: bool = field(default=False, metadata=SINCE_9)
+    """Whether unvisited actors make the job a debt: an operator has cancelled it, or it was a debt."""
+    migration_id: int = field(default=0, metadata=SINCE_9)
+    """The message id of the migration that has started the job, which makes it a *backfill*; else 0."""
+    cause: bytes = field(default=b"", metadata=SINCE_9)
+    """A hash of what has started the job, from which the keys of its effects follow. Unlike the id, it
+    is the same when a restored cluster starts the job again."""
+    final_starts: dict[Origin, int] = field(factory=dict[Origin, int], metadata=SINCE_9)
+    """How many effects and jobs the final method has started, in all of its runs together. So the
+    first payment has the same key in whichever run it is made, and a second one has another."""
+    needs_timers: bool = field(default=False, metadata=SINCE_9)
+    """Whether the job's last turn was cut short because it filled its share of the table of timers."""
 
     @property
     def commands(self) -> list[StoredCall]:
@@ -176,7 +216,7 @@ class StoredJob:
 
     @property
     def left(self) -> int:
-        """The actors that have not been visited; after a cancellation, they never will be."""
+        """The number of actors that have not been visited."""
         return self.total - self.done - self.rejected - self.failed - self.deleted
 
     @property
@@ -188,6 +228,39 @@ class StoredJob:
     def has_failures(self) -> bool:
         """Whether a visit or the final method has failed."""
         return bool(self.failed or self.then_failure)
+
+    @property
+    def is_debt(self) -> bool:
+        """Whether the job has left work undone that an operator must complete or discard."""
+        if self.has_failures:
+            return True
+        if self.migration_id:
+            return bool(self.rejected or self.unvisited)
+        return self.owes_unvisited and bool(self.unvisited)
+
+    @property
+    def kept_keys(self) -> int:
+        """The number of keys that an ended job without failures keeps."""
+        if self.unvisited:
+            return self.rejected + self.left
+        return self.rejected
+
+    def pass_keys(self, count: int, run_keys: int) -> None:
+        """Note that this many more keys of the first run, which has `run_keys`, have been visited."""
+        if self.waiting:
+            self.taken += count
+            if self.taken == run_keys:
+                del self.waiting[0]
+                self.taken = 0
+        elif self.unvisited:  # The last of these visits has cancelled the job.
+            self.unvisited = self.without_first(count, self.unvisited)
+
+    def without_first(self, count: int, runs: list[bytes]) -> list[bytes]:
+        """Return the runs without the first keys of the first run."""
+        number, keys = self.read_run(runs[0])
+        if count == len(keys):
+            return runs[1:]
+        return [self.write_run(number, keys[count:]), *runs[1:]]
 
     def count_miss(self, miss: Miss, *, is_rejection: bool) -> None:
         """Count a visit that was rolled back, and keep its reason if it is among the first."""
@@ -213,16 +286,21 @@ class StoredJob:
 
     def check(self) -> None:
         """Assert the job's invariants. This reads all of its keys, so it is for tests."""
-        waiting = list(self.actors_in(self.waiting))[self.taken :]
+        left = list(self.actors_in(self.waiting + self.unvisited))[self.taken :]
         missed = list(self.actors_in(self.missed))
-        assert len({*waiting, *missed}) == len(waiting) + len(missed), "an actor is listed twice"
+        assert len({*left, *missed}) == len(left) + len(missed), "an actor is listed twice"
         assert len(missed) == self.rejected + self.failed - self.unexamined
-        assert len(waiting) <= self.left
-        assert len(waiting) == self.left or self.is_cancelled
+        assert len(left) <= self.left
+        assert len(left) == self.left or not self.cause, "only version 8 forgets keys"
+        assert self.is_cancelled or not self.unvisited
+        assert self.waiting or not self.needs_timers
         assert len(self.misses) == min(self.rejected + self.failed, MISSES_SHOWN)
         if self.taken:
             _, first_run = self.read_run(self.waiting[0])
             assert self.taken < len(first_run)
+
+
+FIELDS_SINCE_9 = [each.name for each in fields(StoredJob) if each.metadata == SINCE_9]
 
 
 @define
@@ -233,6 +311,12 @@ class Jobs:
     """The running jobs take turns, and the next one comes first."""
     ended: dict[int, StoredJob] = Factory(dict[int, StoredJob])
     """The ended jobs, in the order in which they ended. None has waiting keys."""
+    debts: dict[int, StoredJob] = Factory(dict[int, StoredJob])
+    """The ended jobs that are debts."""
+    _expiring: dict[int, StoredJob] = Factory(dict[int, StoredJob])
+    """The other ended jobs, in the order in which they ended."""
+    by_owner: dict[tuple[int, bytes], set[int]] = Factory(dict[tuple[int, bytes], set[int]])
+    """The ids of the jobs with a final method, by the type and the key of that method's actor."""
 
     def __iter__(self) -> Iterator[StoredJob]:
         yield from self.running.values()
@@ -242,57 +326,140 @@ class Jobs:
         """The job with this id, running or ended."""
         return self.running.get(id) or self.ended.get(id)
 
-    def cancel(self, id: int) -> bool:
-        """Visit no further actors; the final method is still called. False if none were waiting."""
+    def unfinished_backfills(self) -> Iterator[StoredJob]:
+        """Yield the jobs that migrations have started, and that are still running or are debts."""
+        for jobs in self.running, self.debts:
+            yield from (job for job in jobs.values() if job.migration_id)
+
+    def add(self, job: StoredJob, *, is_running: bool = True) -> None:
+        """Add a new job, or one from a snapshot."""
+        if is_running:
+            self.running[job.id] = job
+        else:
+            self._add_ended(job)
+        if job.then is not None:
+            self.by_owner.setdefault((job.then.actor_type, job.then_key), set()).add(job.id)
+
+    def orphan(self, owner: tuple[int, bytes]) -> None:
+        """Drop the final methods of an actor that was deleted. Its jobs go on without them."""
+        for id in self.by_owner.pop(owner):
+            job = self.running.get(id) or self.ended[id]
+            job.then = None
+            job.then_key = b""
+
+    def cancel(self, id: int, rules: Rules, *, by_operator: bool = False) -> bool:
+        """Let a job skip to its final method. Returns False if no actors were waiting."""
         job = self.running.get(id)
         if job is None or not job.waiting:
             return False
+        if rules.jobs_accounted:
+            job.unvisited = job.without_first(job.taken, job.waiting) + job.unvisited
+            job.owes_unvisited |= by_operator
         job.waiting.clear()  # In place, since a visit may cancel its own job (visit_loop.c).
         job.taken = 0
+        job.needs_timers = False
         job.is_cancelled = True
         return True
 
-    def retry(self, job: StoredJob) -> None:
-        """Visit the missed actors again, and then call the final method."""
-        job.waiting += job.missed
+    def resume(self, job: StoredJob, rules: Rules) -> None:
+        """Let an ended job visit its unvisited actors, and then call its final method again."""
+        self._restart(job, rules)
+        job.waiting = job.unvisited
+        job.unvisited = []
+        job.is_cancelled = False
+
+    def retry(self, job: StoredJob, rules: Rules) -> None:
+        """Let an ended job visit its missed actors again, and then call its final method again."""
+        self._restart(job, rules)
+        job.waiting = job.missed
         job.missed = []
         job.misses = job.misses[: job.unexamined]
         job.rejected = 0
         job.failed = job.unexamined
+        job.retries += 1
+        if not job.cause:  # The keys of such a job's effects count its retries instead.
+            job.final_starts.clear()
+
+    def _restart(self, job: StoredJob, rules: Rules) -> None:
+        # The app must not be able to end a debt by cancelling the operator's attempt to pay it. But
+        # what the app has cancelled already does not become owed.
+        if rules.jobs_accounted and job.is_debt and not job.unvisited:
+            job.owes_unvisited = True
+        self._remove_ended(job)
+        self.running[job.id] = job
         job.then_failure = ""
         job.ended_ns = 0
-        job.retries += 1
-        self.running[job.id] = self.ended.pop(job.id)
 
     def end_turn(self, job: StoredJob) -> None:
         """Move a running job behind all others."""
         self.running[job.id] = self.running.pop(job.id)
 
-    def end(self, job: StoredJob, time_ns: int) -> None:
-        """Keep a job that has ended for operators, and forget older ones, those with failures last."""
+    def end(self, job: StoredJob, time_ns: int, rules: Rules) -> None:
+        """Keep a job that has ended for operators, and forget older ones to make room for it."""
+        # Under cluster version 8, debts count toward the limit, and are the last to go.
+        counted = self._expiring if rules.jobs_accounted else self.ended
+        if len(counted) >= ENDED_MAX:
+            candidates = self._expiring or self.debts
+            self.discard(next(iter(candidates.values())))
+        if job.kept_keys:
+            self._limit_kept_keys(job.kept_keys, counted)
         job.ended_ns = time_ns
-        ended = self.ended
-        if len(ended) >= ENDED_MAX:
-            harmless = (id for id, other in ended.items() if not other.has_failures)
-            del ended[next(harmless, next(iter(ended)))]
-        if job.rejected:
-            kept = job.rejected
-            for other in [other for other in reversed(ended.values()) if other.rejected]:
-                kept += other.rejected
-                if kept > ENDED_KEYS_MAX and not other.has_failures:
-                    del ended[other.id]
-        ended[job.id] = self.running.pop(job.id)
+        self._add_ended(self.running.pop(job.id))
+
+    def _limit_kept_keys(self, new_keys: int, counted: dict[int, StoredJob]) -> None:
+        kept = new_keys
+        with_keys = [job for job in counted.values() if job.kept_keys]
+        for job in reversed(with_keys):
+            kept += job.kept_keys
+            if kept > ENDED_KEYS_MAX and not job.is_debt:
+                self.discard(job)
 
     def expire(self, time_ns: int) -> None:
-        """Forget the jobs that had ended by this log time, except for those with failures."""
-        self.ended = {
-            id: job for id, job in self.ended.items() if job.ended_ns > time_ns or job.has_failures
-        }
+        """Forget the jobs that had ended by this log time, except for the debts."""
+        for job in list(self._expiring.values()):
+            if job.ended_ns <= time_ns:
+                self.discard(job)
+
+    def discard(self, job: StoredJob) -> None:
+        """Forget an ended job."""
+        self._remove_ended(job)
+        if job.then is not None:
+            owner = job.then.actor_type, job.then_key
+            self.by_owner[owner].remove(job.id)
+            if not self.by_owner[owner]:
+                del self.by_owner[owner]
+
+    def _add_ended(self, job: StoredJob) -> None:
+        self.ended[job.id] = job
+        self._expiring[job.id] = job
+        self.note_if_debt(job)
+
+    def note_if_debt(self, job: StoredJob) -> None:
+        """File an ended job among the debts if it is one. That can depend on its keys, which a
+        snapshot's reader adds later."""
+        if job.is_debt and job.id in self._expiring:
+            self.debts[job.id] = self._expiring.pop(job.id)
+
+    def _remove_ended(self, job: StoredJob) -> None:
+        del self.ended[job.id]
+        self.debts.pop(job.id, None)
+        self._expiring.pop(job.id, None)
+
+    def as_in_version_8(self) -> "Jobs":
+        """Return the jobs without what cluster version 8 cannot store."""
+        names = [each.name for each in fields(StoredJob) if each.name not in FIELDS_SINCE_9]
+        older = Jobs()
+        for job in self:
+            copy = StoredJob(**{name: getattr(job, name) for name in names})
+            older.add(copy, is_running=job.id in self.running)
+        return older
 
     def check(self) -> None:
         """Assert the invariants of all jobs. This reads all of their keys, so it is for tests."""
         assert not self.running.keys() & self.ended.keys()
         assert not any(job.waiting for job in self.ended.values())
+        rebuilt = Jobs()
         for job in self:
-            assert self.find(job.id) is job
             job.check()
+            rebuilt.add(job, is_running=job.id in self.running)
+        assert rebuilt == self, "a job is filed under the wrong id, owner or kind of ending"

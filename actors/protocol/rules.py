@@ -197,6 +197,10 @@ class Rules:
     datetime_folds_dropped = Rule(8)
     """A datetime in UTC is stored with `fold=0`, as a snapshot restores it. Before, it kept `fold=1`
     until a replica restored it."""
+    jobs_accounted = Rule(9)
+    """A job keeps track of every actor, and is kept while it is a debt (machine_state/jobs.py). It
+    waits for earlier backfills and for room among the timers, its final method ends with its actor,
+    and its effects keep their keys after a restore. Before, a cancellation forgot the actors."""
 
 
 def __getattr__(name: str) -> int:

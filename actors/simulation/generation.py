@@ -20,6 +20,7 @@ from ..app import App
 from ..effect import GaveUp
 from ..fields.text_keys import Key
 from ..limits import SECOND_NS
+from ..machine.jobs.waits import Waits
 from ..machine_state.pending_effects import decode_effect
 from ..machine_state.timers import Timer
 from ..schema.routes import Route, reply_types
@@ -155,8 +156,8 @@ class Generator:
                 yield self._pause(rng.choice(self._pauses_s))
             elif roll < 0.06 and (seconds := self._seconds_to_a_moment()) > 0:
                 yield self._pause(seconds)
-            elif roll < 0.3 and scenario.machine.state.jobs.running:
-                yield RunJobs(rng.choice(JOB_STEPS))
+            elif roll < 0.3 and self._ready_jobs():
+                yield self._run_jobs(rng.choice(JOB_STEPS))
             elif roll > 0.9 and scenario.posts:
                 yield ReturnPost(rng.randrange(len(scenario.posts)))
             else:
@@ -234,11 +235,11 @@ class Generator:
 
     def _ending(self) -> Iterator[Step | Candidate]:
         """A forgotten timer or a late result does its harm only when it arrives."""
-        run, fired = self._run, Counter[tuple[int, bytes, int]]()
+        fired = Counter[tuple[int, bytes, int]]()
         while True:
             waiting = self._waiting()
-            if run.scenario.machine.state.jobs.running:
-                yield RunJobs(JOB_STEPS[-1])
+            if self._ready_jobs():
+                yield self._run_jobs(JOB_STEPS[-1])
             elif self._rng.random() < 0.8 and (finish := self._finish()):
                 yield finish
             elif any(fired[*timer.owner, timer.message_id] < ENDING_REPEATS for timer in waiting):
@@ -248,6 +249,19 @@ class Generator:
                 yield Advance(self._seconds_until(deadline_ns))
             else:
                 return
+
+    def _ready_jobs(self) -> list[int]:
+        machine = self._run.scenario.machine
+        waits = Waits(machine.state, machine.active_limits.timers_max)
+        return [job.id for job in waits.ready_jobs()]
+
+    def _run_jobs(self, steps: int) -> RunJobs:
+        """On replicas each job has its own pace, so any of them may take the next steps."""
+        ready = self._ready_jobs()
+        if len(ready) == 1:
+            return RunJobs(steps)
+        ids = [job.id for job in self._run.scenario.jobs]
+        return RunJobs(steps, ids.index(self._rng.choice(ready)))
 
     def _waiting(self) -> list[Timer]:
         scenario = self._run.scenario

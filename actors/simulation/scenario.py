@@ -258,7 +258,7 @@ class Scenario(Folded):
             job.done, job.rejected, job.failed = ended.done, ended.rejected, ended.failed
             job.deleted, job.retries = ended.deleted, ended.retries
             job.is_cancelled = ended.cancelled
-        state.jobs.running[job.id] = job
+        state.jobs.add(job)
 
     def given_position(self, index: int, ordinal: int, *, caller: str = "") -> None:
         """Run the next command at this position, which determines `context.rng` and timer ids.

@@ -76,6 +76,8 @@ class RunJobs(_Step):
     """The running jobs take this many steps."""
 
     steps: int
+    number: int | None = None
+    """The position in `scenario.jobs` of the only job that runs, and so may overtake the others."""
 
 
 @frozen
@@ -115,8 +117,11 @@ def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
         case ReturnPost(number):
             if number < len(scenario.posts):
                 scenario.return_post(scenario.posts[number])
-        case RunJobs(steps):
-            scenario.run_jobs(steps)
+        case RunJobs(steps, number):
+            if number is None:
+                scenario.run_jobs(steps)
+            elif number < len(scenario.jobs):
+                scenario.run_jobs(steps, id=scenario.jobs[number].id)
         case Restart():
             scenario.restart()
         case Upgrade():
@@ -173,8 +178,10 @@ def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], 
                 call = f"finish({effect}, {source.of(step.message)})"
             case ReturnPost(number):
                 call = f"return_post(scenario.posts[{number}])"
-            case RunJobs(steps):
+            case RunJobs(steps, number):
                 call = f"run_jobs({steps})"
+                if number is not None:
+                    call = f"run_jobs({steps}, id=scenario.jobs[{number}].id)"
             case Restart():
                 call = "restart()"
             case Upgrade():

@@ -19,7 +19,7 @@
     DROPPED      a msgpack array of `Dropped`, oldest first; from cluster version 7 on
     SCHEDULES    a msgpack array of `Schedule`; from cluster version 6 on
     JOBS         a msgpack array of (is running, `StoredJob` without its keys); from version 8 on
-    JOB_KEYS     a msgpack array of (job id, were missed, a run of keys); from version 8 on
+    JOB_KEYS     a msgpack array of (job id, kind of keys, a run of keys); from version 8 on
     RANDOM_KEY   32 bytes; from cluster version 6 on, if the app uses `context.secure_rng`
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on

@@ -6,51 +6,77 @@ keeps no build from removing its methods.
 """
 
 from collections.abc import Iterator
+from typing import Any, Literal
 
 import msgspec
-from attrs import evolve
+from attrs import asdict, evolve
 
 from ..app import App
 from ..errors import SnapshotRefused
-from ..machine_state.jobs import Jobs, StoredCall, StoredJob
+from ..machine_state.jobs import FIELDS_SINCE_9, Jobs, StoredCall, StoredJob
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import Rules
 from ..schema.compatibility import of_stored
 from ..schema.routes import encode_body
 
-# whether it is running, and the job without its keys
-JobFields = tuple[bool, StoredJob]
-# the job's id, whether these were missed, and a run of keys
-KeysFields = tuple[int, bool, bytes]
+JobFields = tuple[bool, dict[str, Any]]
+"""Whether a job is running, and its fields without its keys."""
+KeysKind = bool | Literal["unvisited", "unexamined"]
+KeysFields = tuple[int, KeysKind, bytes]
+"""A job's id, one of the KEY_FIELDS, and a run of keys."""
+KEY_FIELDS: dict[KeysKind, str] = {
+    False: "waiting",
+    True: "missed",
+    "unvisited": "unvisited",
+    "unexamined": "unexamined_keys",
+}
+"""The fields of a job that hold keys, by how a record names them. Version 8 has the first two."""
 
-decode_jobs = msgspec.msgpack.Decoder(list[JobFields]).decode
+_decode_stored = msgspec.msgpack.Decoder(list[tuple[bool, StoredJob]]).decode
 decode_job_keys = msgspec.msgpack.Decoder(list[KeysFields]).decode
-REMEDY = "wait until it has ended, or cancel it with `leftfold jobs`"
+FINISH_OR_DISCARD = "finish or discard it, as `leftfold jobs --help` describes"
 
 
 def without_keys(jobs: Jobs) -> Iterator[JobFields]:
-    """The items of the JOBS records."""
-    return ((job.id in jobs.running, evolve(job, waiting=[], missed=[])) for job in jobs)
+    """Yield the items of the JOBS records."""
+    return ((job.id in jobs.running, _fields_of(job)) for job in jobs)
+
+
+def decode_jobs(payload: bytes) -> list[JobFields]:
+    """Decode a JOBS record into the items from which it was written."""
+    return [(is_running, _fields_of(job)) for is_running, job in _decode_stored(payload)]
+
+
+def _fields_of(job: StoredJob) -> dict[str, Any]:
+    values = asdict(job, recurse=False)
+    for name in KEY_FIELDS.values():
+        values[name] = []
+    for name in FIELDS_SINCE_9:
+        if not values[name]:
+            del values[name]
+    return values
 
 
 def keys_of(jobs: Jobs) -> Iterator[KeysFields]:
-    """The items of the JOB_KEYS records."""
+    """Yield the items of the JOB_KEYS records."""
     for job in jobs:
-        yield from ((job.id, False, run) for run in job.waiting)
-        yield from ((job.id, True, run) for run in job.missed)
+        for kind, name in KEY_FIELDS.items():
+            yield from ((job.id, kind, run) for run in getattr(job, name))
 
 
 def positions(jobs: Jobs) -> bytes:
-    """What replicas compare. The outcome of a visit may differ for an actor that is quarantined."""
-    return (
-        encode_body([(job.id, job.left) for job in jobs.running.values()]) if jobs.running else b""
-    )
+    """Encode how far the running jobs are, for replicas to compare. The counts are left out, since
+    the outcome of a visit may differ for an actor that is quarantined."""
+    if not jobs.running:
+        return b""
+    return encode_body([(job.id, job.left) for job in jobs.running.values()])
 
 
 def read_jobs(jobs: Jobs, payload: memoryview, app: App, written_schema: bytes) -> None:
-    """Add those of a JOBS record, whose classes had this schema."""
+    """Add the jobs of a JOBS record, whose classes had this schema."""
     message_ids = set[int]()
-    for is_running, job in decode_jobs(payload):
-        (jobs.running if is_running else jobs.ended)[job.id] = job
+    for is_running, job in _decode_stored(payload):
+        jobs.add(job, is_running=is_running)
         if not is_running:
             continue
         try:
@@ -59,26 +85,50 @@ def read_jobs(jobs: Jobs, payload: memoryview, app: App, written_schema: bytes) 
         except MemoryError:
             raise
         except Exception as error:
-            raise SnapshotRefused(f"job {job.id} is running, and {error}: {REMEDY}") from error
+            raise SnapshotRefused(
+                f"job {job.id} is running, and {error}: {_remedy(jobs, RUNNING_ENTRY.rules)}"
+            ) from error
         message_ids |= {call.message_id for call in (*job.commands, job.then) if call}
     if message_ids and written_schema != app.schema_json():
         for change in of_stored(written_schema, app.schema(), (), message_ids):
             if change.breaks:
-                raise SnapshotRefused(f"a job is running; {REMEDY}. {change.sentence}")
+                raise SnapshotRefused(
+                    f"a job is running; {_remedy(jobs, RUNNING_ENTRY.rules)}. {change.sentence}"
+                )
 
 
 def read_job_keys(jobs: Jobs, payload: memoryview) -> None:
-    """Add those of a JOB_KEYS record."""
-    for id, is_missed, run in decode_job_keys(payload):
+    """Give the keys of a JOB_KEYS record to their jobs."""
+    for id, kind, run in decode_job_keys(payload):
         job = jobs.running.get(id) or jobs.ended[id]
-        (job.missed if is_missed else job.waiting).append(run)
+        getattr(job, KEY_FIELDS[kind]).append(run)
+        jobs.note_if_debt(job)
 
 
-def check_jobs_can_continue(jobs: Jobs, rules: Rules) -> None:
-    """Refuse a rollback to a cluster version whose snapshots cannot hold the running jobs."""
+def check_jobs_can_continue(jobs: Jobs, old_rules: Rules, rules: Rules) -> None:
+    """Refuse a rollback to a cluster version that would forget a running job or a debt."""
     if jobs.running and not rules.jobs:
         id = next(iter(jobs.running))
-        raise SnapshotRefused(f"job {id} is running, which needs cluster version 8: {REMEDY}")
+        raise SnapshotRefused(
+            f"job {id} is running, which needs cluster version 8: {_remedy(jobs, old_rules)}"
+        )
+    if rules.jobs_accounted or not old_rules.jobs_accounted:
+        return
+    # Version 8 keeps the keys of failed visits, but not the unvisited ones or the order of backfills.
+    debts = (job for job in jobs if job.is_debt and (job.unvisited or not rules.jobs))
+    if job := next(debts, None) or next(jobs.unfinished_backfills(), None):
+        raise SnapshotRefused(
+            f"job {job.id} is not complete, and cluster version {rules.version} would not keep "
+            f"track of it: {FINISH_OR_DISCARD}"
+        )
+
+
+def _remedy(jobs: Jobs, rules: Rules) -> str:
+    """Say what to do about a running job that is in the way of a build."""
+    # A rollback reads the jobs of version 9 under the older rules.
+    if rules.jobs_accounted or any(job.cause for job in jobs):
+        return FINISH_OR_DISCARD
+    return "wait until it has ended, or cancel it with `leftfold jobs`"
 
 
 def current_call(app: App, call: StoredCall) -> StoredCall:

@@ -1,5 +1,7 @@
 """An operator's requests about jobs. machine/requests/jobs.py executes them."""
 
+from typing import Literal
+
 import attrs
 
 from ..machine_state.jobs import Job
@@ -35,11 +37,16 @@ class JobRows:
     total: int
     awaited_hold: str | None
     """The exporter that the running jobs wait for."""
+    # A row is also a replicated reply, so what was added later is here.
+    debts: list[int] = attrs.Factory(list[int])
+    """The ids of the rows that are debts."""
+    waits: dict[int, str] = attrs.Factory(dict[int, str])
+    """Why rows wait, by id, as the words that follow "it waits"."""
 
 
 @system_message(80, since=8)
 class ListJobs(Command[JobRows]):
-    """A query: a page of the jobs. Running ones come first, then those with failures, then the rest,
+    """A query: a page of the jobs. Running ones come first, then the debts, then the rest,
     each with the newest first."""
 
     skip: Count = 0
@@ -49,14 +56,14 @@ class ListJobs(Command[JobRows]):
 
 @system_message(81, since=8)
 class CancelJob(Command[Done]):
-    """Visit no further actors."""
+    """Let a job skip to its final method. It becomes a debt, which `ResumeJob` continues."""
 
     id: int
 
 
 @system_message(82, since=8)
 class RetryJob(Command[JobRow]):
-    """Visit again the actors that an ended job has missed, and call its final method again."""
+    """Visit again the actors whose visit was rolled back, and call the final method again."""
 
     id: int
 
@@ -77,3 +84,30 @@ class StartJob(Command[JobRow]):
     body: bytes
     attribution: Attribution | None = None
     """With it, the command may be internal."""
+
+
+@system_message(85, since=9)
+class ResumeJob(Command[JobRow]):
+    """Visit the actors that a cancelled job has left, and call its final method again."""
+
+    id: int
+
+
+WhyMissed = Literal["quarantined", "rolled back", "not visited"]
+
+
+@system_message()
+class MissedPage:
+    """Some of the actors that a job has missed."""
+
+    actors: list[tuple[str, WhyMissed]]
+    next_page: int | None
+
+
+@system_message(86, since=9, role="operator")
+class ListMissed(Command[MissedPage]):
+    """A query: the actors that an ended job has missed."""
+
+    id: int
+    page: Count = 0
+    """0, or the `next_page` of the previous answer."""

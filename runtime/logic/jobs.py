@@ -11,14 +11,16 @@ from typing import Any
 from attrs import asdict, define, field
 
 from ...actors.machine.jobs.pacing import Pacer, awaited_hold
+from ...actors.machine.jobs.waits import Waits
 from ...actors.machine.machine import Machine
 from ...actors.machine.requests.jobs import command_name
-from ...actors.machine_state.jobs import Batch, encode_batch
+from ...actors.machine_state.jobs import encode_batch
 from ...shm import Counters
 from ..protocol.job_slots import Offer, pack_offer
 
 REPORT_NS = 500_000_000
 NAMED_MAX = 5
+"""`status` names this many of the running jobs."""
 
 Fields = dict[str, Any]
 
@@ -40,28 +42,45 @@ class JobDriver:
     _owes_report: bool = field(default=False, init=False)
     _report_due_ns: int = field(default=0, init=False)
 
-    def applied(self, machine: Machine, batch: Batch, began_ns: int, output_bytes: int) -> None:
-        """An entry with this batch has been applied."""
-        self._pacer.learn(batch, machine.state, self.clock_ns() - began_ns, output_bytes)
-        self._owes_offer = self._owes_report = True
+    def applied(self, machine: Machine, began_ns: int, output_bytes: int) -> None:
+        """Learn from the batch that the machine has just applied."""
+        took_ns = self.clock_ns() - began_ns
+        self._pacer.learn(machine.steps_taken, machine.state, took_ns, output_bytes)
+        self._owes_offer = True
+        self._owes_report = True
 
     def poll(self, machine: Machine) -> bytes:
-        """Call it between entries. Returns the slot to send to consensus, if any."""
-        state, jobs = machine.state, machine.state.jobs
+        """Return the slot to send to consensus, if any. It is called between entries."""
+        state = machine.state
+        jobs = state.jobs
         is_active = jobs.running or self._offer.batch or self._owes_offer
         if is_active or self._owes_report or len(jobs.ended) != self._ended:
             self._report(machine)
         if not is_active:
             return b""
-        situation = awaited_hold(state), len(jobs.running), self._report_due_ns
+        waits = Waits(state, machine.active_limits.timers_max)
+        situation = (
+            awaited_hold(state),
+            waits.has_timer_room,
+            len(jobs.running),
+            len(jobs.debts),
+            self._report_due_ns,  # Any other change is noticed with the next report.
+        )
         if situation == self._situation and not self._owes_offer:
             return b""
         self._situation = situation
-        plans = (self._pacer.plan(machine.app, state, must_free=must) for must in (False, True))
-        offer = Offer(*map(encode_batch, plans))
+        plan = self._pacer.plan(machine.app, waits)
+        freeing = self._pacer.plan(machine.app, waits, must_free=True)
+        offer = Offer(
+            batch=encode_batch(plan.batch),
+            freeing_batch=encode_batch(freeing.batch),
+            time_ns=round(plan.time_ns),
+            copies_max=plan.copies_max,
+        )
         if offer == self._offer and not self._owes_offer:
             return b""
-        self._offer, self._owes_offer = offer, False
+        self._offer = offer
+        self._owes_offer = False
         return pack_offer(state.index, offer)
 
     def _report(self, machine: Machine) -> None:
@@ -69,20 +88,30 @@ class JobDriver:
         if self._owes_report:
             return
         self._report_due_ns = now_ns + REPORT_NS
-        state, counters = machine.state, self.counters.counters
-        running, self._ended = state.jobs.running.values(), len(state.jobs.ended)
-        with_failures = sum(job.has_failures for job in state.jobs)
+        state = machine.state
+        counters = self.counters.counters
+        running = state.jobs.running.values()
+        waits = Waits(state, machine.active_limits.timers_max)
+        self._ended = len(state.jobs.ended)
+        debts = [*state.jobs.debts.values(), *(job for job in running if job.is_debt)]
+        with_failures = sum(job.has_failures for job in debts)
         summary = {
             "running": len(running),
             "oldest": [
-                {"command": command_name(machine.app, job), **asdict(job.progress())}
+                {
+                    "command": command_name(machine.app, job),
+                    "waits": waits.reason(job),
+                    **asdict(job.progress()),
+                }
                 for job in nsmallest(NAMED_MAX, running, key=lambda job: job.id)
             ],
             "awaited_hold": awaited_hold(state) if running else None,
             "with_failures": with_failures,
+            "debts": len(debts),
         }
         counters["jobs_running"].set(len(running))
         counters["jobs_with_failures"].set(with_failures)
+        counters["job_debts"].set(len(debts))
         counters["job_visits_left"].set(sum(job.left for job in running if job.waiting))
         if summary != self._reported:
             self._reported = summary
@@ -106,9 +135,19 @@ def job_lines(report: Fields | None) -> Iterator[str]:
         return
     for job in report["oldest"]:
         yield f"job {job['id']}, {job['command']}: {counts_text(job)}"
+        if reason := job.get("waits"):
+            yield f"job {job['id']} waits {reason}"
     if more := report["running"] - len(report["oldest"]):
         yield f"{more:,} more jobs are running: see `leftfold jobs`"
     if hold := report["awaited_hold"]:
         yield waiting_line(hold)
-    if count := report["with_failures"]:
-        yield f"{'1 job has' if count == 1 else f'{count:,} jobs have'} failures: see `leftfold jobs`"
+    with_failures = report["with_failures"]
+    if with_failures:
+        yield f"{_jobs_have(with_failures)} failures: see `leftfold jobs`"
+    # Release 0.3.0 reports no debts.
+    if others := report.get("debts", with_failures) - with_failures:
+        yield f"{_jobs_have(others)} missed actors: finish or discard each debt in `leftfold jobs`"
+
+
+def _jobs_have(count: int) -> str:
+    return "1 job has" if count == 1 else f"{count:,} jobs have"

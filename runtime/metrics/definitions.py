@@ -88,7 +88,7 @@ _SCHEMAS = {
             *("web_pages", "web_live_queries"),
             "build_refused",
             "limits_half_used",
-            *("jobs_running", "jobs_with_failures", "job_visits_left"),
+            *("jobs_running", "jobs_with_failures", "job_debts", "job_visits_left"),
         ),
         histograms=("apply_ns", "fork_ns"),
         words={"handlers": HANDLER_WORDS * HANDLERS_MAX},

@@ -26,7 +26,7 @@ def progress(replica):
 @pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(2))
 def test_each_bet_is_paid_once_through_faults_snapshots_and_an_upgrade(seed, monkeypatch):
-    monkeypatch.setattr("leftfold.actors.machine.jobs.pacing.BATCH_STEPS_MAX", 3)
+    monkeypatch.setattr("leftfold.actors.machine.jobs.pacing.PACE_MAX", 3)
     rng, first, bets = random.Random(seed), build_of(SOURCE), 6_000
     with Cluster(first, seed=seed) as cluster:
         cluster.ask("cup", first.Market.place(0, bets))

@@ -54,6 +54,20 @@ def test_an_operator_follows_retries_cancels_and_discards_jobs(tmp_path):
         assert f"job {id}, Bet.pay: " in status()
         assert "is still running" in jobs("--retry", id).stderr
 
+        other = client.ask("cup", Market.settle("away"))
+        assert jobs("--cancel", other).returncode == 0
+        cancelled = jobs("--wait", other)
+        assert cancelled.returncode == 1
+        assert f"incomplete\n    it is a debt: finish it with --resume {other}" in cancelled.stdout
+        missed = jobs("--missed", other).stdout.splitlines()
+        assert missed == [f"Bet {key}: not visited" for key in range(3_000)]
+        wait_until(lambda: "1 job has missed actors" in status(), "the debt is reported")
+        assert read_metric(running.directory, "logic", "job_debts") == 2
+        assert "running since" in jobs("--resume", other).stdout
+        assert jobs("--cancel", other).returncode == 0
+        assert json.loads(jobs("--wait", other, "--json").stdout)["jobs"][0]["is_debt"]
+        assert jobs("--discard", other).returncode == 0
+
         client.ask(NO_KEY, ReleaseHold("slow"))
         ended = jobs("--wait", id)
         assert ended.returncode == 1

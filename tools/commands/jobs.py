@@ -1,7 +1,10 @@
-"""`leftfold jobs`: list, follow, cancel, retry and discard jobs."""
+"""`leftfold jobs`: list, follow, cancel, resume, retry and discard jobs."""
 
 import json as json_module
+import sys
 import time
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from typing import Annotated
 
 import attrs
@@ -15,6 +18,8 @@ from ...actors.system_messages.job_requests import (
     JobRow,
     JobRows,
     ListJobs,
+    ListMissed,
+    ResumeJob,
     RetryJob,
 )
 from ...actors.system_messages.system_requests import NO_KEY
@@ -37,16 +42,22 @@ def jobs(
     directory: Directory = None,
     connect: str | None = None,
     wait: Id = None,
+    missed: Id = None,
     cancel: Id = None,
+    resume: Id = None,
     retry: Id = None,
     discard: Id = None,
     limit: Annotated[int, between(1, 1_000_000)] = 20,
     json: bool = False,
 ) -> int:
-    """List the jobs: running ones first, then those with failures, then the rest.
+    """List the jobs: running ones first, then the debts, then the rest.
 
     A job sends one command to many actors. Each job is shown with its counts, and with the first
     actors whose command failed or was rejected.
+
+    A job is a debt if it has failures, if an operator has cancelled it, or if a migration started it
+    and it has missed an actor. To finish one, use --resume or --retry, and then --wait. To give one up,
+    use --discard; a running job needs --cancel first.
 
     Parameters
     ----------
@@ -55,100 +66,184 @@ def jobs(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     wait
-        Show the progress of the job with this id until it ends. Exit with code 1 if it has failures.
+        Show the progress of the job with this id until it ends. Exit with code 1 if it is a debt, or
+        was cancelled with actors left.
+    missed
+        List every actor that this ended job has missed.
     cancel
         Let the job with this id visit no further actors. Its final method is still called.
+    resume
+        Visit the actors that this cancelled job has left, and then call its final method again.
     retry
         Visit again the actors of this ended job whose command failed or was rejected, and then call
         its final method again.
     discard
-        Forget this ended job, and with it its failures.
+        Forget this ended job, and with it the actors that it has missed.
     limit
         The maximum number to list.
     json
         Print one JSON object.
     """
-    ids = [id for id in (wait, cancel, retry, discard) if id is not None]
+    ids = [id for id in (wait, missed, cancel, resume, retry, discard) if id is not None]
     if len(ids) > 1:
-        raise OperatorError("Give only one of --wait, --cancel, --retry and --discard.")
+        raise OperatorError(
+            "Give only one of --wait, --missed, --cancel, --resume, --retry and --discard."
+        )
     connect = find_cluster(directory, connect).address_list(
-        changes=bool(cancel or retry or discard)
+        changes=bool(cancel or resume or retry or discard)
     )
-    with system_client(connect) as client:
-        try:
-            if discard is not None:
-                client.ask(NO_KEY, DiscardJob(discard))
-                print(json_module.dumps({"discarded": discard}) if json else "Discarded.")
-                return 0
-            if cancel is not None and not client.ask(NO_KEY, CancelJob(cancel)).changed:
-                raise OperatorError(f"Job {cancel} has no actors left to visit.")
-            if retry is not None:
-                client.ask(NO_KEY, RetryJob(retry))
-            if wait is not None:
-                wait_for_job(client, wait)
-            listed = _list(client, ids[0] if ids else None, limit)
-        except Rejected as rejected:
-            raise OperatorError(f"Nothing was changed: {rejected.reason}.") from None
-        except UnknownMessage:
-            raise OperatorError("Jobs need cluster version 8: upgrade all replicas.") from None
-    if json:
-        rows = [_fields(row) for row in listed.rows]
-        fields = {"total": listed.total, "awaited_hold": listed.awaited_hold, "jobs": rows}
-        print(json_module.dumps(fields, indent=2))
-    else:
-        _show(listed)
-    has_failures = any(row.progress.failed or row.then_failure for row in listed.rows)
-    return int(wait is not None and has_failures)
+    with system_client(connect) as client, _refusals_explained(9 if missed or resume else 8):
+        if missed:
+            _show_missed(client, missed, as_json=json)
+            return 0
+        if discard:
+            client.ask(NO_KEY, DiscardJob(discard))
+            print(json_module.dumps({"discarded": discard}) if json else "Discarded.")
+            return 0
+        if cancel and not client.ask(NO_KEY, CancelJob(cancel)).changed:
+            raise OperatorError(f"Job {cancel} has no actors left to visit.")
+        if resume:
+            client.ask(NO_KEY, ResumeJob(resume))
+        if retry:
+            client.ask(NO_KEY, RetryJob(retry))
+        listed = _wait_for(client, wait) if wait else _list(client, next(iter(ids), None), limit)
+    _show(listed, as_json=json)
+    return int(wait is not None and _has_fallen_short(listed))
 
 
-def wait_for_job(client: BlockingClient, id: int) -> JobRow:
-    """Show its progress until it has ended."""
+@contextmanager
+def _refusals_explained(cluster_version: int) -> Generator[None]:
+    try:
+        yield
+    except Rejected as rejected:
+        raise OperatorError(f"Nothing was changed: {rejected.reason}.") from None
+    except UnknownMessage:
+        raise OperatorError(
+            f"This needs cluster version {cluster_version}: upgrade all replicas."
+        ) from None
 
-    def read() -> JobRow:
-        if rows := client.query(NO_KEY, ListJobs(id=id)).rows:
-            return rows[0]
-        raise OperatorError(f"There is no job {id}: see `leftfold jobs`.")
 
-    row = read()
+def _wait_for(client: BlockingClient, id: int) -> JobRows:
+    """Show a job's progress until it has ended, and return the list that has only that job."""
+
+    def read() -> JobRows:
+        listed = client.query(NO_KEY, ListJobs(id=id))
+        if not listed.rows:
+            raise OperatorError(f"There is no job {id}: see `leftfold jobs`.")
+        return listed
+
+    listed = read()
+    (row,) = listed.rows
+    told: set[str] = set()
     with progress(row.command, row.progress.total, "actors") as advance:
         while row.ended_ns is None:
             advance(row.progress.total - row.progress.left)
+            if (reason := listed.waits.get(id)) and reason not in told:
+                told.add(reason)
+                print(f"Job {id} waits {reason}.", file=sys.stderr)
             time.sleep(POLL_S)
-            row = read()
-    return row
+            listed = read()
+            (row,) = listed.rows
+    return listed
+
+
+def _has_fallen_short(listed: JobRows) -> bool:
+    (row,) = listed.rows
+    return _is_debt(row, listed) or row.progress.left > 0
+
+
+def _is_debt(row: JobRow, listed: JobRows) -> bool:
+    has_failures = bool(row.progress.failed or row.then_failure)  # Release 0.3.0 lists no debts.
+    return has_failures or row.progress.id in listed.debts
 
 
 def _list(client: BlockingClient, id: int | None, limit: int) -> JobRows:
     rows: list[JobRow] = []
+    debts: list[int] = []
+    waits: dict[int, str] = {}
     while True:
         page = client.query(NO_KEY, ListJobs(len(rows), id))
         rows += page.rows
+        debts += page.debts
+        waits |= page.waits
         if len(rows) >= min(limit, page.total):
-            return JobRows(rows[:limit], page.total, page.awaited_hold)
+            return JobRows(rows[:limit], page.total, page.awaited_hold, debts, waits)
 
 
-def _fields(row: JobRow) -> dict[str, object]:
+def _missed_actors(client: BlockingClient, id: int) -> Iterator[tuple[str, str]]:
+    next_page = 0
+    while next_page is not None:
+        page = client.query(NO_KEY, ListMissed(id, next_page))
+        yield from page.actors
+        next_page = page.next_page
+
+
+def _show_missed(client: BlockingClient, id: int, *, as_json: bool) -> None:
+    missed = list(_missed_actors(client, id))
+    job = _wait_for(client, id).rows[0].progress
+    unknown = job.rejected + job.failed + job.left - len(missed)
+    if as_json:
+        actors = [{"actor": actor, "why": why} for actor, why in missed]
+        print(json_module.dumps({"id": id, "missed": actors, "unknown": unknown}, indent=2))
+        return
+    for actor, why in missed:
+        print(f"{one_line(actor)}: {why}")
+    if unknown:
+        print(f"Cluster version 8 has not kept the keys of {unknown:,} missed actors.")
+    elif not missed:
+        print(f"Job {id} has missed no actor.")
+
+
+def _fields(row: JobRow, listed: JobRows) -> dict[str, object]:
     fields = attrs.asdict(row)
-    return fields.pop("progress") | fields
+    return {
+        **fields.pop("progress"),
+        **fields,
+        "is_complete": row.progress.is_complete,
+        "is_debt": _is_debt(row, listed),
+        "waits": listed.waits.get(row.progress.id),
+    }
 
 
-def _show(listed: JobRows) -> None:
+def _show(listed: JobRows, *, as_json: bool) -> None:
+    if as_json:
+        rows = [_fields(row, listed) for row in listed.rows]
+        fields = {"total": listed.total, "awaited_hold": listed.awaited_hold, "jobs": rows}
+        print(json_module.dumps(fields, indent=2))
+        return
     if not listed.rows:
         print("There are no jobs.")
     for row in listed.rows:
-        job = row.progress
-        state = f"running since {time_text(row.started_ns / SECOND_NS)}"
-        if row.ended_ns is not None:
-            state = f"ended {time_text(row.ended_ns / SECOND_NS)}"
-        cancelled = ", cancelled" if job.cancelled else ""
-        print(f"{job.id}  {row.command}: {counts_text(attrs.asdict(job))}{cancelled}; {state}")
-        for miss in row.misses:
-            print(f"    {one_line(miss.actor)}: {one_line(miss.reason)}")
-        if more := job.rejected + job.failed - len(row.misses):
-            print(f"    and {more:,} more")
-        if row.then_failure:
-            print(f"    its final method: {one_line(row.then_failure)}")
+        print(_heading(row))
+        for line in _details(row, listed):
+            print(f"    {line}")
     if listed.total > len(listed.rows):
         print(f"There are {listed.total - len(listed.rows)} more: see --limit.")
     if listed.awaited_hold and any(row.ended_ns is None for row in listed.rows):
         print(f"The {waiting_line(listed.awaited_hold)}.")
+
+
+def _heading(row: JobRow) -> str:
+    job = row.progress
+    text = f"{job.id}  {row.command}: {counts_text(attrs.asdict(job))}"
+    if job.cancelled:
+        text += ", cancelled"
+    if row.ended_ns is None:
+        return f"{text}; running since {time_text(row.started_ns / SECOND_NS)}"
+    text += f"; ended {time_text(row.ended_ns / SECOND_NS)}"
+    return text if job.is_complete else f"{text}, incomplete"
+
+
+def _details(row: JobRow, listed: JobRows) -> Iterator[str]:
+    job = row.progress
+    for miss in row.misses:
+        yield f"{one_line(miss.actor)}: {one_line(miss.reason)}"
+    if more := job.rejected + job.failed - len(row.misses):
+        yield f"and {more:,} more: see --missed {job.id}"
+    if row.then_failure:
+        yield f"its final method: {one_line(row.then_failure)}"
+    if reason := listed.waits.get(job.id):
+        yield f"it waits {reason}"
+    if row.ended_ns is not None and _is_debt(row, listed):
+        option = "--retry" if job.failed or not job.left else "--resume"
+        yield f"it is a debt: finish it with {option} {job.id}, or give it up with --discard"

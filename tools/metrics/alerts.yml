@@ -49,6 +49,12 @@ groups:
         annotations:
           summary: "{{ $value }} jobs of {{ $labels.job }} have failures, and are waiting for a retry."
           runbook: docs/operations/monitoring.md#leftfoldjobfailed
+      - alert: LeftfoldJobUnfinished
+        expr: max by (job) ((leftfold_logic_job_debts - leftfold_logic_jobs_with_failures) and leftfold_up == 1) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} jobs of {{ $labels.job }} have missed actors, and must be finished or discarded."
+          runbook: docs/operations/monitoring.md#leftfoldjobunfinished
       - alert: LeftfoldActorsQuarantined
         expr: leftfold_logic_quarantined > 0
         labels: {severity: warning}

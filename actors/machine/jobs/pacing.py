@@ -7,27 +7,35 @@ Nothing here is state. The leader writes its choice into the log, so it may depe
 from collections import Counter
 from math import ceil
 
-from attrs import define, field
+from attrs import Factory, define, frozen
 
 from ...app import App
-from ...machine_state.jobs import BATCH_STEPS_MAX, Batch, StoredJob
+from ...machine_state.jobs import Batch, StoredJob
 from ...machine_state.state import State
+from .waits import Waits
 
 BATCH_NS = 2_000_000
+"""A batch should take about as long as a commit, so that it at most doubles a client's wait."""
 BATCH_BYTES = 1 << 20
-"""The time that a batch should take, and the size of its events."""
+"""The events of a batch should be a small part of what the ring to the gateway holds."""
+PACE_MAX = 480
+"""The most steps in a batch, however cheap they have been. A batch cannot end early, so this is how
+many slow visits a client waits for when expensive actors follow cheap ones."""
 BATCH_JOBS_MAX = 32
+"""Naming this many jobs keeps an offer small enough for any ring."""
 FIRST_STEPS = 16
-"""A command's pace starts here, and each batch at most doubles it."""
-LOAD_MAX = 4
-"""A batch that overruns may only have lost its core, so the pace falls by no more than half, unless
-the next one would still be this many times too large."""
+"""The size of the first batch of a command, whose cost is not known yet."""
+CHANGE_MAX = 2
+"""One batch changes an estimate by at most this factor, since it may only have lost its core, or met
+unusual actors."""
+OVERRUN_MAX = 4
+"""But an estimate always rises so far that a batch like the last one overruns by at most this factor."""
 HOLD_SHARE = 4
 """Jobs wait while 1/N of a hold's limit is used. That leaves the rest to clients' commands."""
 
 
 def awaited_hold(state: State) -> str | None:
-    """The exporter that jobs have to wait for, if any."""
+    """Return the exporter that jobs have to wait for, if any."""
     kept = state.events.kept
     for name, hold in state.streams.holds.items():
         room = hold.bytes_max // HOLD_SHARE
@@ -36,50 +44,95 @@ def awaited_hold(state: State) -> str | None:
     return None
 
 
-def _frees(app: App, job: StoredJob) -> bool:
-    ids = (call.message_id for call in job.commands)
-    return all((app.commands.get(id) or app.timers[id]).method.frees for id in ids)
+@frozen
+class StepCost:
+    """What one step of a command is expected to cost. Both numbers are at least 1."""
+
+    time_ns: float
+    output_bytes: float
+
+
+UNKNOWN_COST = StepCost(BATCH_NS / FIRST_STEPS, 1)
+
+
+@define
+class Plan:
+    """The next batch, and what consensus must know to keep several copies of it in flight."""
+
+    batch: Batch = Factory(Batch)
+    time_ns: float = 0
+    """How long the batch is expected to take."""
+    copies_max: int = 1
+    """More copies than this would find no work, or could overfill an exporter's hold."""
 
 
 @define(eq=False)
 class Pacer:
-    """Learns how many steps of each command fit into a batch."""
+    """Learns what the steps of each command cost, and fills batches accordingly."""
 
-    _paces: dict[int, float] = field(factory=dict[int, float])
-    """By message id."""
+    _costs: dict[int, StepCost] = Factory(dict[int, StepCost])
+    """The estimates, by the command's message id."""
 
-    def plan(self, app: App, state: State, *, must_free: bool = False) -> Batch:
-        """The jobs whose turn it is. `must_free`: only those that may run while memory is full. One
-        that has no actors left, as after a cancellation, never waits."""
-        batch: Batch = []
-        must_wait = awaited_hold(state) is not None
-        share, room = 0.0, BATCH_STEPS_MAX
-        for job in state.jobs.running.values():
-            id = job.command.message_id
-            if job.waiting and (must_wait or (must_free and not _frees(app, job))):
+    def plan(self, app: App, waits: Waits, *, must_free: bool = False) -> Plan:
+        """Fill a batch from the jobs whose turn it is. With `must_free`, take only those that may run
+        while memory is full. A job with no actors left, as after a cancellation, is always taken."""
+        holds = waits.state.streams.holds.values()
+        hold_shares = [hold.bytes_max // HOLD_SHARE for hold in holds]
+        bytes_max = min([BATCH_BYTES, *hold_shares])
+        awaits_exporter = awaited_hold(waits.state) is not None
+
+        plan = Plan()
+        output_bytes = 0.0
+        filled = 0.0  # The part of the batch that is taken, from 0 to 1.
+        for job in waits.ready_jobs():
+            if job.waiting and (awaits_exporter or (must_free and not _frees(app, job))):
                 continue
-            pace = self._paces.get(id, FIRST_STEPS)
-            steps = min(job.steps_left, ceil((1 - share) * pace), room)
-            batch.append((job.id, steps))
-            share, room = share + steps / pace, room - steps
-            if share >= 1 or not room or len(batch) == BATCH_JOBS_MAX:
+            cost = self._cost_of(job.command.message_id)
+            pace = max(1, min(BATCH_NS / cost.time_ns, bytes_max / cost.output_bytes, PACE_MAX))
+            steps = min(job.steps_left, int((1 - filled) * pace))
+            if not steps or len(plan.batch) == BATCH_JOBS_MAX:
                 break
-        return batch
+            plan.batch.append((job.id, steps))
+            plan.time_ns += steps * cost.time_ns
+            plan.copies_max = max(plan.copies_max, ceil(job.steps_left / steps))
+            output_bytes += steps * cost.output_bytes
+            filled += steps / pace
 
-    def learn(self, batch: Batch, state: State, took_ns: int, output_bytes: int) -> None:
-        """This batch has been applied. Another replica may have planned it."""
+        if any(self._is_new(waits.state.jobs.running[id]) for id, _ in plan.batch):
+            plan.copies_max = 1
+        elif hold_shares and plan.batch:
+            copies_that_fit = max(1, int(min(hold_shares) / output_bytes))
+            plan.copies_max = min(plan.copies_max, copies_that_fit)
+        return plan
+
+    def learn(self, taken: Batch, state: State, took_ns: int, output_bytes: int) -> None:
+        """Correct the estimates by the steps of a batch, which another replica may have planned."""
         steps = Counter[int]()
-        for id, count in batch:
-            if job := state.jobs.find(id):
+        for id, count in taken:
+            if count and (job := state.jobs.find(id)):
                 steps[job.command.message_id] += count
-        paces = {id: self._paces.get(id, FIRST_STEPS) for id in steps}
-        share = sum(steps[id] / pace for id, pace in paces.items())
-        hold_shares = [hold.bytes_max // HOLD_SHARE for hold in state.streams.holds.values()]
-        bytes_max = max(1, min([BATCH_BYTES, *hold_shares]))
-        load = max(took_ns / BATCH_NS, output_bytes / bytes_max, 1e-9)
-        exact_factor = share / load
-        factor_min = min(0.5, LOAD_MAX / load)
-        factor_max = 2 if share > 0.5 else 1  # A small batch says little about a full one.
-        factor = min(max(exact_factor, factor_min), factor_max)
-        for id, pace in paces.items():
-            self._paces[id] = min(max(1, factor * pace), BATCH_STEPS_MAX)
+        if not steps:
+            return
+        expected_ns = sum(count * self._cost_of(id).time_ns for id, count in steps.items())
+        overrun = took_ns / expected_ns
+        cautious_factor = min(max(overrun, 1 / CHANGE_MAX), CHANGE_MAX)
+        factor = max(cautious_factor, overrun / OVERRUN_MAX)
+        mean_bytes = output_bytes / steps.total()
+        for id in steps:
+            cost = self._cost_of(id)
+            self._costs[id] = StepCost(
+                time_ns=max(1, factor * cost.time_ns),
+                output_bytes=max(1, mean_bytes, cost.output_bytes / CHANGE_MAX),
+            )
+
+    def _cost_of(self, message_id: int) -> StepCost:
+        return self._costs.get(message_id, UNKNOWN_COST)
+
+    def _is_new(self, job: StoredJob) -> bool:
+        """Whether no step of the job's command has been measured."""
+        return job.command.message_id not in self._costs
+
+
+def _frees(app: App, job: StoredJob) -> bool:
+    ids = (call.message_id for call in job.commands)
+    return all((app.commands.get(id) or app.timers[id]).method.frees for id in ids)

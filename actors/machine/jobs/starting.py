@@ -8,15 +8,17 @@ from attrs import define
 
 from ... import _native
 from ...app import App
+from ...codec.records import field_names
 from ...errors import ContextMisuse, LimitExceeded, Rejected
 from ...indexes.lookups import Lookup
-from ...limit_warnings import JOBS_REMEDY, near_limit
-from ...limits import JOBS_MAX
+from ...limit_warnings import DEBTS_REMEDY, JOBS_REMEDY, near_limit
+from ...limits import DEBTS_MAX, JOBS_MAX
 from ...machine_state.jobs import MISSES_SHOWN, RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
 from ...machine_state.state import State
 from ...message import as_inherited
 from ...protocol.error_texts import problem_of_lookup
 from ...protocol.failure import Undecodable
+from ...protocol.rules import Rules
 from ...schema.routes import NO_KEY, ActorType, Route
 from ...table import Table
 
@@ -29,6 +31,8 @@ class JobStarter:
 
     app: App
     state: State
+    rules: Rules
+    running_message_id: int
     position: tuple[int, int]
     time_ns: int
     actor: ActorType
@@ -38,6 +42,8 @@ class JobStarter:
     lookup_of: Callable[[type], Lookup]
     encode: Callable[[object], bytes]
     """Encodes a message, and raises if it breaks a constraint or is too large."""
+    cause_of: Callable[[int], bytes]
+    """Returns the `cause` of the next job whose command has this message id."""
 
     def new_job(self, command: object, filters: dict[str, Any], then: object) -> StoredJob:
         """Return the job for these arguments, or raise if it could never run."""
@@ -63,7 +69,12 @@ class JobStarter:
             job.total += count
             job.waiting += [job.mark(number) + run for run in runs]
         if filters:
-            _count_quarantined(job, self.state)
+            _count_quarantined(job, self.state, self.rules)
+        if self.rules.jobs_accounted:
+            job.cause = self.cause_of(job.command.message_id)
+            migration_ids = [route.message_id for route in self.app.migrations.values()]
+            if self.running_message_id in migration_ids:
+                job.migration_id = self.running_message_id
         return job
 
     def _for_each_class(self, command: object) -> list[object]:
@@ -98,6 +109,7 @@ class JobStarter:
             raise Rejected(f"{JOBS_MAX} jobs are running: try again later, or {JOBS_REMEDY}")
         if running > JOBS_MAX // 2:
             near_limit("running jobs in all", running, JOBS_MAX, JOBS_REMEDY)
+        check_debts(self.state, self.rules)
 
     def _final_call(self, then: object) -> tuple[StoredCall | None, bytes]:
         """Return the call of the final method, and the key of the actor that gets it."""
@@ -112,7 +124,11 @@ class JobStarter:
                 f"for_each: `then` is {route.method.name}; give a method of the actor that starts the "
                 "job, or a function"
             )
-        return self._stored(route, then), self.key
+        call = self._stored(route, then)
+        is_deleted = self.key not in self.state.actors[self.actor.id]
+        if is_deleted and self.rules.jobs_accounted:
+            return None, NO_KEY
+        return call, self.key
 
     def _stored(self, route: Route, message: object) -> StoredCall:
         body = self.encode(message)
@@ -126,6 +142,8 @@ class JobStarter:
         return StoredCall(route.actor.id, route.message_id, route.versions.current, body)
 
     def _matches(self, actor: ActorType, filters: dict[str, Any]) -> tuple[int, list[bytes]]:
+        if self.rules.jobs_accounted:
+            _check_no_paging(actor, filters)
         try:
             return _matching(self.lookup_of(actor.cls), filters)
         except ContextMisuse as error:
@@ -133,6 +151,24 @@ class JobStarter:
             if problem is None:
                 raise
             raise ContextMisuse(f"for_each: {problem}") from None
+
+
+def check_debts(state: State, rules: Rules) -> None:
+    """Refuse a new job while too many debts wait for an operator, since none may be forgotten."""
+    debts = len(state.jobs.debts)
+    if debts >= DEBTS_MAX and rules.jobs_accounted:
+        raise Rejected(f"{debts:,} jobs are debts: {DEBTS_REMEDY}")
+    if debts > DEBTS_MAX // 2:
+        near_limit("jobs that are debts", debts, DEBTS_MAX, DEBTS_REMEDY)
+
+
+def _check_no_paging(actor: ActorType, filters: dict[str, Any]) -> None:
+    for name in "order_by", "limit", "after":
+        if name in filters and name not in field_names(actor.cls):
+            raise ContextMisuse(
+                f"for_each takes only the filters of `find`, and no `{name}`: a job visits every "
+                "actor that matches"
+            )
 
 
 def _check_has_actors(route: Route, filters: dict[str, Any]) -> None:
@@ -143,7 +179,7 @@ def _check_has_actors(route: Route, filters: dict[str, Any]) -> None:
         raise ContextMisuse(f"for_each: filters need a subclass of Actor, not {actor.name}")
 
 
-def _count_quarantined(job: StoredJob, state: State) -> None:
+def _count_quarantined(job: StoredJob, state: State, rules: Rules) -> None:
     """Count each quarantined actor as failed, since replicas may disagree about whether it matches."""
     numbers = {call.actor_type: number for number, call in enumerate(job.commands)}
     actors = sorted((id, key) for id, key in state.quarantined if id in numbers)
@@ -151,6 +187,8 @@ def _count_quarantined(job: StoredJob, state: State) -> None:
     job.failed = len(actors)
     job.total += len(actors)
     job.misses = [Miss(key, UNEXAMINED, numbers[id]) for id, key in actors[:MISSES_SHOWN]]
+    if rules.jobs_accounted:
+        job.unexamined_keys = [job.write_run(numbers[id], [key]) for id, key in actors]
 
 
 def _matching(lookup: Lookup, filters: dict[str, Any]) -> tuple[int, list[bytes]]:

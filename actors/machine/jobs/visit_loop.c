@@ -3,6 +3,7 @@
  * It does the same as `Visits._step` in visits.py, and a test compares the two. That file has every other case.
  */
 #include "command_loop.h"
+#include "timer_table.h"
 
 enum { PREFETCH_VISITS = 16 };
 
@@ -11,6 +12,7 @@ struct visits_of_job {
     unsigned short message_id;
     PyObject *body, *decode, *keys;
     PyObject *waiting; /* a list, which a cancellation empties */
+    Py_ssize_t timers_ceiling; /* no visit begins while there are more timers */
 };
 
 static const uint8_t *key_at(const struct visits_of_job *job, Py_ssize_t at, uint32_t *length)
@@ -75,11 +77,17 @@ static PyObject *visit(struct command_loop *self, const struct execution *execut
     return commit_transaction(transaction) && apply_outputs(self, execution) ? Py_NewRef(Py_None) : NULL;
 }
 
+static int may_visit(const struct command_loop *self, const struct visits_of_job *job)
+{
+    const struct transaction *transaction = (struct transaction *)self->transaction;
+    return Py_SIZE(job->waiting) && count_timers(transaction->timers.by_id) <= job->timers_ceiling;
+}
+
 /* Advances `at` to the first actor that has not been visited successfully. Returns what `visit` does. */
 static PyObject *visit_from(struct command_loop *self, struct execution *execution, const struct visits_of_job *job, Py_ssize_t *at)
 {
     uint64_t *position = self->position.buf;
-    for (; *at < Py_SIZE(job->keys) && Py_SIZE(job->waiting); ++*at, execution->ordinal++) {
+    for (; *at < Py_SIZE(job->keys) && may_visit(self, job); ++*at, execution->ordinal++) {
         if (*at % PREFETCH_VISITS == 0)
             prefetch_visits(job, *at);
         position[1] = execution->ordinal;
@@ -107,8 +115,8 @@ PyObject *visit_actors(PyObject *object, PyObject *arguments)
     unsigned long long index;
     unsigned int ordinal;
     long long time_ns;
-    if (!PyArg_ParseTuple(arguments, "(nHS)OO!nO!(KIL)", &route, &job.message_id, &job.body, &job.decode, &PyList_Type, &job.keys,
-                          &at, &PyList_Type, &job.waiting, &index, &ordinal, &time_ns))
+    if (!PyArg_ParseTuple(arguments, "(nHS)OO!nO!(KIL)n", &route, &job.message_id, &job.body, &job.decode, &PyList_Type, &job.keys,
+                          &at, &PyList_Type, &job.waiting, &index, &ordinal, &time_ns, &job.timers_ceiling))
         return NULL;
     if (!self->executor || self->transaction == Py_None || route < 0 || route >= transaction->routes_count || at < 0)
         return PyErr_Format(PyExc_AssertionError, "a job cannot run here");

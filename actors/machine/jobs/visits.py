@@ -5,22 +5,26 @@ is kept for a retry. visit_loop.c runs the visits that succeed; this file must b
 a test compares the two.
 """
 
+import sys
 from collections import deque
 
 from attrs import define, field
 
 from ... import _native
+from ...app_warnings import warn
 from ...context import JobSteps
-from ...errors import Rejected
+from ...errors import NoTimersLeft, Rejected
 from ...limits import NOTE_BYTES_MAX
 from ...machine_state.jobs import Batch, Miss, StoredCall, StoredJob
 from ...machine_state.state import State
 from ...protocol.failure import encoded_text, reason_of, shortened
+from ...protocol.rules import Rules
 from ...protocol.slot_layout import Status
 from ...schema.routes import Route
 from ..execution import FATAL, SKIPPED_TEXT
 from ..targets import Target
 from ..transaction_executor import TransactionExecutor
+from .waits import Waits
 
 RECENT_MAX = 256
 """Replicas compare their outputs within a few entries, so older steps are never asked for."""
@@ -29,6 +33,7 @@ Outcome = tuple[Status, str]
 """How a step has ended, and the reason if it was rolled back."""
 DONE: Outcome = Status.OK, ""
 DELETED: Outcome = Status.NO_SUCH_ACTOR, ""
+POSTPONED: Outcome = Status.REJECTED, "the table of timers is full, so this visit will be repeated"
 
 
 @define(eq=False)
@@ -58,48 +63,79 @@ class Visits:
     executor: TransactionExecutor
     commands: _native.CommandLoop
     recent: RecentSteps
+    rules: Rules
     next_ordinal: int = 0
+    _timers_ceiling: int = sys.maxsize
+    """The turn of a job ends once a visit has taken the number of timers above this."""
 
-    def run(self, batch: Batch) -> None:
-        """Take the steps of a batch. A job that has ended since the leader named it is left out."""
+    def run(self, batch: Batch) -> Batch:
+        """Take the steps of a batch, and return those that were taken. They may be fewer, since a job
+        may have ended or begun to wait since the leader named it."""
+        taken: Batch = []
         try:
             for id, steps in batch:
-                if job := self.state.jobs.running.get(id):
-                    self._advance(job, steps)
+                job = self.state.jobs.running.get(id)
+                if job is not None and not self._waits().reason(job):
+                    taken.append((id, self._take_turn(job, steps)))
         finally:
             self.executor.end_steps()
+        return taken
 
-    def _advance(self, job: StoredJob, steps: int) -> None:
-        end_ordinal = self.next_ordinal + steps
-        while job.waiting and self.next_ordinal < end_ordinal:
+    def _waits(self) -> Waits:
+        return Waits(self.state, self.executor.timers_max)
+
+    def _take_turn(self, job: StoredJob, steps: int) -> int:
+        """Let a job take up to this many steps, and return how many it took."""
+        first_ordinal = self.next_ordinal
+        end_ordinal = first_ordinal + steps
+        if self.rules.jobs_accounted:
+            # Beyond the jobs' share, a job goes on for as long as it adds nothing.
+            timers = len(self.state.timers.by_id)
+            self._timers_ceiling = max(timers, self._waits().timers_share - 1)
+        job.needs_timers = False
+        while self._may_visit(job) and self.next_ordinal < end_ordinal:
             self._visit_some(job, end_ordinal - self.next_ordinal)
-        if self.next_ordinal < end_ordinal:
+
+        steps_taken = self.next_ordinal - first_ordinal
+        if not job.waiting and steps_taken < steps:
             self._finish(job)
-        else:
-            self.state.jobs.end_turn(job)
+            return steps_taken + 1
+        job.needs_timers = bool(job.waiting) and not self._may_visit(job)
+        self.state.jobs.end_turn(job)
+        return steps_taken
+
+    def _may_visit(self, job: StoredJob) -> bool:
+        # A visit that cancels its own job empties `waiting`.
+        if not job.waiting or job.needs_timers:
+            return False
+        return len(self.state.timers.by_id) <= self._timers_ceiling
 
     def _visit_some(self, job: StoredJob, count_max: int) -> None:
         """Visit the next actors of the job's first run of keys."""
         number, run = job.read_run(job.waiting[0])
         call = job.commands[number]
         keys = run[job.taken : job.taken + count_max]
-        target = self._begin(job, call, keys, is_final=False)
+        target = self._begin(JobSteps(job, keys, self.next_ordinal, is_final=False), call)
         missed: list[bytes] = []
         visited = 0
-        # A visit that cancels its own job empties `waiting`.
-        while visited < len(keys) and job.waiting:
+        while visited < len(keys) and self._may_visit(job):
             succeeded, error = self._visit_in_c(job, call, target, keys, visited)
             job.done += succeeded
             visited += succeeded
             self.next_ordinal += succeeded
 
             if error is not None:
-                status, reason = self._rolled_back(error, target, keys[visited])
-            elif visited < len(keys) and job.waiting:
-                status, reason = self._step(call, target, keys[visited])
+                outcome = self._rolled_back(error, target, keys[visited], is_final=False)
+            elif visited < len(keys) and self._may_visit(job):
+                outcome = self._step(call, target, keys[visited], is_final=False)
             else:
                 break
+            self.next_ordinal += 1
+            if outcome is POSTPONED:
+                job.needs_timers = True
+                break
 
+            status, reason = outcome
             if status is Status.OK:
                 job.done += 1
             elif status is Status.NO_SUCH_ACTOR:
@@ -109,15 +145,10 @@ class Visits:
                 job.count_miss(miss, is_rejection=status is Status.REJECTED)
                 missed.append(miss.key)
             visited += 1
-            self.next_ordinal += 1
 
         if missed:
             job.missed.append(job.write_run(number, missed))
-        if job.waiting:
-            job.taken += visited
-            if job.taken == len(run):
-                del job.waiting[0]
-                job.taken = 0
+        job.pass_keys(visited, len(run))
 
     def _visit_in_c(
         self, job: StoredJob, call: StoredCall, target: Target, keys: list[bytes], first: int
@@ -129,23 +160,36 @@ class Visits:
             return 0, None
         message = self.executor.route_number(target.route), call.message_id, call.body
         position = state.index, self.next_ordinal, state.time_ns
-        end, error = self.commands.visit(message, target.decode, keys, first, job.waiting, position)
+        end, error = self.commands.visit(
+            message, target.decode, keys, first, job.waiting, position, self._timers_ceiling
+        )
         return end - first, error
 
     def _finish(self, job: StoredJob) -> None:
         if job.then is not None:
-            target = self._begin(job, job.then, [job.then_key], is_final=True)
-            _, job.then_failure = self._step(job.then, target, job.then_key)
-            self.next_ordinal += 1
-        self.state.jobs.end(job, self.state.time_ns)
+            self._call_final_method(job, job.then)
+        self.state.jobs.end(job, self.state.time_ns, self.rules)
 
-    def _begin(self, job: StoredJob, call: StoredCall, keys: list[bytes], is_final: bool) -> Target:
-        steps = JobSteps(job, keys, self.next_ordinal, is_final)
+    def _call_final_method(self, job: StoredJob, call: StoredCall) -> None:
+        step = JobSteps(job, [job.then_key], self.next_ordinal, is_final=True)
+        target = self._begin(step, call)
+        status, job.then_failure = self._step(call, target, job.then_key, is_final=True)
+        self.next_ordinal += 1
+        if status is Status.OK and not step.has_read_counts and not job.progress().is_complete:
+            warn(
+                "W210",
+                f"{target.route.method.name} ended a job that has missed some of its actors, "
+                "and did not look at `context.job`",
+                "Test `context.job.is_complete` before you treat the work as done",
+                at=target.route.method.function,
+            )
+
+    def _begin(self, steps: JobSteps, call: StoredCall) -> Target:
         target = self.executor.begin_steps(steps, call.message_id)
         self.recent.add(self.state.index, steps, target.route)
         return target
 
-    def _step(self, call: StoredCall, target: Target, key: bytes) -> Outcome:
+    def _step(self, call: StoredCall, target: Target, key: bytes, *, is_final: bool) -> Outcome:
         if key not in target.instances and not target.actor.is_keyless:
             return DELETED
         executor = self.executor
@@ -159,16 +203,22 @@ class Visits:
         try:
             executor.run_step(target, key, call.body)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
-            return self._rolled_back(error, target, key)
+            return self._rolled_back(error, target, key, is_final=is_final)
         return DONE
 
     def _not_run(self, status: Status, reason: str) -> Outcome:
         self.executor.note_failure(status, reason)
         return status, shortened(reason)
 
-    def _rolled_back(self, error: BaseException, target: Target, key: bytes) -> Outcome:
+    def _rolled_back(
+        self, error: BaseException, target: Target, key: bytes, *, is_final: bool
+    ) -> Outcome:
         if isinstance(error, FATAL):
             raise error
+        may_wait = self.rules.jobs_accounted and not is_final
+        if may_wait and isinstance(error, NoTimersLeft) and not self._waits().has_timer_room:
+            self.executor.note_failure(*POSTPONED)
+            return POSTPONED
         if isinstance(error, Rejected):
             self.executor.note_failure(Status.REJECTED, error)
             reason = encoded_text(reason_of(error), NOTE_BYTES_MAX).decode()

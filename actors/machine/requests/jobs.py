@@ -5,9 +5,10 @@ from contextlib import suppress
 from attrs import define
 
 from ...app import App
+from ...context import hash_of
 from ...errors import Rejected
 from ...limits import JOBS_MAX
-from ...machine_state.jobs import Miss, StoredCall, StoredJob, runs_of
+from ...machine_state.jobs import RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
 from ...machine_state.state import State
 from ...protocol.failure import shortened
 from ...snapshot.jobs import current_call
@@ -16,34 +17,60 @@ from ...system_messages import job_requests as requests
 from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..jobs.pacing import awaited_hold
+from ..jobs.starting import check_debts
+from ..jobs.waits import Waits
 from .operator_commands import FORBIDDEN_BY_THE_APP, check_action
 
 ROWS_MAX = 16
+"""A page of this many jobs, with the reasons for their misses, fits into one reply."""
 
 
 @define(eq=False)
 class JobRequests:
-    """Lists, starts, cancels, retries and discards them."""
+    """Lists, starts, cancels, resumes, retries and discards jobs."""
 
     app: App
     state: State
     executor: Executor
 
     def rows(self, request: requests.ListJobs) -> requests.JobRows:
-        """One replica answers a query, so a failure may have the exception's message."""
+        """List a page of jobs. Only one replica answers, so a failure may have its message."""
         jobs = sorted(
             (job for job in self.state.jobs if request.id in (None, job.id)),
-            key=lambda job: (job.id in self.state.jobs.running, job.has_failures, job.id),
+            key=lambda job: (job.id in self.state.jobs.running, job.is_debt, job.id),
             reverse=True,
         )
         recent = self.executor._failures.recent.values()  # pyright: ignore[reportPrivateUsage]
         explained = {failure.replicated: shortened(str(failure)) for failure in recent}
-        rows = [self._row(job, explained) for job in jobs[request.skip :][:ROWS_MAX]]
-        return requests.JobRows(rows, len(jobs), awaited_hold(self.state))
+        page = jobs[request.skip :][:ROWS_MAX]
+        waits = Waits(self.state, self.executor.timers_max)
+        running = [job for job in page if job.id in self.state.jobs.running]
+        return requests.JobRows(
+            rows=[self._row(job, explained) for job in page],
+            total=len(jobs),
+            awaited_hold=awaited_hold(self.state),
+            debts=[job.id for job in page if job.is_debt],
+            waits={job.id: reason for job in running if (reason := waits.reason(job))},
+        )
+
+    def missed(self, request: requests.ListMissed) -> requests.MissedPage:
+        """List a page of the actors that a job has missed. A page is named by its first run."""
+        job = self._ended(request.id)
+        runs: list[tuple[bytes, requests.WhyMissed]] = []
+        runs.extend((run, "quarantined") for run in job.unexamined_keys)
+        runs.extend((run, "rolled back") for run in job.missed)
+        runs.extend((run, "not visited") for run in job.unvisited)
+        actors: list[tuple[str, requests.WhyMissed]] = []
+        for number, (run, why) in enumerate(runs[request.page :], request.page):
+            if len(actors) >= RUN_KEYS:
+                return requests.MissedPage(actors, number)
+            actors.extend((self._name(*actor), why) for actor in job.actors_in([run]))
+        return requests.MissedPage(actors, None)
 
     def start(self, request: requests.StartJob) -> requests.JobRow:
-        """The message is checked as a client's would be."""
-        state, executor = self.state, self.executor
+        """Start a job over a whole class. Its message is checked as a client's would be."""
+        state = self.state
+        executor = self.executor
         targets = executor._sends if request.attribution else executor.commands  # pyright: ignore[reportPrivateUsage]
         target = targets.get(request.message_id)
         if target is None or target.actor.is_keyless or target.route.method.creates:
@@ -53,36 +80,60 @@ class JobRequests:
         if target.route.method.internal and not self.app.corrections:
             raise Rejected(FORBIDDEN_BY_THE_APP)
         self._check_room()
+        check_debts(state, executor.rules)
         call = StoredCall(target.actor.id, request.message_id, request.version, request.body)
         call = self._readable(call)
-        id, keys = state.timers.reserve(self.executor.context.position), target.instances
+        id = state.timers.reserve(executor.context.position)
+        keys = target.instances
         job = StoredJob(id, state.time_ns, call, None, b"", len(keys), runs_of(keys))
-        state.jobs.running[id] = job
+        if executor.rules.jobs_accounted:
+            job.cause = hash_of((id, state.time_ns))
+        state.jobs.add(job)
         return self._row(job, {})
 
     def cancel(self, request: requests.CancelJob) -> Done:
-        """Nothing changes if it has visited all of its actors."""
-        return Done(self.state.jobs.cancel(self._job(request.id).id))
+        """Cancel a job, unless it has visited all of its actors."""
+        job = self._job(request.id)
+        return Done(self.state.jobs.cancel(job.id, self.executor.rules, by_operator=True))
+
+    def resume(self, request: requests.ResumeJob) -> requests.JobRow:
+        """Continue a job that was cancelled."""
+        job = self._ended(request.id)
+        if not job.left:
+            raise Rejected("this job has visited all of its actors; --retry repeats failed visits")
+        if not job.unvisited:
+            raise Rejected("cluster version 8 has not kept the actors that this job did not visit")
+        self._prepare_restart(job)
+        self.state.jobs.resume(job, self.executor.rules)
+        return self._row(job, {})
 
     def retry(self, request: requests.RetryJob) -> requests.JobRow:
-        """Builds may have changed its messages since it ended."""
+        """Repeat the steps of an ended job that were rolled back."""
         job = self._ended(request.id)
         if not job.missed and not job.then_failure:
+            if job.unvisited:
+                raise Rejected("this job was cancelled and has nothing to retry: use --resume")
             if job.unexamined:
                 raise Rejected(
                     "its failed actors were quarantined, and may not match its filters: send the "
                     "command to those that do with `leftfold call`, and discard the job"
                 )
             raise Rejected("nothing of this job was rejected or has failed")
-        self._check_room()
-        commands, then = [*map(self._readable, job.commands)], job.then and self._readable(job.then)
-        (job.command, *job.others), job.then = commands, then
-        self.state.jobs.retry(job)
+        self._prepare_restart(job)
+        self.state.jobs.retry(job, self.executor.rules)
         return self._row(job, {})
 
+    def _prepare_restart(self, job: StoredJob) -> None:
+        """Upcast the messages of an ended job, which builds may have changed since it ended. If it
+        cannot run again, raise and change nothing."""
+        self._check_room()
+        commands = [self._readable(call) for call in job.commands]
+        job.then = job.then and self._readable(job.then)
+        job.command, *job.others = commands
+
     def discard(self, request: requests.DiscardJob) -> Done:
-        """Its missed actors can no longer be retried."""
-        del self.state.jobs.ended[self._ended(request.id).id]
+        """Forget an ended job, and with it the actors that it has missed."""
+        self.state.jobs.discard(self._ended(request.id))
         return Done(True)
 
     def _job(self, id: int) -> StoredJob:
@@ -107,15 +158,16 @@ class JobRequests:
         except Exception:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected("the active build has no method that can take its message") from None
 
-    def _row(self, job: StoredJob, explained: dict[str, str]) -> requests.JobRow:
-        """A later build may have removed the classes of an ended job."""
+    def _name(self, actor_type: int, key: bytes) -> str:
+        """Name an actor of a job. A later build may have removed its class."""
+        if actor := self.app.actor_types.get(actor_type):
+            with suppress(ValueError):  # Its class has another type of key by now.
+                return named(actor, key)
+        return "a removed actor"
 
+    def _row(self, job: StoredJob, explained: dict[str, str]) -> requests.JobRow:
         def miss_row(miss: Miss) -> requests.MissRow:
-            actor = self.app.actor_types.get(job.commands[miss.command].actor_type)
-            name = "a removed actor"
-            if actor is not None:
-                with suppress(ValueError):  # Its class has another type of key by now.
-                    name = shortened(named(actor, miss.key))
+            name = shortened(self._name(job.commands[miss.command].actor_type, miss.key))
             return requests.MissRow(name, explained.get(miss.reason, miss.reason))
 
         return requests.JobRow(
@@ -129,7 +181,7 @@ class JobRequests:
 
 
 def command_name(app: App, job: StoredJob) -> str:
-    """As in `Bet.pay`, or `Single.pay and 2 more` for the subclasses of a base."""
+    """Name a job's command: `Bet.pay`, or `Single.pay and 2 more` for the subclasses of a base."""
     cls = app.messages.get(job.command.message_id)
     name = f"message {job.command.message_id}" if cls is None else cls.__name__
     return f"{name} and {len(job.others)} more" if job.others else name

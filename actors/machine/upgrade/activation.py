@@ -188,7 +188,7 @@ class Activation:
         machine = self.machine
         request = self.request
         check_zones(self.old_state, request.build)
-        check_jobs_can_continue(self.old_state.jobs, request.rules)
+        check_jobs_can_continue(self.old_state.jobs, machine.active_rules, request.rules)
         is_same_app = app.written is self.old_app.written
         if is_same_app and not build_change.resets_fields(app, machine.active_rules, request.rules):
             return

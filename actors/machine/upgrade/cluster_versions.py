@@ -120,6 +120,18 @@ def _forget_jobs(switch: Switch) -> None:
     switch.state.jobs = Jobs()
 
 
+def _orphan_jobs_of_missing_actors(switch: Switch) -> None:
+    # Older rules have deleted them, or a build has dropped their class.
+    state = switch.state
+    for actor_type, key in list(state.jobs.by_owner):
+        if key not in state.actors.get(actor_type, ()):
+            lifetimes.orphan_jobs(switch.app, state, (actor_type, key))
+
+
+def _store_jobs_as_in_version_8(switch: Switch) -> None:
+    switch.state.jobs = switch.state.jobs.as_in_version_8()
+
+
 def _forget_dropped_timers(switch: Switch) -> None:
     switch.state.timers.dropped_timers.clear()
 
@@ -159,6 +171,8 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("old_data_forgotten", When.IS_OFF, _forget_sweeps),
         ("transactions", When.BEGINS, _track_containers),
         ("transactions", When.ENDS, _untrack_containers),
+        ("jobs_accounted", When.IS_ON, _orphan_jobs_of_missing_actors),
+        ("jobs_accounted", When.ENDS, _store_jobs_as_in_version_8),
     ],
     Stage.AFTER_MIGRATIONS: [
         ("wills_admitted", When.ENDS, _forget_admissions),

@@ -18,6 +18,7 @@ tests:
       - {series: 'leftfold_handler_failures_total{job="bank", instance="1", handler="a"}', values: "0+1x40"}
       - {series: 'leftfold_parked{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_jobs_with_failures{job="bank", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_logic_job_debts{job="bank", instance="1"}', values: "2x40"}
       - {series: 'leftfold_logic_quarantined{job="bank", instance="1"}', values: "2x40"}
       - {series: 'leftfold_logic_broken_invariants{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_limits_half_used{job="bank", instance="1"}', values: "1x40"}
@@ -61,6 +62,7 @@ tests:
           - {labels: '{alertname="LeftfoldHandlerFailing", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldTimersParked", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldJobFailed", job="bank"}', value: 1}
+          - {labels: '{alertname="LeftfoldJobUnfinished", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldActorsQuarantined", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldInvariantBroken", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldLimitHalfUsed", job="bank"}', value: 1}

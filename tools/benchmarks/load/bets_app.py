@@ -43,7 +43,7 @@ class Market(Actor[str]):
 
     @timer
     def settled(self) -> None:
-        assert self.context.job.done == self.bets
+        assert self.context.job.is_complete
         self.is_settling = False
 
     @query

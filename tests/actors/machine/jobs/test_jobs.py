@@ -187,10 +187,10 @@ def test_c_and_python_agree_through_snapshots_at_any_step(seed, monkeypatch):
     assert all(job.left == 0 for job in fold.jobs)
 
 
-def test_ended_jobs_are_bounded_and_those_with_failures_go_last(monkeypatch):
+def test_ended_jobs_are_bounded_and_under_version_8_those_with_failures_go_last(monkeypatch):
     monkeypatch.setattr(stored, "ENDED_MAX", 3)
     monkeypatch.setattr(stored, "ENDED_KEYS_MAX", 5)
-    fold = Folded(app)
+    fold = Folded(app, rules=8)
     fold.at(Market, "broken").place(0, 1, "broken")
     fold.at(Market, "void").place(1, 3, "void")
     failed = fold.at(Market, "broken").settle("home")

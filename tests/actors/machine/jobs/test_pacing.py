@@ -4,8 +4,15 @@ import pytest
 from apps.betting import Market, app
 
 from leftfold import Folded
-from leftfold.actors.machine.jobs.pacing import BATCH_BYTES, BATCH_JOBS_MAX, BATCH_NS, Pacer
-from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX, encode_batch, read_batch
+from leftfold.actors.machine.jobs.pacing import (
+    BATCH_BYTES,
+    BATCH_JOBS_MAX,
+    BATCH_NS,
+    PACE_MAX,
+    Pacer,
+)
+from leftfold.actors.machine.jobs.waits import Waits
+from leftfold.actors.machine_state.jobs import encode_batch, read_batch
 from leftfold.actors.protocol.slot_layout import EntryKind
 
 
@@ -18,7 +25,7 @@ def market_of(bets):
 @pytest.mark.parametrize(
     ("step_ns", "step_bytes", "steps"),
     [
-        (100, 50, BATCH_STEPS_MAX),
+        (100, 50, PACE_MAX),
         (BATCH_NS // 100, 50, 100),
         (100, BATCH_BYTES // 64, 64),
         (10 * BATCH_NS, 0, 1),
@@ -29,7 +36,7 @@ def test_the_pace_follows_the_time_and_the_events_of_a_step(step_ns, step_bytes,
     fold.at(Market, "cup").settle("home")
     state = fold.machine.state
     for _ in range(12):
-        ((_, count),) = batch = pacer.plan(fold.app, state)
+        ((_, count),) = batch = pacer.plan(fold.app, Waits(state, timers_max=100)).batch
         pacer.learn(batch, state, count * step_ns, count * step_bytes)
 
     assert count == pytest.approx(steps, abs=1)
@@ -40,12 +47,12 @@ def test_the_pace_falls_at_once_when_steps_become_slow_and_recovers_after_them()
     fold.at(Market, "cup").settle("home")
     state, counts = fold.machine.state, []
     for step_ns in [100] * 12 + [BATCH_NS] * 4 + [100] * 13:
-        ((_, count),) = batch = pacer.plan(fold.app, state)
+        ((_, count),) = batch = pacer.plan(fold.app, Waits(state, timers_max=100)).batch
         pacer.learn(batch, state, count * step_ns, 0)
         counts.append(count)
 
-    assert counts[12:16] == [BATCH_STEPS_MAX, 4, 2, 1]
-    assert counts[-1] == BATCH_STEPS_MAX
+    assert counts[12:16] == [PACE_MAX, 4, 2, 1]
+    assert counts[-1] == PACE_MAX
 
 
 def test_small_jobs_share_a_batch_and_do_not_wait_for_a_large_one():
@@ -56,7 +63,7 @@ def test_small_jobs_share_a_batch_and_do_not_wait_for_a_large_one():
     state = fold.machine.state
 
     for _ in range(6):
-        batch = pacer.plan(fold.app, state)
+        batch = pacer.plan(fold.app, Waits(state, timers_max=100)).batch
         assert len(batch) <= BATCH_JOBS_MAX
         fold.apply(EntryKind.TIME, encode_batch(batch))
 
