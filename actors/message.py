@@ -17,6 +17,8 @@ read (versions.py). The App knows which actor takes a message.
 import dataclasses
 import inspect
 from collections.abc import Callable, Iterable
+from operator import eq
+from reprlib import recursive_repr
 from types import FunctionType
 from typing import Any, Generic, TypeVar, cast, dataclass_transform, overload
 
@@ -154,8 +156,13 @@ def make_message(
     oldest: int = 0,
     *,
     checks_types: bool = True,
+    is_implicit: bool = False,
 ) -> C:
-    """A message class with an id, or with names, the current one first; or with both."""
+    """A message class with an id, or with names, the current one first; or with both.
+
+    `is_implicit`: leftfold has written the class, for the arguments or the reply of a method. An app
+    has thousands of those, so they share the methods that attrs would compile for each.
+    """
     check_body(cls, "message")
     for base in cls.__mro__[1:]:
         if is_message(base):
@@ -169,10 +176,14 @@ def make_message(
         slots=True,
         auto_attribs=True,
         on_setattr=attrs.setters.NO_OP,
-        unsafe_hash=True,
+        eq=not is_implicit,
+        repr=not is_implicit,
+        unsafe_hash=not is_implicit,
         weakref_slot=False,
         field_transformer=with_own_defaults,
     )(_inheriting(cls) if inherits else cls)
+    if is_implicit:
+        _share_methods(defined)
     if inherits:
         _set_by_position(defined)
     defined.__message_id__, defined.__message_names__ = id, names  # type: ignore[attr-defined]
@@ -185,11 +196,41 @@ def make_message(
     return defined
 
 
+def _share_methods(cls: Any) -> None:
+    cls.__eq__ = _are_equal
+    cls.__hash__ = _hash
+    cls.__repr__ = _repr
+
+
+def _compared_values(message: Any) -> list[object]:
+    return [getattr(message, field.name) for field in message.__attrs_attrs__ if field.eq]
+
+
+def _are_equal(message: object, other: object) -> Any:
+    if other.__class__ is not message.__class__:
+        return NotImplemented
+    return all(map(eq, _compared_values(message), _compared_values(other)))
+
+
+def _hash(message: object) -> int:
+    """A handler can see the hash, so it is the one that attrs computes."""
+    cls = type(message)
+    of_class = hash(f"<attrs generated hash {cls.__module__}.{cls.__qualname__}>")
+    return hash((of_class, *_compared_values(message)))
+
+
+@recursive_repr()
+def _repr(message: Any) -> str:
+    names = (field.name for field in message.__attrs_attrs__ if field.repr)
+    fields = ", ".join(f"{name}={getattr(message, name)!r}" for name in names)
+    return f"{message.__class__.__qualname__}({fields})"
+
+
 def box_of(request: type, hint: object) -> type:
     """The message whose one field, `value`, carries a reply that is not a message with an id."""
     body = {"__module__": request.__module__, "__annotations__": {"value": hint}}
     names = tuple(f"{name}:reply" for name in message_names(request))
-    defined: Any = make_message(type(names[0], (), body), None, names)
+    defined: Any = make_message(type(names[0], (), body), None, names, is_implicit=True)
     defined.__boxed__ = True
     return defined
 

@@ -74,8 +74,17 @@ FIELD_TYPES: Final = (
 )
 BY_NAME: Final = {row.name: row for row in FIELD_TYPES}
 BY_INFO: Final[dict[type, FieldType]] = {row.info: row for row in FIELD_TYPES}
+_SCALAR_CLASSES: Final = frozenset(row.cls for row in _SCALARS)
 SCALARS: Final[dict[type, FieldType]] = {row.info: row for row in _SCALARS}
 """The types that have neither parts nor declared values, by the class of msgspec's description."""
+
+
+def has_only_scalars(cls: type) -> bool:
+    """Whether this is an attrs class whose fields are all annotated with a bare scalar class. Most
+    messages are, and msgspec takes long to describe a class."""
+    return attrs.has(cls) and all(
+        type(field.type) is type and field.type in _SCALAR_CLASSES for field in attrs.fields(cls)
+    )
 
 
 def scalar_class(info: inspect.Type) -> type | None:

@@ -20,7 +20,7 @@ import msgspec
 from msgspec import inspect
 
 from ..codec.containers import TypedDictType
-from ..codec.field_types import class_of_values
+from ..codec.field_types import class_of_values, has_only_scalars
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.unions import expanded
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -228,6 +228,8 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
 def checker(cls: type, with_limits: bool = False) -> Check | None:
     """Checks an instance, at any depth; None if its class has no constraints. `with_limits`: also
     those of `msgspec.Meta`, for values that have not been decoded."""
+    if has_only_scalars(cls):
+        return None
     return _Compiler(with_limits).check(inspect.type_info(cls))
 
 

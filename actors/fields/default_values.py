@@ -72,6 +72,8 @@ def _is_int_for_float(field: "attrs.Attribute[Any]") -> bool:
 
 def can_change(value: object) -> bool:
     """Whether this value, or anything inside it, is mutable."""
+    if value is attrs.NOTHING or type(value) in (int, str, bool):  # Most defaults are one of these.
+        return False
     if isinstance(value, tuple):
         return any(map(can_change, cast(tuple[object, ...], value)))
     return isinstance(value, list | dict | set | deque | Table) or is_record(type(value))

@@ -17,7 +17,7 @@ import msgspec.inspect
 
 from ..class_scope import own_annotations
 from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
-from ..codec.field_types import FIELD_TYPES, SCALARS
+from ..codec.field_types import FIELD_TYPES, SCALARS, has_only_scalars
 from ..codec.records import field_names, is_frozen
 from ..codec.unions import expanded
 from ..errors import DefinitionError
@@ -140,11 +140,14 @@ def _check_dataclass(cls: Any) -> None:
 @going_on()
 def check_types(cls: type, *, is_last_try: bool = False) -> None:
     """Check the types of all fields, recursively. Until the last try, some may be undefined."""
+    is_flat_message = "__message_id__" in vars(cls) and has_only_scalars(cls)
+    if is_flat_message and is_last_try:
+        return  # Its definition has left nothing open.
     seen: set[type] = set()
     try:
         prepare_annotations(cls)
-        info = msgspec.inspect.type_info(cls)
-        _check_type(info, cls.__qualname__, seen)
+        if not is_flat_message:
+            _check_type(msgspec.inspect.type_info(cls), cls.__qualname__, seen)
     except NameError as error:
         if not is_last_try:
             return

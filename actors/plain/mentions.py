@@ -68,7 +68,7 @@ def is_library(thing: object, packages: set[str]) -> bool:
         return False
     file = getattr(sys.modules.get(_module(thing)), "__file__", None)
     package = _package(thing).partition(".")[0]
-    return package in (OWN, *sys.stdlib_module_names) or is_installed(file or "")
+    return package == OWN or package in sys.stdlib_module_names or is_installed(file or "")
 
 
 def _named_by(thing: object, packages: set[str]) -> Iterator[object]:

@@ -281,7 +281,9 @@ def make_method(
         body[parameter.name] = attrs.field(
             default=default, kw_only=parameter.kind is parameter.KEYWORD_ONLY
         )
-    message: Any = make_message(type(where, (Command,), body), mark.id, tuple(names))
+    message: Any = make_message(
+        type(where, (Command,), body), mark.id, tuple(names), is_implicit=True
+    )
     returns = signature.return_annotation
     message.__returns__ = None if returns is signature.empty else returns
     message.__web__, message.__is_query__, message.__is_keyless__ = (

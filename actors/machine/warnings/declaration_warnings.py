@@ -73,9 +73,10 @@ def _admits_giving_up(hint: Any) -> bool:
 
 @lru_cache(CLASSES_MAX)
 def _findings(cls: type) -> list[tuple[str, str, str]]:
-    fields: Any = getattr(inspect.type_info(cls), "fields", ())
+    info = inspect.type_info(cls)
+    fields: Any = getattr(info, "fields", ())
     method = cls.__qualname__.removesuffix(":reply")
-    return [*_in_defaults(inspect.type_info(cls))] + [
+    return [*_in_defaults(info)] + [
         finding
         for field in fields
         for finding in _in_field(

@@ -12,9 +12,12 @@ from collections.abc import Callable, Iterator
 from decimal import Decimal
 from enum import Enum
 from functools import partial
+from operator import is_
 from random import Random
-from types import CodeType, FunctionType, MemberDescriptorType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple, cast
+
+from attrs import Factory, define
 
 from ... import _native
 from ...app import App
@@ -116,7 +119,7 @@ class HiddenState:
     def _find_variables(self) -> Iterator[Variable]:
         for cls in self._classes:
             if not issubclass(cls, Enum):
-                yield Variable(f"the class {cls.__qualname__}", "", partial(_attributes, cls))
+                yield Variable(f"the class {cls.__qualname__}", "", _Attributes(cls).read)
         for function in self._functions:
             names, where = dict.fromkeys(names_in(function.__code__)), function.__qualname__
             spaces = [function.__globals__]
@@ -145,7 +148,7 @@ class HiddenState:
                     read = partial(getattr, function, "__defaults__")
                     yield Variable(f"a default argument of {where}", function.__name__, read)
                 if function.__name__ in names:
-                    yield Variable(f"the function {where}", "", partial(_attributes, function))
+                    yield Variable(f"the function {where}", "", _Attributes(function).read)
 
     def _is_own_module(self, value: object) -> bool:
         return isinstance(value, ModuleType) and self._is_own(value)
@@ -191,6 +194,8 @@ class HiddenState:
             value: Any = variable.read()
             if variable.name:
                 prints.append({variable.name: self._fingerprint(value, DEPTH_MAX)})
+            elif not value:
+                prints.append(value)
             else:
                 prints.append({n: self._fingerprint(item, DEPTH_MAX) for n, item in value.items()})
         return prints
@@ -246,13 +251,27 @@ def _is_data(value: object) -> bool:
     return not is_code and not isinstance(value, ModuleType)
 
 
-def _attributes(owner: object) -> dict[str, object]:
-    return {
-        name: value
-        for name, value in vars(owner).items()
-        if not callable(value) and type(value) is not MemberDescriptorType  # Most, and quickly.
-        if name[:2] != "__" and _is_data(value)
-    }
+@define(eq=False)
+class _Attributes:
+    """The data among the attributes of a class or a function. Most attributes are code, so they are
+    sorted out only after one has been replaced."""
+
+    owner: object
+    _names: list[str] = Factory(list[str])
+    _values: list[object] = Factory(list[object])
+    _data: dict[str, object] = Factory(dict[str, object])
+
+    def read(self) -> dict[str, object]:
+        attributes = vars(self.owner)
+        if [*attributes] != self._names or not all(map(is_, attributes.values(), self._values)):
+            self._names = [*attributes]
+            self._values = [*attributes.values()]
+            self._data = {
+                name: value
+                for name, value in attributes.items()
+                if not name.startswith(("__", "_abc_")) and _is_data(value)
+            }
+        return self._data
 
 
 def _contents(cell: Any) -> object:
