@@ -332,14 +332,13 @@ def _decoder(cls: type) -> Callable[[int, bytes], Any]:
     unwraps = is_boxed(cls)
 
     def decoded(version: int, body: bytes) -> Any:
-        if version != versions.current:
-            try:
-                body = versions.lift_body(version, body)
-            except (UnreadableVersion, UpcastFailed) as error:
-                raise Unreadable(str(error)) from error
         try:
+            if version != versions.current:
+                body = versions.lift_body(version, body)
             return decode(body).value if unwraps else decode(body)
-        except msgspec.MsgspecError as error:
+        except (UnreadableVersion, UpcastFailed) as error:
+            raise Unreadable(str(error)) from error
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise Unreadable(f"{cls.__qualname__} has other fields here: {error}") from error
 
     return decoded
