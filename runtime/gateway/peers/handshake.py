@@ -195,8 +195,8 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
     if not names:
         raise NotAPeer("it sent a malformed handshake")
     lines = [*map(read_text, names.split(b"\n"))]
-    founders = lines.pop().removeprefix(FOUNDERS) if lines[-1].startswith(FOUNDERS) else ""
-    resp = lines.pop().removeprefix(RESP_LINE) if lines[-1].startswith(RESP_LINE) else ""
+    founders = _pop_line(lines, FOUNDERS)
+    resp = _pop_line(lines, RESP_LINE)
     offer = BuildOffer.read("\n".join(lines))
     release = b""
     if offer.rules >= RELEASE_SINCE:
@@ -213,6 +213,13 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
         release=read_text(release[:TEXT_BYTES_MAX]),
     )
     return complete, end
+
+
+def _pop_line(lines: list[str], prefix: str) -> str:
+    """Remove the last line if it has this prefix, and return the rest of it."""
+    if lines and lines[-1].startswith(prefix):
+        return lines.pop().removeprefix(prefix)
+    return ""
 
 
 def _read_text_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:

@@ -207,3 +207,13 @@ def test_each_refusal_names_both_replicas_and_what_to_do() -> None:
         assert message is not None and message.endswith(".") and "\n" not in message
         for part in parts:
             assert part in message
+
+
+def test_a_greeting_that_names_only_the_founders_offers_no_build() -> None:
+    greeting = NEWER.encode()
+    first_frame = greeting[: slots.padded(slots.HEADER.unpack_from(greeting)[0])]
+    names = slots.HEADER.pack(24, slots.PEER, ALIVE) + b"founders 1=a:780"
+
+    read, _ = read_hello(first_frame + names)
+
+    assert (read.founders, read.build) == ("1=a:780", "")
