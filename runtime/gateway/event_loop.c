@@ -150,6 +150,7 @@ static int64_t receive(struct gateway *gateway, struct loop *loop)
     loop->paused = 0;
     int64_t bytes = gateway_receive(gateway, (uint8_t *)address, calls->claimed(loop->ingress),
                                     loop->now_ns);
+    loop->futile_turns += gateway->report.blocked && !bytes;
     note_busy(loop, (uint64_t)bytes);
     return calls->commit(loop->ingress, (uint64_t)bytes) < 0 ? LOOP_BROKEN : 0;
 }

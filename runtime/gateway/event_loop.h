@@ -48,6 +48,7 @@ struct loop {
     uint64_t now_ns;         /* the time of the last iteration */
     uint64_t busy_ns;        /* the time of the last work of at most `spin_bytes_max` */
     uint64_t turns, pauses;  /* totals */
+    uint64_t futile_turns;   /* those in which a request did not fit a whole claim: a bug of ours */
 };
 
 /* Why loop_run has returned: the sum of these, or a negative errno of the system. */

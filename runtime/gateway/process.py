@@ -121,6 +121,8 @@ class Gateway:
     )
     """The identity's tokens, plus those from the token file."""
     warn: Callable[[str], None] = lambda _: None
+    heartbeat: Callable[[int], None] = lambda _: None
+    """Tells the watchdog how many turns have served, or had nothing that they could serve."""
     _half_used: set[str] = field(init=False, factory=set[str])
     """The names in REMEDIES that it has warned about."""
     _listeners: dict[int, socket.socket] = field(init=False)
@@ -341,6 +343,7 @@ class Gateway:
 
     def _tick(self, now_ns: int) -> None:
         self._tick_ns = now_ns + TICK_NS
+        self.heartbeat(self.turns - self._loop.futile_turns)
         lib.gateway_expire(self._native, now_ns)
         self.tokens.poll(self._native, now_ns)
         if self.certificates is not None and self.certificates.poll(now_ns):

@@ -193,6 +193,9 @@ class ReplicaConfig:
     hung_ms: int = 90_000
     """A process that has not run for this long is killed (runtime/supervisor/watchdog.py). It exceeds
     every wait that has a limit of its own."""
+    spinning_ms: int = 10_000
+    """A gateway that uses this much CPU time without serving is killed. A turn of its loop takes
+    milliseconds, even under load."""
     drain_s: float = 10.0
     skip: tuple[tuple[int, int], ...] = ()
     retry_parked: bool = False

@@ -5,8 +5,8 @@ Logic writes the position before it runs each command, which costs one store. Th
 the file regularly, to find a command or query that does not end (runtime/supervisor/stalls.py). If
 logic dies, the file still names what it was running.
 
-The supervisor writes the word OVERDUE, and logic all others. A reader may see the words of two
-commands mixed for a moment, so it must read twice before it acts.
+The supervisor writes the word OVERDUE, the gateway GATEWAY_TURNS, and logic all others. A reader may
+see the words of two commands mixed for a moment, so it must read twice before it acts.
 """
 
 import mmap
@@ -19,11 +19,23 @@ from attrs import define
 
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status, reply_slot
 
-WORDS = 9
-INDEX, ORDINAL, MESSAGE, RUNNING, PID, OVERDUE, EVENT_BYTES, MAY_ARCHIVE, BUILD_ENTRY = range(WORDS)
+WORDS = 10
+(
+    INDEX,
+    ORDINAL,
+    MESSAGE,
+    RUNNING,
+    PID,
+    OVERDUE,
+    EVENT_BYTES,
+    MAY_ARCHIVE,
+    BUILD_ENTRY,
+    GATEWAY_TURNS,
+) = range(WORDS)
 """EVENT_BYTES and MAY_ARCHIVE are for consensus/memory_room.py: the size of the retained events, and
 whether the app both emits events and has commands that free memory. BUILD_ENTRY is the index of the
-last entry that may change the build."""
+last entry that may change the build. GATEWAY_TURNS is the gateway's heartbeat, which is not among the
+metrics because those stand still on a full disk."""
 QUERY_BYTES_MAX = 64 * 1024
 SIZE_BYTES = WORDS * 8 + QUERY_BYTES_MAX
 
@@ -59,6 +71,10 @@ class RunningCommand:
         """Set all words to 0, before logic is started again."""
         for word in range(WORDS):
             self.words[word] = 0
+
+    def set_gateway_turns(self, turns: int) -> None:
+        """Show the watchdog that the gateway is not spinning."""
+        self.words[GATEWAY_TURNS] = turns
 
     def running(self) -> tuple[int, int] | None:
         """Return (index, ordinal) of the command that is running, or None."""

@@ -220,6 +220,7 @@ def _run_gateway(context: ProcessContext) -> int:
             context.report,
         ),
         warn=lambda message: context.report({"warning": message}),
+        heartbeat=context.running_command().set_gateway_turns,
     )
     signal.signal(signal.SIGTERM, lambda number, frame: process.drain())
     host, port = process.address

@@ -173,6 +173,7 @@ class Supervisor:
     """The descriptor of the memory that `running_command` maps, writable even on a full disk."""
     running_command: RunningCommand = field(init=False)
     stalls: Stalls = field(init=False)
+    gateway_spins: bool = field(default=False, init=False)
     code: StartedCode = field(init=False)
     restart: bool = field(default=False, init=False)
     """Whether consensus has asked for a new generation."""
@@ -358,7 +359,9 @@ class Supervisor:
         """Watch the processes. Return the name of one that died, or None for a stop or restart."""
         draining = drained = False
         idle_sync = acknowledged.IdleSync(self.config.directory)
-        watchdog = Watchdog(self.running_command, self._warn, self.config.hung_ms)
+        watchdog = Watchdog(
+            self.running_command, self._warn, self.config.hung_ms, self.config.spinning_ms
+        )
         deadline = float("inf")
         check_at = 0.0
         while True:
@@ -413,6 +416,9 @@ class Supervisor:
                 self.placement.poll()
                 idle_sync.poll(now)
                 watchdog.poll({name: child.process for name, child in self.children.items()})
+            if self.gateway_spins != watchdog.gateway_spins:
+                self.gateway_spins = watchdog.gateway_spins
+                self._write_record()
             before = self.stalls.stuck, self.stalls.migration
             self.stalls.poll(now, self.children[LOGIC].process.send_signal, served=self.served)
             if (self.stalls.stuck, self.stalls.migration) != before:
@@ -638,6 +644,7 @@ class Supervisor:
             "quarantined": self.quarantined,
             "ids": self.ids,
             "stuck": self.stalls.stuck,
+            "gateway_spins": self.gateway_spins,
             "migration": self.stalls.migration,
             **self.details,
         }

@@ -6,6 +6,10 @@ stopped or blocked. Three cases are left alone:
     logic in a handler       stalls.py reports it; a restart would only run the command again
     a wait for the disk      it is reported, but a signal cannot end it
     a debugger's breakpoint
+
+The gateway can also hang while it runs: inside one turn of its loop, or by retrying a request that
+never fits. Its heartbeat then stands still while its CPU time grows. A slow disk, a stuck handler or
+a client that does not read only make it sleep, and its heartbeat goes on.
 """
 
 import contextlib
@@ -19,10 +23,12 @@ from attrs import define, field
 
 from ..replica.config import NS_PER_MS
 from ..replica.cpu_time import Idleness, cpu_time_ns
-from ..replica.running_command import RunningCommand
-from ..replica.topology import LOGIC
+from ..replica.running_command import GATEWAY_TURNS, RunningCommand
+from ..replica.topology import GATEWAY, LOGIC
 
 UNINTERRUPTIBLE, TRACED = "D", "t"
+UNREADY_SHARE = 0.2
+"""Readiness fails after this share of `spinning_ms`, so that probes see it before the restart."""
 
 
 class Process(Protocol):
@@ -35,12 +41,31 @@ class Process(Protocol):
 
 
 @define(eq=False)
+class Heartbeat:
+    """Measures the CPU time that a process has used since its count of turns last changed."""
+
+    _turns: int = field(default=0, init=False)
+    _spent_at_beat_ns: int = field(default=0, init=False)
+
+    def poll(self, turns: int, spent_ns: int) -> int:
+        """Return that time. It is 0 until the first turn, since importing an app may take long."""
+        if turns != self._turns or not turns:
+            self._turns = turns
+            self._spent_at_beat_ns = spent_ns
+        return spent_ns - self._spent_at_beat_ns
+
+
+@define(eq=False)
 class Watchdog:
     """Watches the processes of one generation."""
 
     running: RunningCommand
     warn: Callable[[str], None]
     hung_ms: int
+    spinning_ms: int
+    gateway_spins: bool = field(default=False, init=False)
+    """Whether the gateway has spun for so long that the replica is not ready."""
+    _heartbeat: Heartbeat = field(factory=Heartbeat, init=False)
     _idleness: defaultdict[str, Idleness] = field(factory=lambda: defaultdict(Idleness), init=False)
 
     def poll(self, processes: Mapping[str, Process]) -> None:
@@ -51,10 +76,23 @@ class Watchdog:
                 self._idleness.pop(name, None)
                 continue
             with contextlib.suppress(OSError):  # It has just exited.
-                idle_ns = self._idleness[name].poll(now_ns, cpu_time_ns(process.pid))
+                spent_ns = cpu_time_ns(process.pid)
+                if name == GATEWAY:
+                    self._check_heartbeat(process, spent_ns)
+                idle_ns = self._idleness[name].poll(now_ns, spent_ns)
                 if idle_ns >= self.hung_ms * NS_PER_MS:
                     del self._idleness[name]
                     self._act(name, process)
+
+    def _check_heartbeat(self, gateway: Process, spent_ns: int) -> None:
+        spun_ms = self._heartbeat.poll(self.running.words[GATEWAY_TURNS], spent_ns) // NS_PER_MS
+        self.gateway_spins = spun_ms >= self.spinning_ms * UNREADY_SHARE
+        if spun_ms >= self.spinning_ms:
+            self.warn(
+                f"The gateway process has run for {self.spinning_ms / 1e3:g} s without serving, "
+                "and is killed. This is a bug in leftfold: please report it."
+            )
+            gateway.kill()
 
     def _act(self, name: str, process: Process) -> None:
         state = Path(f"/proc/{process.pid}/stat").read_bytes().rpartition(b") ")[2][:1].decode()

@@ -11,14 +11,14 @@ import pytest
 import redis
 from apps.stalling import Look, Work
 from processes.cluster import LEADER, STEADY, cluster
-from processes.replica import DEADLINE_S, replica, wait_until
+from processes.replica import DEADLINE_S, read_metric, replica, wait_until
 
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_TRANSFER
 from leftfold.tools.commands.members import members
 from leftfold.tools.replicas.admin_client import AdminClient
-from leftfold.tools.replicas.health import health_of
+from leftfold.tools.replicas.health import Health, health_of
 
 pytestmark = pytest.mark.campaign
 
@@ -113,6 +113,24 @@ def test_a_frozen_process_is_reported_and_replaced(tmp_path, process):
         running.wait_for("ready", generation + 1)
         assert f"The {process} process has not run for 2 s, and is killed." in running.output()
         assert client.query("a", Look()).n == 1
+
+
+def test_a_gateway_that_spins_is_not_ready_and_is_replaced(tmp_path):
+    with replica(
+        tmp_path / "data", "spinning_gateway:app", resp_port=0, spinning_ms=2_000
+    ) as running:
+        status = running.status()
+        wait_until(lambda: read_metric(running.directory, "gateway", "turns"), "it serves")
+        os.kill(running.pid("gateway"), signal.SIGWINCH)
+
+        unready = Health(True, False, False, "the gateway runs without serving")
+        wait_until(lambda: health_of(running.directory) == unready, "not ready", running.output)
+        running.wait_for("ready", status["generation"] + 1)
+
+        assert "The gateway process has run for 2 s without serving" in running.output()
+        wait_until(lambda: health_of(running.directory).is_serving, "it is ready again")
+        with redis.Redis("127.0.0.1", status["resp_port"]) as cache:
+            assert cache.incr("visits") == 1
 
 
 @pytest.mark.long

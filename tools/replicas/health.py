@@ -4,10 +4,10 @@
     /readyz   200 if clients are served: by this replica, or by the leader whose address it gives
     /leader   200 if this replica is the leader
 
-Otherwise the answer is 503, with the reason as a line of text. A replica whose logic has stalled, or
-a follower that is far behind, does not count as serving. The information comes from the files
-in the replica's directory, so a probe costs the replica nothing. The answers reveal only whether it
-is serving, and need neither TLS nor a token.
+Otherwise the answer is 503, with the reason as a line of text. A replica whose logic has stalled or
+whose gateway spins, or a follower that is far behind, does not count as serving. The information
+comes from the files in the replica's directory, so a probe costs the replica nothing. The answers
+reveal only whether it is serving, and need neither TLS nor a token.
 """
 
 import contextlib
@@ -64,6 +64,8 @@ def health_of(directory: Path) -> Health:
         return Health(True, False, False, f"stuck in {position_name(stuck)}")
     if state != "ready":
         return Health(state not in FINAL_STATES, False, False, state)
+    if record.get("gateway_spins"):
+        return Health(True, False, False, "the gateway runs without serving")
     consensus = take_sample(directory).roles.get(CONSENSUS)
     leader = 0 if consensus is None else consensus.counters.get("leader", 0)
     if consensus is None or not leader:

@@ -25,7 +25,7 @@ from leftfold.runtime.gateway.python_sockets import PythonSockets
 from leftfold.runtime.gateway.resp.command_table import CommandTable
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.config import SLOT_SHARE, GatewayLimits
-from leftfold.shm import DOORBELL_BYTES, Consumer, Counters, Producer, Waiter
+from leftfold.shm import DOORBELL_BYTES, Consumer, Producer, Waiter
 
 FILLER = 999
 """The type of the slots with which a test takes up room in a ring."""
@@ -99,7 +99,6 @@ class SteppedGateway:
         resp_app: App | None = None,
         has_peer: bool = False,
         tokens: tuple[str, ...] = (),
-        counters: Counters | None = None,
     ) -> None:
         """With `resp_app`, clients connect to the Redis port."""
         self._stack = ExitStack()
@@ -127,8 +126,9 @@ class SteppedGateway:
             self.egress.consumer,
             self.send.consumer,
             bell,
-            counters,
-            GatewayLimits(frame_bytes_max=frame_bytes_max, sessions_max=256, hello_ns=PATIENCE_NS),
+            limits=GatewayLimits(
+                frame_bytes_max=frame_bytes_max, sessions_max=256, hello_ns=PATIENCE_NS
+            ),
             peers=self._peers(descriptors) if has_peer else None,
             descriptors=descriptors,
             protocols=protocols,
