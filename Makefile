@@ -96,6 +96,17 @@ campaign: build
 long: build
 	$(BIN)/pytest -m long -q
 
+# SANITIZE=--short runs the part that CI runs, and SANITIZE=PATH only those tests.
+.PHONY: sanitize
+sanitize: build
+	PYTHONPATH=tests/support $(BIN)/python -m sanitized $(SANITIZE)
+
+# FUZZ="resp --seconds 600" chooses fuzzers, and the CPU time of each.
+.PHONY: fuzz
+fuzz: build
+	@$(PIP) --group fuzz
+	PYTHONPATH=tests/support $(BIN)/python -m fuzzers $(FUZZ)
+
 .PHONY: bench
 bench: build
 	@for benchmark in $(filter-out __init__,$(basename $(notdir $(sort $(wildcard tools/benchmarks/*.py))))); do \

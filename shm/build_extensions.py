@@ -30,7 +30,10 @@ from setuptools.command import build_py as setuptools_build_py
 
 HIDDEN_FROM_CFFI = re.compile(r"^#ifndef CFFI_CDEF\n.*?^#endif[^\n]*\n", re.MULTILINE | re.DOTALL)
 INCLUDED = re.compile(r'^#include "(.+)"', re.MULTILINE)
-FLAGS = ["-std=gnu11", "-O3", "-Wall", "-Wextra", "-fvisibility=hidden", "-ffp-contract=off"]
+FLAGS = ["-std=gnu11", "-Wall", "-Wextra", "-fvisibility=hidden", "-ffp-contract=off"]
+# These flags override CFLAGS. A sanitized build chooses its own level, since -O3 takes it minutes.
+if "-fsanitize" not in os.environ.get("CFLAGS", ""):
+    FLAGS.append("-O3")
 STABLE_ABI = ("Py_LIMITED_API", "0x030B0000")
 GLIBC_MIN = (2, 26)  # The first with pwritev2.
 PORTABLE = "leftfold.actors._native"

@@ -24,7 +24,7 @@ HERE = OtherPython([sys.executable], clean_variables())
 LEFTFOLD = ("-m", "leftfold.tools")
 NEED_LINUX = {
     "machine/requests/test_imports.py": "starts servers",
-    "machine/test_command_loop_sanitizers.py": "compiles with gcc",
+    "machine/test_steady_memory.py": "asks glibc what is allocated",
     "machine/test_handler_times.py": "reads shared memory",
     "protocol/test_plain_text.py": "tests a replica's reports",
     "schema/test_newer_syntax.py": "loads builds as a replica does",

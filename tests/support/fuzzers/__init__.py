@@ -1,0 +1,35 @@
+"""`make fuzz`: coverage-guided fuzzers for leftfold's parsers, under the sanitizers.
+
+    __main__.py     builds leftfold, runs each target in turn, and prints the results
+    engine.py       runs one target under libFuzzer
+    sample_app.py   the app whose messages and state are the seeds
+
+Each other file is a target, which has two functions. `seeds()` returns valid inputs that leftfold
+has written. The context manager `checker()` yields a function that takes any bytes, and raises an
+exception only for a bug. Targets do not need the engine, so ordinary tests can call them.
+"""
+
+from attrs import frozen
+
+
+@frozen
+class Target:
+    """What the engine must know of a target before it imports it."""
+
+    modules: tuple[str, ...] = ()
+    """The Python below `leftfold` whose coverage guides the search. That of C always does."""
+    msgpack_at: int | None = None
+    """Where the msgpack of an input begins, if it has any."""
+
+
+TARGETS = {
+    "frames": Target(("actors.machine.requests",)),
+    "resp": Target(("actors.cache",)),
+    "peers": Target(("runtime.gateway.peers", "runtime.protocol")),
+    "codec": Target(msgpack_at=1),
+    "timers": Target(msgpack_at=0),
+    "snapshots": Target(("actors.snapshot", "actors.machine_state"), msgpack_at=1),
+    "journal": Target(("runtime.journal",)),
+    "fix": Target(("runtime.fix", "actors.fix")),
+    "client": Target(("runtime.client", "runtime.protocol", "actors.rejections")),
+}

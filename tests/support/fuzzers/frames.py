@@ -1,0 +1,60 @@
+"""leftfold's own frames, from a socket through the gateway and a real machine, and back.
+
+Whatever a client sends, the machine raises nothing, and the client receives well-formed frames.
+"""
+
+from contextlib import contextmanager
+from functools import partial
+from itertools import count
+
+from harnesses.gateway_thread import Fold
+from harnesses.socketless_connections import ping
+from harnesses.stepped_gateway import SteppedGateway
+
+from fuzzers.client import SESSION, conversation
+from fuzzers.sample_app import app
+from leftfold.actors.system_messages.system_requests import REQUESTS, SYSTEM
+from leftfold.runtime._native import lib
+from leftfold.runtime.protocol import client_frames as frames
+
+TOKEN = "the-token-of-the-fuzzer"
+NO_FIELDS = b"\x80"
+
+
+class Logic(Fold):
+    """A machine that is not sent the control requests, which are for consensus."""
+
+    def answer(self, slots):
+        return super().answer([slot for slot in slots if slot[4] != lib.WIRE_CONTROL])
+
+
+def seeds():
+    greeting = frames.greeting(token=TOKEN)
+    yield greeting + b"".join(requests for requests, _ in conversation())
+    opening = greeting + frames.open_session(SESSION, b"ann")
+    yield opening + ping(1) + frames.close_session(SESSION)
+    subscribe = frames.subscribe(SESSION, 1, None, 1, b"k", caller=b"ann")
+    yield opening + subscribe + frames.unsubscribe(SESSION, 1)
+    yield opening + frames.query(8, SESSION, 1, b"k", NO_FIELDS, caller=b"ann")
+    for number in REQUESTS:
+        command = frames.command(SYSTEM, SESSION, 1, 1, b"", NO_FIELDS, number)
+        yield opening + command + frames.query(SYSTEM, SESSION, 1, b"", NO_FIELDS, number)
+
+
+@contextmanager
+def checker():
+    logic = Logic(app)
+    logic.start_term()
+    with SteppedGateway(tokens=(TOKEN,)) as gateway:
+        yield partial(check, gateway, logic, count(1))
+
+
+def check(gateway, logic, sessions, data):
+    # In a session that an earlier input has used, the commands would only be repetitions.
+    client = gateway.connect(data.replace(SESSION, next(sessions).to_bytes(16)))
+    with client.sock:
+        gateway.turn()
+        client.send(sum(data) % (len(data) + 1))
+        gateway.turn()
+        gateway.settle(logic, client)
+    frames.Decoder().receive(client.received)

@@ -1,0 +1,40 @@
+"""A snapshot's record of timers: C reads what msgspec does, and its table then acts like a dict."""
+
+from contextlib import nullcontext
+
+from fuzzers.sample_app import folded
+from leftfold.actors._native import TimerTable
+from leftfold.actors.machine_state.timers import Timer
+from leftfold.actors.snapshot.format import Kind, decode_timers, split
+
+ALL = 1 << 20
+END_OF_TIME_NS = 2**64 - 1
+USUAL_MESSAGES = {1}
+
+
+def seeds():
+    records = split(folded().machine.snapshot())
+    return [bytes(record.payload) for record in records if record.kind == Kind.TIMERS]
+
+
+def checker():
+    return nullcontext(check)
+
+
+def check(data):
+    table = TimerTable(Timer)
+    if table.load(data, USUAL_MESSAGES) is None:
+        assert not table
+        return
+    model = {timer.id: timer for timer in decode_timers(data)}
+    assert table.page(0, ALL)[0] == list(model.values())
+    assert set(table.kinds()) == {(each.message_id, each.actor_type) for each in model.values()}
+    for timer in list(model.values())[::3]:
+        actor = (timer.actor_type, timer.key)
+        expected = {each.id for each in model.values() if (each.actor_type, each.key) == actor}
+        assert {each.id for each in table.of_actor(*actor)} == expected
+        assert table.take(timer.id) == model.pop(timer.id)
+    in_order = sorted(model.values(), key=lambda timer: (timer.deadline_ns, timer.id))
+    for _ in range(2):
+        assert table.hold_due(END_OF_TIME_NS, ALL) == in_order
+        table.wake()
