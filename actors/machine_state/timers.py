@@ -41,6 +41,12 @@ DROPPED_MAX = 1_000
 """Beyond this many dropped results, or dropped timers, the oldest is forgotten."""
 
 
+def position_in(id: int) -> tuple[int, int]:
+    """Return the index and the ordinal of the command that has reserved the id of a timer or a job."""
+    index, rest = divmod(id, 1 << INDEX_SHIFT)
+    return index, rest >> ORDINAL_SHIFT
+
+
 @define(unsafe_hash=True, on_setattr=setters.NO_OP)
 class Timer:
     """A message that is delivered to its actor at a set time. It never changes, but is not frozen,

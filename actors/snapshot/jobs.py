@@ -61,7 +61,8 @@ def keys_of(jobs: Jobs) -> Iterator[KeysFields]:
     """Yield the items of the JOB_KEYS records."""
     for job in jobs:
         for kind, name in KEY_FIELDS.items():
-            yield from ((job.id, kind, run) for run in getattr(job, name))
+            for run in getattr(job, name):
+                yield job.id, kind, run
 
 
 def positions(jobs: Jobs) -> bytes:

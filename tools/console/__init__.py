@@ -13,6 +13,7 @@ live.py          the metrics of the live tab
 index_files.py   the layout of the index, and the copy of the log's entries next to it
 indexer.py       the process that replays the log and follows it
 field_changes.py which fields each step has changed
+jobs.py          a job as one row
 index_writer.py  inserts the indexer's rows
 checkpoints.py   forks of the indexer that keep the machine of an earlier position
 time_travel.py   the requests that a checkpoint serves

@@ -43,6 +43,10 @@ create table changes (
 ) without rowid;
 create table unsorted_changes (actor, field, step, value);
 create table fields (actor, field, unique (actor, field));
+create table job_steps (job integer, step integer, primary key (job, step)) without rowid;
+-- What a job's row shows from a step on, as JSON (jobs.py). Of two for one step, the later one holds.
+create table job_progress (job integer, step integer, summary);
+create index job_progress_in_order on job_progress (job, step);
 create table checkpoints (step integer primary key);
 -- The other steps are found by way of their actor's changes.
 create index steps_by_key on steps (key) where not touches_own_actor;

@@ -37,6 +37,8 @@ class Rows:
     fields: list[str] = field(factory=list[str])
     touches: list[int] = field(factory=list[int])
     changes: list[Any] = field(factory=list[Any])
+    job_steps: list[int] = field(factory=list[int])
+    job_progress: list[Any] = field(factory=list[Any])
 
     def write(self, database: sqlite3.Connection) -> None:
         """Insert the rows, and empty the lists."""
@@ -48,6 +50,8 @@ class Rows:
             ("fields", 2, self.fields),
             ("touches", 2, self.touches),
             ("unsorted_changes", 4, self.changes),
+            ("job_steps", 2, self.job_steps),
+            ("job_progress", 3, self.job_progress),
         ):
             _insert(database, f"insert or ignore into {table} values {{}}", width, values)
             values.clear()

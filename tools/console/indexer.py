@@ -35,6 +35,7 @@ from .checkpoints import Checkpoints
 from .field_changes import FieldChanges
 from .index_files import ENTRIES, ENTRY_HEADER, TOUCHED
 from .index_writer import NULL, Constant, Rows, connect, sort_changes, write_metadata
+from .jobs import record_batch
 from .time_travel import TimeTravel
 from .values import text_of
 
@@ -149,6 +150,9 @@ class Indexer:
             ordinals += [other.step.ordinal for other in batch.others[others:]]
             ordinals.sort()
         self.step += len(ordinals)
+        if entry.kind == EntryKind.TIME and self.machine.batch_in(body):
+            visits = [other.step for other in batch.others[others:]]
+            record_batch(rows, self.machine, visits, self.step)
         # A command that reaches thousands of actors takes as long to replay as thousands of others.
         self._since_checkpoint += max(0, (len(rows.touches) - touches) // 2 - len(ordinals))
         if ordinals and ordinals[-1] >= len(ordinals):  # Some slots, as for sessions, are no steps.
@@ -287,7 +291,7 @@ def _row(entry: EntryHeader, step: Step) -> tuple[object, ...]:
     )
 
 
-def _result_text(step: Step) -> str:
+def _result_text(step: Step) -> str | None:
     """What a step was given; for an operator's step, a sentence that says who took it and why."""
     if step.via is Via.OPERATOR:
         return f"Reason given by {step.result['by'] or 'the operator'}: {step.result['reason']}"

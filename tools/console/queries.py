@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 
 from attrs import Factory, define
 
+from ...actors.machine_state.timers import position_in
 from ...runtime.errors import OperatorError
 from ..history.log_position import parse_position
-from . import checkpoints, values
+from . import checkpoints, jobs, values
 from .index_files import EXISTS, TOUCHED
 from .ordering import Sorted, by_value
 from .values import ABSENT, Row
@@ -179,14 +180,19 @@ class Queries:
         from_ms: int | None = None,
         to_ms: int | None = None,
         internal: bool = False,
+        jobs_at: int | None = None,
     ) -> Row:
         """The steps up to `at` that pass the filters, newest first. A filter on the key includes
         the steps that reached such an actor by way of another one. `internal` includes the
-        requests of leftfold's own programs."""
+        requests of leftfold's own programs. With `jobs_at`, each job is one row with its progress
+        at that step, unless a filter picks among its visits."""
         first = 1 if from_ms is None else self.locate(time_ms=from_ms - 1)["step"] + 1
         last = at if to_ms is None else min(at, self.locate(time_ms=to_ms)["step"])
         terms = {"actor": actor, "key": key, "caller": caller, "message": message, "error": error}
+        if failed or any(terms.values()):
+            jobs_at = None
         filters = {
+            "via is not 'job'": jobs_at is not None,
             "step between :first and min(:last, :indexed)": True,
             OF_THE_APP: not internal,
             "actor = :actor": actor and not key,
@@ -221,8 +227,29 @@ class Queries:
                 parameters,
             )
         }
-        rows = [_step_row(by_step[step]) for step in sorted(by_step, reverse=True)[:PAGE_ROWS]]
-        return {"rows": rows, "more": len(by_step) > PAGE_ROWS}
+        rows = {step: _step_row(row) for step, row in by_step.items()}
+        if jobs_at is not None:
+            rows |= self._job_rows(first, min(last, self._last_step()), jobs_at)
+        return _page([rows[step] for step in sorted(rows, reverse=True)])
+
+    def visits(self, at: int, job: str, failed: bool = False) -> Row:
+        """The steps of one job up to `at`, newest first. `failed` lists only those rolled back."""
+        rows = self.database.execute(
+            f"select {STEP_COLUMNS} from job_steps cross join steps using (step) "
+            "where job = ? and step <= ? and (not ? or status != 'OK') order by step desc limit ?",
+            (job, min(at, self._last_step()), failed, PAGE_ROWS + 1),
+        )
+        return _page([_step_row(row) for row in rows])
+
+    def _job_rows(self, first: int, last: int, at: int) -> dict[int, Row]:
+        rows: dict[int, Row] = {}
+        for step, id in jobs.first_steps(self.database, first, last, PAGE_ROWS + 1).items():
+            job = jobs.summary_at(self.database, id, at)
+            # Step 0 means that the command is older than the retained log.
+            starter = self._step_at("entry, ordinal", position_in(id))
+            job["started_by"] = self._step(starter) if starter else None
+            rows[step] = self._step(step) | {"job": job}
+        return rows
 
     def summary(self, step: int) -> Row:
         """One step, as a list shows it."""
@@ -399,6 +426,10 @@ class Queries:
             name: LARGE if body is None else values.text_of(values.decoded(body), 1)
             for name, body in self._fields(id, actor, at).items()
         }
+
+
+def _page(rows: list[Row]) -> Row:
+    return {"rows": rows[:PAGE_ROWS], "more": len(rows) > PAGE_ROWS}
 
 
 def _step_row(row: tuple[Any, ...]) -> Row:

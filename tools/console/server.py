@@ -54,6 +54,7 @@ HEADERS = {
 }
 ROUTES = (
     *("overview", "locate", "actors", "actor", "change", "steps", "summary", "explain", "pytest"),
+    "visits",
     *("counts", "neighbor", "live", "sql"),
 )
 BODY_BYTES_MAX = 1 << 16

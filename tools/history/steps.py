@@ -103,6 +103,8 @@ class Step:
     caller: str | None = None
     session: bytes | None = None
     request: int | None = None
+    job: int = 0
+    """The id of the job whose visit or final method this is, if any."""
 
     @property
     def actor(self) -> str | None:
@@ -209,10 +211,10 @@ class Steps(Witness):
             via = Via.SCHEDULE if is_scheduled else Via.TIMER
         self._see(position, Step(via, route, route.message.__name__, id, version, timer.key, body))
 
-    def job_step(self, position: Position, route: Route, key: bytes, body: bytes) -> None:
+    def job_step(self, position: Position, job: int, route: Route, key: bytes, body: bytes) -> None:
         """A visit, or a final method."""
         name, id, version = route.message.__name__, route.message_id, route.versions.current
-        self._see(position, Step(Via.JOB, route, name, id, version, key, body))
+        self._see(position, Step(Via.JOB, route, name, id, version, key, body, job=job))
 
     def result(
         self, position: Position, actor_type: int, key: bytes, message: object, result: object

@@ -127,7 +127,7 @@ class Visits:
             if error is not None:
                 outcome = self._rolled_back(error, target, keys[visited], is_final=False)
             elif visited < len(keys) and self._may_visit(job):
-                outcome = self._step(call, target, keys[visited], is_final=False)
+                outcome = self._step(job, call, target, keys[visited], is_final=False)
             else:
                 break
             self.next_ordinal += 1
@@ -173,7 +173,7 @@ class Visits:
     def _call_final_method(self, job: StoredJob, call: StoredCall) -> None:
         step = JobSteps(job, [job.then_key], self.next_ordinal, is_final=True)
         target = self._begin(step, call)
-        status, job.then_failure = self._step(call, target, job.then_key, is_final=True)
+        status, job.then_failure = self._step(job, call, target, job.then_key, is_final=True)
         self.next_ordinal += 1
         if status is Status.OK and not step.has_read_counts and not job.progress().is_complete:
             warn(
@@ -189,13 +189,15 @@ class Visits:
         self.recent.add(self.state.index, steps, target.route)
         return target
 
-    def _step(self, call: StoredCall, target: Target, key: bytes, *, is_final: bool) -> Outcome:
+    def _step(
+        self, job: StoredJob, call: StoredCall, target: Target, key: bytes, *, is_final: bool
+    ) -> Outcome:
         if key not in target.instances and not target.actor.is_keyless:
             return DELETED
         executor = self.executor
         executor.begin(self.next_ordinal, call.message_id)
         position = self.state.index, self.next_ordinal
-        executor.witness.job_step(position, target.route, key, call.body)
+        executor.witness.job_step(position, job.id, target.route, key, call.body)
         if executor.is_skipped(position):
             return self._not_run(Status.SKIPPED, SKIPPED_TEXT.decode())
         if quarantine := self.state.quarantined.get((call.actor_type, key)):

@@ -31,8 +31,8 @@ class Witness:
     def timer(self, position: Position, timer: Timer, is_scheduled: bool) -> None:
         """A timer is about to run."""
 
-    def job_step(self, position: Position, route: Route, key: bytes, body: bytes) -> None:
-        """A job is about to visit an actor, or to call its final method."""
+    def job_step(self, position: Position, job: int, route: Route, key: bytes, body: bytes) -> None:
+        """The job with this id is about to visit an actor, or to call its final method."""
 
     def result(
         self, position: Position, actor_type: int, key: bytes, message: object, result: object

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from apps import betting
 from browsers.chromium import Page, browser
 from kanban import Board
 from kanban import app as kanban_app
@@ -314,3 +315,30 @@ def test_the_live_tab_counts_pages_until_their_web_server_is_gone(page: Page, tm
 
         page.wait(f"{counts} === '0,0'")
         assert page.errors == []
+
+
+@pytest.mark.campaign
+def test_a_job_is_one_row_that_opens_into_its_visits(page: Page, tmp_path: Path):
+    fold = Folded(betting.app)
+    cup = fold.at(betting.Market, "cup")
+    cup.place(0, 250)
+    fold.at(betting.Bet, 7).change("cup", "void")
+    cup.settle("home")
+    fold.run_jobs(100)
+    fold.at(betting.Bet, 200).remove()
+    fold.run_jobs()
+
+    with console(save_log(fold, "betting:app", tmp_path / "data")) as running:
+        last = running.indexed()["steps"]
+        removal, job, *_ = rows = running.api("steps", at=last, jobs_at=last)["rows"]
+        assert len(rows) == 5
+        assert job["job"]["counts"] == "248 of 250 done, 1 rejected, 1 deleted"
+        earlier = running.api("steps", at=job["step"], jobs_at=removal["step"])["rows"][0]["job"]
+        assert (earlier["state"], earlier["counts"]) == ("running", "99 of 250 done, 1 rejected")
+
+        page.go(running.url)
+        click(page, "nav button", "Commands")
+        click(page, "#steps .job .row", "INCOMPLETE")
+        shows(page, "#steps .visits", "settle(winner=")
+        click(page, "#steps .visits .row", "REJECTED")
+        shows(page, "#detail", "this bet is void")

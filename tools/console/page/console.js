@@ -10,8 +10,9 @@ const TABS = ["actors", "commands", "sql", "live"];
 // at: a step, or null to follow the end of the log. step: the command that is shown in detail.
 // field: the label, below `path`, whose last change that command is.
 // type, order, descending: the grid of actors. An order is a field's name, or "" for the key.
+// job: the id of the job whose row is open.
 const INITIAL = { tab: "actors", at: null, actor: null, key: null, path: [], field: null, step: null,
-  type: "", order: "", descending: false };
+  type: "", order: "", descending: false, job: null };
 let state = { ...INITIAL };
 let overview = { steps: 0, types: [] };
 const ARRIVALS = {
@@ -62,7 +63,7 @@ async function paged(load, draw, emptyText, before = []) {
     more.replaceWith(...rest);
     rest[0].focus();
   });
-  return all.length ? [...page.rows.map(draw), ...(page.more ? [more] : [])] : [empty(emptyText)];
+  return all.length ? [...await Promise.all(page.rows.map(draw)), ...(page.more ? [more] : [])] : [empty(emptyText)];
 }
 
 function go(changes, { replace = false } = {}) {
@@ -188,9 +189,45 @@ function stepRow(step, isWide) {
   return row;
 }
 
+const olderSteps = (route, query) => (before) => api(route, { ...query, at: before.length ? before.at(-1).step - 1 : query.at });
+
+async function jobDetails({ id, started_by: starter }, at) {
+  const list = (failed) => paged(olderSteps("visits", { at, job: id, failed }), (step) => stepRow(step, true), "None.");
+  const [failures, visits] = await Promise.all([list(true), list(false)]);
+  return [
+    h("h3", {}, "Started by"), starter ? stepRow(starter, true) : empty("A command before the start of this log."),
+    h("h3", {}, "Failures and rejections"), ...failures,
+    h("h3", {}, "Visits"), ...visits,
+  ];
+}
+
+const JOB_COLORS = { running: "dim", complete: "OK", incomplete: "REJECTED", failed: "FAILED" };
+
+async function jobRow({ job, position, time_ms }, at) {
+  const details = h("div.visits");
+  const row = h("button.row", { title: `Job ${job.id}` },
+    h("span.fixed.mono.dim.position", {}, position),
+    h("span.fixed.dim.time", {}, time(time_ms).slice(11, 19)),
+    h("span.caller.dim", {}, "–"),
+    h("span.actor.opener", {}, "job"),
+    h("span.grow", { title: job.counts }, h("span.mono", {}, job.command), h("span.dim", {}, ` ${job.counts}`)),
+    h(`span.fixed.status.${JOB_COLORS[job.state]}`, {}, job.state.toUpperCase()));
+  const show = async (isOpen) => {
+    row.ariaExpanded = isOpen;
+    details.hidden = !isOpen;
+    if (isOpen) details.replaceChildren(...await jobDetails(job, at).catch((error) => [empty(error.message)]));
+  };
+  row.onclick = () => {
+    go({ job: details.hidden ? job.id : null }, { replace: true });
+    show(details.hidden);
+  };
+  await show(state.job === job.id); // Otherwise an open row would collapse for a moment whenever the log grows.
+  return h("div.job", {}, row, details);
+}
+
 const stepList = (query, isWide) => paged(
-  (before) => api("steps", { ...query, at: before.length ? before.at(-1).step - 1 : query.at }),
-  (step) => stepRow(step, isWide),
+  olderSteps("steps", { ...query, jobs_at: query.at }),
+  (step) => (step.job ? jobRow(step, query.at) : stepRow(step, isWide)),
   "No commands match up to this position.",
 );
 const drawSteps = pane("#steps", (query) => stepList(query, true));
