@@ -268,6 +268,8 @@ class Context:
         """
         if self._mode == "query" and self._asking is not None:
             return self._asking or None
+        if type(self._cause) is str:  # named_callers.c sets only the name, which is cheaper.
+            return self._cause or None
         if type(self._cause) is OnBehalf:
             return self._cause.caller or None
         return self._state.sessions.table.caller
@@ -561,7 +563,9 @@ class Context:
         # positions: their effects have to get the keys that they had. New commands reuse old
         # positions there, so the time gives their effects different keys.
         cause = self._cause or (*position, self.time_ns)
-        if type(cause) is Timer:
+        if type(self._cause) is str:
+            cause = OnBehalf.of_call(self._cause, self.position, self.time_ns)
+        elif type(cause) is Timer:
             cause = cause.id, cause.deadline_ns, cause.body
         elif type(cause) is JobSteps:
             if cause.is_final and self._rules.jobs_accounted:

@@ -47,24 +47,32 @@ class Guard:
 
     def names(self, actor: object) -> Iterable[object]:
         """What the function returns, as a collection."""
-        names: Any = self.allow(actor) if self.takes_actor else self.allow()
-        if names is None or (isinstance(names, NAMES) and not isinstance(names, bool)):
-            return [names]
-        if isinstance(names, bytes) or not hasattr(names, "__iter__"):
-            raise ContextMisuse(
-                f"an `allow` function returns the callers who are allowed, not {type(names).__name__}"
-            )
-        return cast(Iterable[object], names)
+        return _as_collection(self.allow(actor) if self.takes_actor else self.allow())
 
     def lists(self, actor: object, caller: str) -> bool:
-        """Whether the function names the caller. A dict, a set or a Table is not scanned."""
-        names = self.names(actor)
-        listed = cast(Container[object], names) if isinstance(names, Container) else list(names)
-        for kind in NAMES:
-            with suppress(ValueError, TypeError, OverflowError):  # A Table has one type of key.
-                if str(name := kind(caller)) == caller and name in listed:
-                    return True
-        return False
+        """Whether the function names the caller."""
+        return is_among(caller, self.names(actor))
+
+
+def _as_collection(names: Any) -> Iterable[object]:
+    if names is None or (isinstance(names, NAMES) and not isinstance(names, bool)):
+        return [names]
+    if isinstance(names, bytes) or not hasattr(names, "__iter__"):
+        raise ContextMisuse(
+            f"an `allow` function returns the callers who are allowed, not {type(names).__name__}"
+        )
+    return cast(Iterable[object], names)
+
+
+def is_among(caller: str, returned: object) -> bool:
+    """Whether an `allow` function has named the caller. A dict, a set or a Table is not scanned."""
+    names = _as_collection(returned)
+    listed = cast(Container[object], names) if isinstance(names, Container) else list(names)
+    for kind in NAMES:
+        with suppress(ValueError, TypeError, OverflowError):  # A Table has one type of key.
+            if str(name := kind(caller)) == caller and name in listed:
+                return True
+    return False
 
 
 def check_caller(caller: object) -> None:

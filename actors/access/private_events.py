@@ -79,9 +79,14 @@ def default_audience(cls: type) -> DefaultAudience | None:
     return lambda actors, key, context: method(*(actors[key], context)[:count])
 
 
+def only_the_owner(_actors: Mapping[bytes, Any], _key: bytes, context: Any) -> list[str]:
+    """The audience of a class with `allow="owner"`. context_calls.c repeats it."""
+    return [str(context.key)]
+
+
 def _allowed_callers(guard: Guard | None) -> DefaultAudience | None:
     if guard is not None and guard.allow == OWNER:
-        return lambda _actors, _key, context: [str(context.key)]
+        return only_the_owner
     if guard is None or not guard.is_function:
         return None
 

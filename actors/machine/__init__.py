@@ -13,6 +13,9 @@ adoption.py       converts actors from older cluster versions for transactions
 command_loop.c    the loop over an entry's commands    outputs.c       the outputs of an entry
 entry_loop.c      consecutive entries of commands, from an entry_source.h
 query_loop.c      a batch of queries
+guards.c          admits the callers that `allow=` names
+named_callers.c   the commands and queries for which a client names a caller
+reply_slots.h     the slots of replies and answers
 targets.py        for each message: its decoder, its method and its checks
 quarantines.py    quarantines for divergence, and when quarantines end
 sweeps.py         removes events and replies that are too old to keep

@@ -44,12 +44,14 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     if (verdict != VERDICT_APPLY)
         return refuse(self, execution, statuses[verdict]);
     int is_system_request = !command->tag && command->version; /* execution.py decides which part is skipped */
-    self->ran_system_request |= is_system_request;
     int skipped = is_system_request ? 0 : is_skipped(execution, skips);
     if (skipped)
         return skipped < 0 ? 0 : answer_fixed(self, execution, STATUS_SKIPPED);
     if (COMMAND_BYTES + (size_t)command->key_length > command->length)
         return answer_fixed(self, execution, STATUS_BAD_REQUEST);
+    if (is_system_request)
+        return run_system_request(self, execution, skips != Py_None);
+    execution->caller = (struct caller_name){session->caller, session->caller_bytes};
     return run(self, execution);
 }
 
@@ -178,15 +180,24 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
 {
     struct target target = {0};
     PyObject *codec, *state;
+    const char *key_type;
     Py_ssize_t route;
     static char *names[] = {"decode", "instances", "call",  "replies",      "actor",       "actor_type", "version",
-                            "row",    "codec",     "state", "reply_codecs", "table_paths", "route",      NULL};
+                            "row",    "codec",     "state", "reply_codecs", "table_paths", "route",      "guard",
+                            "allow",  "leaves",    "key_type", NULL};
     target.id = (uint16_t)PyLong_AsUnsignedLong(id);
     if (PyErr_Occurred() ||
-        !parse_named(fields, "OO!OO!OHHHOOO!O!n", names, &target.decode, table_type, &target.instances, &target.call,
+        !parse_named(fields, "OO!OO!OHHHOOO!O!niOps", names, &target.decode, table_type, &target.instances, &target.call,
                      &PyDict_Type, &target.replies, &target.actor, &target.actor_type, &target.version, &target.row,
-                     &codec, &state, &PyDict_Type, &target.reply_codecs, &PyTuple_Type, &target.table_paths, &route))
+                     &codec, &state, &PyDict_Type, &target.reply_codecs, &PyTuple_Type, &target.table_paths, &route, &target.guard,
+                     &target.allow, &target.leaves, &key_type))
         return 0;
+    target.key_type_bytes = strlen(key_type);
+    if (target.key_type_bytes > sizeof target.key_type || (target.guard && self->transaction == Py_None)) {
+        PyErr_SetString(PyExc_ValueError, "a target has an unknown type of key, or a guard without transactions");
+        return 0;
+    }
+    memcpy(target.key_type, key_type, target.key_type_bytes);
     const struct transaction *transaction = self->transaction == Py_None ? NULL : (struct transaction *)self->transaction;
     if (transaction && (route < 0 || route >= transaction->routes_count)) {
         PyErr_SetString(PyExc_ValueError, "a target names a route that the transaction does not have");
@@ -214,18 +225,20 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
     Py_INCREF(target.decode);
     Py_INCREF(target.instances);
     Py_INCREF(target.call);
+    Py_INCREF(target.allow);
     Py_INCREF(target.replies);
     Py_INCREF(target.actor);
     Py_INCREF(target.table_paths);
     self->targets[self->targets_count++] = target;
-    self->target_of[target.id % TARGET_HINTS] = (uint16_t)self->targets_count;
+    self->target_of[target.id] = (uint16_t)self->targets_count;
     return 1;
 }
 
 static int add_targets(struct command_loop *self, PyObject *targets)
 {
     self->targets = calloc((size_t)PyDict_Size(targets) + 1, sizeof *self->targets);
-    if (!self->targets) {
+    self->target_of = calloc(UINT16_MAX + 1, sizeof *self->target_of);
+    if (!self->targets || !self->target_of) {
         PyErr_NoMemory();
         return 0;
     }
@@ -308,7 +321,8 @@ static int add_executor(struct command_loop *self, PyObject *executor)
         {"encode", &self->encode},           {"run_command", &self->run_command}, {"refuse_body", &self->refuse_body},
         {"end_command", &self->end_command}, {"wrong_reply", &self->wrong_reply}, {"commit", &self->commit},
         {"handlers", &self->handlers},       {"timers", &self->timers},           {"holds", &self->holds},
-        {"transaction", &self->transaction}, {"rejected", &self->rejected},
+        {"transaction", &self->transaction}, {"rejected", &self->rejected},       {"is_among", &self->is_among},
+        {"ids_by_name", &self->ids_by_name},
     };
     for (size_t at = 0; at < sizeof attributes / sizeof *attributes; at++)
         if (!(*attributes[at].destination = PyObject_GetAttrString(executor, attributes[at].name)))
@@ -318,6 +332,10 @@ static int add_executor(struct command_loop *self, PyObject *executor)
         (self->transaction != Py_None && Py_TYPE(self->transaction) != transaction_type)) {
         PyErr_SetString(PyExc_TypeError,
                         "outputs is a list, quarantined and holds are dicts, timers a TimerTable, and handlers a HandlerTimes");
+        return 0;
+    }
+    if (self->ids_by_name != Py_None && (!PyObject_TypeCheck(self->ids_by_name, table_type) || self->transaction == Py_None)) {
+        PyErr_SetString(PyExc_TypeError, "ids_by_name is a Table, and needs transactions");
         return 0;
     }
     if (!read_size(executor, "timers_max", &self->timers_max) || !read_size(executor, "holds_max", &self->holds_max) ||
@@ -392,6 +410,7 @@ static int loop_traverse(PyObject *object, visitproc visit, void *arg)
         Py_VISIT(self->targets[at].decode);
         Py_VISIT(self->targets[at].instances);
         Py_VISIT(self->targets[at].call);
+        Py_VISIT(self->targets[at].allow);
         Py_VISIT(self->targets[at].replies);
         Py_VISIT(self->targets[at].actor);
         Py_VISIT(self->targets[at].table_paths);
@@ -423,6 +442,7 @@ static int loop_clear(PyObject *object)
         Py_DECREF(target.decode);
         Py_DECREF(target.instances);
         Py_DECREF(target.call);
+        Py_DECREF(target.allow);
         Py_DECREF(target.replies);
         Py_DECREF(target.actor);
         Py_DECREF(target.table_paths);
@@ -448,11 +468,14 @@ static void loop_end(PyObject *object)
     Py_XDECREF(self->name_key);
     Py_XDECREF(self->name_reason);
     Py_XDECREF(self->rejected);
+    Py_XDECREF(self->is_among);
+    Py_XDECREF(self->ids_by_name);
     for (size_t at = 0; at < STATUSES; at++)
         Py_XDECREF(self->refusals[at]);
     if (self->position.obj)
         PyBuffer_Release(&self->position);
     free(self->targets);
+    free(self->target_of);
     free(self->versions);
     end_instance(object);
 }

@@ -10,6 +10,9 @@ struct table_path {
     PyTypeObject *classes[TABLE_DEPTH_MAX]; /* the fields' classes; the target holds references to them */
 };
 
+/* `GuardKind` of targets.py. */
+enum guard { ALLOWS_ANYONE, ALLOWS_USERS, ALLOWS_OWNER, ALLOWS_LISTED, ALLOWS_LISTED_BY_ACTOR };
+
 /* The destination of a message that clients may send. It is created once, with the machine. */
 struct target {
     uint16_t id, version, actor_type, row; /* row: of handlers */
@@ -23,11 +26,14 @@ struct target {
     const struct route *route;               /* of the transaction; NULL: under older rules */
     int may_name_actors;                     /* a field of the message has the type of the actor's key, */
     unsigned int key_kind;                   /* which is this kind (table.h) */
+    enum guard guard;
+    PyObject *allow;     /* the guard's function, or None */
+    int leaves;          /* it never creates its actor */
+    uint8_t key_type[8]; /* its name in an EncodedCommand */
+    size_t key_type_bytes;
     size_t tables_count;
     struct table_path tables[TARGET_TABLES_MAX]; /* where an actor keeps its first tables */
 };
-
-enum { TARGET_HINTS = 1024 };
 
 struct command_loop {
     PyObject_HEAD
@@ -43,12 +49,14 @@ struct command_loop {
     PyObject *refusals[STATUSES];
     PyObject *name_actor, *name_key, *name_reason;
     PyObject *rejected; /* the class */
+    PyObject *is_among; /* of access/__init__.py */
+    PyObject *ids_by_name; /* a Table; None if the cluster version has no AskAs */
     struct sessions_object *sessions;
     struct retained_events *events;
     struct slots *slots;
     struct target *targets;
     size_t targets_count;
-    uint16_t target_of[TARGET_HINTS]; /* by message id modulo this, plus one; 0: search them all */
+    uint16_t *target_of;          /* by message id, its place in `targets` plus one; 0: it has none */
     uint8_t *versions;            /* by message id; NULL: every message is of version 0 */
     Py_buffer position;           /* index, ordinal, message id: three words, which others read */
     uint64_t window, replies_bytes_max, reply_bytes_max;
@@ -62,12 +70,20 @@ struct command_loop {
     struct key table_key;                /* the same, for the table of actors */
 };
 
+/* UTF-8. An anonymous caller has the length 0. */
+struct caller_name {
+    const char *text;
+    size_t length;
+};
+
 /* The command that is being applied. */
 struct execution {
     const struct command *command;
     const uint8_t *key, *body;
     size_t body_bytes;
     struct session *session;
+    struct caller_name caller;
+    const struct execution *wrapper; /* the AskAs or QueryAs in which it came, or NULL */
     uint64_t index;
     uint32_t ordinal;
     int64_t time_ns, clock_ns;
@@ -86,14 +102,25 @@ PyObject *answer_queries(PyObject *self, PyObject *arguments);
 /* The target of a client's message, or NULL. */
 static inline struct target *target_of(struct command_loop *self, uint16_t id)
 {
-    size_t hint = self->target_of[id % TARGET_HINTS];
-    if (hint && self->targets[hint - 1].id == id)
-        return &self->targets[hint - 1];
-    for (size_t at = 0; at < self->targets_count; at++)
-        if (self->targets[at].id == id)
-            return &self->targets[at];
-    return NULL;
+    size_t number = self->target_of[id];
+    return number && number <= self->targets_count ? &self->targets[number - 1] : NULL;
 }
+
+static inline void set_context_slot(struct transaction *transaction, size_t offset, PyObject *value)
+{
+    PyObject **slot = context_slot(transaction, offset);
+    PyObject *before = *slot;
+    *slot = Py_NewRef(value);
+    Py_XDECREF(before);
+}
+
+/* named_callers.c */
+
+/* Describe the message within a system request, and return its target. NULL: the request is left to Python. */
+struct target *unwrap(struct command_loop *self, const struct execution *wrapper, struct execution *inner, struct command *command);
+/* Like `run` and `answer_execution`. */
+int run_system_request(struct command_loop *self, const struct execution *execution, int has_skips);
+PyObject *answer_system_query(struct command_loop *self, const struct execution *execution);
 
 /* prefetch.c */
 
@@ -129,6 +156,8 @@ int run(struct command_loop *self, const struct execution *execution);
 int apply_outputs(struct command_loop *self, const struct execution *execution);
 /* The ANSWER to a QUERY slot, as bytes; None if the query is left to Python. */
 PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t bytes, uint64_t index);
+/* The same for a query that has been taken apart. */
+PyObject *answer_execution(struct command_loop *self, const struct execution *execution);
 /* The same for Python: (slot, index). */
 PyObject *answer_query(PyObject *self, PyObject *arguments);
 /* Send and keep the reply to a command that was applied. */

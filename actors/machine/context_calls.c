@@ -3,7 +3,7 @@
  * The common case is done here. Whatever is unusual or wrong goes to the method of the same name with a leading
  * underscore (transaction_context.py), so no rule and no error message is defined twice.
  */
-#include "transaction.h"
+#include "guards.h"
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
 
@@ -297,14 +297,31 @@ static size_t encode_audience(PyObject *to, uint8_t text[CODEC_TEXT_BYTES])
     return length;
 }
 
-/* The output for an event, for everybody if `to` is None. NULL: it is left to Python, or an exception is set. */
+/* The same for the owner of the running actor. */
+static size_t encode_owner(struct transaction *self, uint8_t text[CODEC_TEXT_BYTES])
+{
+    char buffer[OWNER_NAME_BYTES];
+    PyObject *key = *context_slot(self, self->key_at);
+    struct caller_name owner = owner_of(self->current, (const uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key), buffer);
+    if (!owner.length || owner.length + 2 > CODEC_TEXT_BYTES)
+        return 0;
+    text[0] = text[owner.length + 1] = SEPARATOR;
+    memcpy(text + 1, owner.text, owner.length);
+    return owner.length + 2;
+}
+
+/* The output for an event, for its actor's audience if `to` is None. NULL: it is left to Python, or an exception is set. */
 static PyObject *event_output(struct transaction *self, PyObject *id, const struct message_codec *codec, PyObject *message,
                               PyObject *to)
 {
     uint8_t body[CODEC_TEXT_BYTES], audience[CODEC_TEXT_BYTES];
     size_t length = codec_encode(codec, message, body), audience_length = 0;
-    if (!length || (to != Py_None && !(audience_length = encode_audience(to, audience))) ||
-        (Py_ssize_t)(length + audience_length) > self->message_bytes_max)
+    if (to != Py_None)
+        audience_length = encode_audience(to, audience);
+    else if (self->current->emits_to_owner)
+        audience_length = encode_owner(self, audience);
+    int is_private = to != Py_None || self->current->has_audience;
+    if (!length || (is_private && !audience_length) || (Py_ssize_t)(length + audience_length) > self->message_bytes_max)
         return NULL;
     PyObject *new_body = bytes_from(body, length);
     PyObject *new_event = new_body ? PyTuple_Pack(4, self->current->id, *context_slot(self, self->key_at), id, new_body) : NULL;
@@ -336,7 +353,7 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
         return call_context_method(self->context, "_emit", arguments, count, names);
     PyObject *id = PyTuple_GetItem(id_and_codec, 0);
     const struct message_codec *codec = (struct message_codec *)PyTuple_GetItem(id_and_codec, 1);
-    if (names || Py_SIZE(self->outputs)) {
+    if (names || self->current->has_audience || Py_SIZE(self->outputs)) {
         PyObject *new_output = event_output(self, id, codec, arguments[0], names ? arguments[1] : Py_None);
         if (!new_output)
             return PyErr_Occurred() ? NULL : call_context_method(self->context, "_emit", arguments, count, names);

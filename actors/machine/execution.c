@@ -6,43 +6,10 @@
  *
  * A handler may change any object that it can reach. So this file holds a reference to whatever it uses afterwards.
  */
-#include "command_loop.h"
+#include "guards.h"
+#include "reply_slots.h"
 
 /* Replies */
-
-static uint16_t version_of(const struct command_loop *self, uint16_t id)
-{
-    return self->versions ? self->versions[id] : 0;
-}
-
-/* Append a REPLY to the outputs. Returns its address, or NULL. */
-static const uint8_t *put_reply(struct command_loop *self, const struct execution *execution, enum status status,
-                                uint16_t id, const uint8_t *text, size_t text_bytes)
-{
-    size_t length = REPLY_BYTES + text_bytes, padded = slot_padded(length);
-    uint8_t *room = fifo_room(&self->slots->run, padded);
-    if (!room) {
-        PyErr_NoMemory();
-        return NULL;
-    }
-    memset(room + padded - 8, 0, 8);
-    /* Written in place: copying a struct whose small fields were just stored would stall the CPU. */
-    struct reply *reply = (struct reply *)room;
-    *reply = (struct reply){
-        .length = (uint32_t)length,
-        .type = TYPE_REPLY,
-        .tag = id,
-        .request = execution->command->request,
-        .index = execution->index,
-        .ordinal = execution->ordinal,
-        .status = (uint16_t)status,
-        .version = version_of(self, id),
-    };
-    memcpy(reply->session, execution->command->session, SESSION_ID_BYTES);
-    memcpy(room + REPLY_BYTES, text, text_bytes);
-    fifo_grow(&self->slots->run, padded);
-    return room;
-}
 
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes)
@@ -90,6 +57,8 @@ static int answer_with(struct command_loop *self, const struct execution *execut
 
 static int run_slowly(struct command_loop *self, const struct execution *execution)
 {
+    if (execution->wrapper)
+        execution = execution->wrapper;
     const struct command *command = execution->command;
     self->context_target = NULL;
     return answer_with(self, execution,
@@ -463,6 +432,8 @@ static int run_creation(struct command_loop *self, const struct execution *execu
     /* Version 6 ran it in Python, where the commit copies the arguments and so drops their undeclared attributes. */
     if (!((struct transaction *)self->transaction)->log.covers_all_writes)
         return run_slowly(self, execution);
+    if (target->leaves || target->allow != Py_None)
+        return run_slowly(self, execution);
     PyObject *new_refusal = PyObject_CallMethod(self->executor, "refusal_for", "OO", target->actor, self->context_key);
     if (!new_refusal)
         return 0;
@@ -476,7 +447,7 @@ int run(struct command_loop *self, const struct execution *execution)
     const struct command *command = execution->command;
     struct target *target = target_of(self, command->tag);
     if (!target || target->version != command->version || self->slow ||
-        (target->route ? target->route->is_query : is_at_shared_limit(self)))
+        (target->route ? target->route->is_query : is_at_shared_limit(self)) || (target->guard && !may_admit(target, execution)))
         return run_slowly(self, execution);
     uint64_t *position = self->position.buf;
     position[1] = execution->ordinal;
@@ -490,50 +461,19 @@ int run(struct command_loop *self, const struct execution *execution)
     int quarantined = is_quarantined(self, target);
     if (quarantined)
         return quarantined < 0 ? 0 : run_slowly(self, execution);
+    if (target->allow != Py_None) { /* it comes last, so that Python never runs the function again */
+        PyObject *new_refusal = run_guard(self, target, execution, instance);
+        if (new_refusal != Py_None)
+            return answer_with(self, execution, new_refusal);
+        Py_DECREF(new_refusal);
+    }
     return (target->route ? run_transaction : run_handler)(self, execution, target, instance);
 }
 
 /* Queries */
 
-static PyObject *make_answer(const struct command_loop *self, const struct execution *execution, enum status status,
-                             uint16_t id, const uint8_t *text, size_t text_bytes)
-{
-    size_t length = REPLY_BYTES + text_bytes, padded = slot_padded(length);
-    struct reply reply = {
-        .length = (uint32_t)length,
-        .type = TYPE_ANSWER,
-        .tag = id,
-        .request = execution->command->request,
-        .index = execution->index,
-        .status = (uint16_t)status,
-        .version = version_of(self, id),
-    };
-    memcpy(reply.session, execution->command->session, SESSION_ID_BYTES);
-    PyObject *new_answer = bytes_from(NULL, padded);
-    char *room = new_answer ? PyBytes_AsString(new_answer) : NULL;
-    if (room) {
-        memset(room + padded - 8, 0, 8);
-        memcpy(room, &reply, sizeof reply);
-        memcpy(room + REPLY_BYTES, text, text_bytes);
-    }
-    return new_answer;
-}
-
-/* The same from (status, id, text), as Python returns it. Steals the reference; NULL: an exception is set. */
-static PyObject *make_answer_from(const struct command_loop *self, const struct execution *execution, PyObject *new_parts)
-{
-    unsigned short status, id;
-    const char *text;
-    Py_ssize_t length;
-    PyObject *new_answer = NULL;
-    if (new_parts && PyArg_ParseTuple(new_parts, "HHy#", &status, &id, &text, &length))
-        new_answer = make_answer(self, execution, status, id, (const uint8_t *)text, (size_t)length);
-    Py_XDECREF(new_parts);
-    return new_answer;
-}
-
 static PyObject *run_query(struct command_loop *self, struct target *target, const struct execution *execution,
-                           PyObject *instance, const uint8_t *caller, size_t caller_bytes)
+                           PyObject *instance)
 {
     struct transaction *transaction = (struct transaction *)self->transaction;
     const struct command *query = execution->command;
@@ -546,7 +486,7 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
         PyErr_Clear();
         Py_RETURN_NONE;
     }
-    PyObject *new_caller = PyUnicode_DecodeUTF8((const char *)caller, (Py_ssize_t)caller_bytes, "replace");
+    PyObject *new_caller = PyUnicode_DecodeUTF8(execution->caller.text, (Py_ssize_t)execution->caller.length, "replace");
     if (!new_caller || !note_decimal_context(transaction) || !begin_transaction(transaction, 1)) {
         Py_XDECREF(new_caller);
         Py_DECREF(new_message);
@@ -581,6 +521,26 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
     return new_answer;
 }
 
+PyObject *answer_execution(struct command_loop *self, const struct execution *execution)
+{
+    struct target *target = target_of(self, execution->command->tag);
+    if (!target || !target->route || !target->route->is_query || target->version != execution->command->version || self->slow ||
+        PyDict_Size(self->quarantined) || (target->guard && !may_admit(target, execution)))
+        Py_RETURN_NONE;
+    PyObject *instance;
+    if (!set_context(self, target, execution, &instance))
+        return NULL;
+    if (!instance)
+        Py_RETURN_NONE;
+    if (target->allow != Py_None) {
+        PyObject *new_refusal = run_guard(self, target, execution, instance);
+        if (new_refusal != Py_None)
+            return make_answer_from(self, execution, new_refusal);
+        Py_DECREF(new_refusal);
+    }
+    return run_query(self, target, execution, instance);
+}
+
 PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t bytes, uint64_t index)
 {
     struct command query = {0};
@@ -589,19 +549,13 @@ PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t byt
         memcpy(&query, slot, sizeof query);
     size_t caller_bytes = query.unanswered >= CALLER_FOLLOWS ? query.unanswered - CALLER_FOLLOWS : 0;
     size_t other_bytes = COMMAND_BYTES + query.key_length + caller_bytes;
-    struct target *target = query.length <= bytes && other_bytes <= query.length ? target_of(self, query.tag) : NULL;
-    if (!target || !target->route || !target->route->is_query || target->version != query.version || self->slow ||
-        PyDict_Size(self->quarantined))
+    if (query.length > bytes || other_bytes > query.length)
         Py_RETURN_NONE;
     execution.key = slot + COMMAND_BYTES;
     execution.body = execution.key + query.key_length;
     execution.body_bytes = query.length - other_bytes;
-    PyObject *instance;
-    if (!set_context(self, target, &execution, &instance))
-        return NULL;
-    if (!instance)
-        Py_RETURN_NONE;
-    return run_query(self, target, &execution, instance, execution.body + execution.body_bytes, caller_bytes);
+    execution.caller = (struct caller_name){(const char *)execution.body + execution.body_bytes, caller_bytes};
+    return query.tag ? answer_execution(self, &execution) : answer_system_query(self, &execution);
 }
 
 PyObject *answer_query(PyObject *self, PyObject *arguments)

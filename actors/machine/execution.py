@@ -23,7 +23,7 @@ import attrs
 from msgspec import UNSET
 
 from .. import _native
-from ..access import OWNER, USERS, Guard
+from ..access import OWNER, USERS, Guard, is_among
 from ..app import App
 from ..codec.message_codec import codec_for
 from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
@@ -62,6 +62,7 @@ from ..protocol.slot_layout import AUDIENCE_SHIFT, Status
 from ..rejections import encode_rejection
 from ..schema.routes import ActorType, Route, decode_key, encode_body
 from ..system_messages.system_requests import SYSTEM
+from ..table import Table
 from . import lifetimes
 from .failures import Failure, Failures, frames_of_the_app, stack_of
 from .recording.change_log import ChangeLog
@@ -87,6 +88,8 @@ AnswerSystem = Callable[[App, State, "Executor", int, bytes], Answer]
 
 class Executor(ABC):
     """Runs commands, timers and queries on a state. What C uses (command_loop.c) is public."""
+
+    is_among = staticmethod(is_among)
 
     def __init__(
         self,
@@ -175,9 +178,7 @@ class Executor(ABC):
             for id, target in (self.commands | self._queries).items()
             if target.route.guard
         }
-        """What only some callers may send. execution.c leaves these to this file."""
-        self.leaving = {id for id, target in self.commands.items() if target.route.method.leaves}
-        """The commands for leaving, which it leaves to this file too."""
+        """What only some callers may send."""
         self._timers = targets.of(app.timers)
         imports = {id: route for id, route in app.commands.items() if route.message in app.imports}
         self._imports = self.commands | targets.of(imports, known_fields=True)
@@ -259,7 +260,8 @@ class Executor(ABC):
         return self._run_command(target, id, version, key, body)
 
     def check_access(self, id: int, key: bytes, caller: str | None) -> Answer | None:
-        """The refusal of a guarded message, if its `allow=` does not admit the caller."""
+        """The refusal of a guarded message, if its `allow=` does not admit the caller. guards.c
+        admits the common cases itself."""
         target = self.guarded[id]
         guard, name = target.route.guard, target.route.method.name
         assert guard is not None
@@ -273,8 +275,26 @@ class Executor(ABC):
             return None
         verdict = guard.is_function and self._run_guard(guard, target, key, caller)
         if verdict is False:
-            return self._text(Status.FORBIDDEN, f"this caller is not allowed to call {name} here")
+            return self._not_allowed(target)
         return None if verdict is True else verdict
+
+    def _not_allowed(self, target: Target) -> Answer:
+        name = target.route.method.name
+        return self._text(Status.FORBIDDEN, f"this caller is not allowed to call {name} here")
+
+    @property
+    def ids_by_name(self) -> Table[bytes, int] | None:
+        """The ids that the log has assigned, for named_callers.c; None under rules without AskAs."""
+        return None
+
+    def targets_in_c(self) -> dict[int, dict[str, Any]]:
+        """What command_loop.c may run, by message id. Up to cluster version 6 a command's result can
+        depend on its path (see `run_creation`), so guards and leaving stay in Python there."""
+        return {
+            id: target
+            for id, target in self.targets().items()
+            if self._rules.all_writes_undone or not (target["guard"] or target["leaves"])
+        }
 
     def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
         """Whether an `allow` function names the caller; or the answer, if it cannot run."""
@@ -523,7 +543,7 @@ class Executor(ABC):
 
     @abstractmethod
     def targets(self) -> dict[int, dict[str, Any]]:
-        """What command_loop.c may run, by message id."""
+        """Describe to command_loop.c what clients may send, by message id."""
 
     @abstractmethod
     def _execute(self, target: Target, key: bytes, message: object) -> Answer:

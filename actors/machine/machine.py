@@ -195,11 +195,7 @@ class Machine:
             sessions=state.sessions.table,
             events=state.events.kept,
             slots=self._slots,
-            targets={
-                id: target
-                for id, target in self._executor.targets().items()
-                if id not in self._executor.guarded and id not in self._executor.leaving
-            },
+            targets=self._executor.targets_in_c(),
             versions=self.app.versions,
             position=self._position,
             refusals=REFUSALS,

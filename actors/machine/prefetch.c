@@ -24,6 +24,14 @@ struct actor_tables {
     const struct hash_table *all[TARGET_TABLES_MAX];
 };
 
+/* A command or a query that comes later in the run. */
+struct coming {
+    const struct target *target; /* NULL: nothing is fetched for it */
+    const uint8_t *key, *body;
+    uint16_t key_length;
+    size_t body_bytes, slot_bytes;
+};
+
 static const struct hash_table *table_at(PyObject *object, const struct table_path *path)
 {
     for (size_t at = 0; object && at < path->depth; at++)
@@ -50,58 +58,78 @@ static void add_lookup(struct lookups *lookups, const struct hash_table *table, 
         lookups->all[lookups->count++] = (struct lookup){table, hash, NULL, actors};
 }
 
-static inline void add_actor(struct lookups *lookups, const struct target *target, const struct command *command,
-                             const uint8_t *key)
+static inline void add_actor(struct lookups *lookups, const struct coming *command)
 {
+    const struct target *target = command->target;
     struct key actor_key;
-    make_key(&actor_key, KEY_BYTES, key, command->key_length);
+    make_key(&actor_key, KEY_BYTES, command->key, command->key_length);
     add_lookup(lookups, items_of(target->instances), actor_key.hash, target->route ? target->route->actors : NULL);
 }
 
 /* The command's actor, and the actors that it may call or send to. */
-static void add_actors(struct lookups *lookups, const struct target *target, const struct command *command, const uint8_t *key)
+static void add_actors(struct lookups *lookups, const struct coming *command)
 {
+    const struct target *target = command->target;
     const struct actors *actors = target->route ? target->route->actors : NULL;
-    add_actor(lookups, target, command, key);
+    add_actor(lookups, command);
     if (!target->may_name_actors)
         return;
     uint64_t hashes[CODEC_FIELDS_MAX];
-    size_t count = codec_hashes(target->codec, key + command->key_length, command->length - COMMAND_BYTES - command->key_length,
-                                target->key_kind, KEY_BYTES, hashes);
+    size_t count = codec_hashes(target->codec, command->body, command->body_bytes, target->key_kind, KEY_BYTES, hashes);
     for (size_t number = 0; number < count && number < OTHER_ACTORS_MAX; number++)
         add_lookup(lookups, items_of(target->instances), hashes[number], actors);
 }
 
-static void add_lookups(struct lookups *lookups, struct actor_tables *tables, const struct target *target,
-                        const struct command *command, const uint8_t *key)
+static void add_lookups(struct lookups *lookups, struct actor_tables *tables, const struct coming *command)
 {
+    const struct target *target = command->target;
     if (is_large(items_of(target->instances))) {
-        add_actors(lookups, target, command, key);
+        add_actors(lookups, command);
         return;
     }
     if (!target->tables_count || !target->codec)
         return;
-    find_tables(tables, target, key, command->key_length);
+    find_tables(tables, target, command->key, command->key_length);
     for (size_t at = 0; at < tables->count; at++) {
         const struct hash_table *table = tables->all[at];
         uint64_t hashes[CODEC_FIELDS_MAX];
         unsigned int kind = table->records[table->first].key.head >> KEY_KIND_SHIFT;
-        size_t count = codec_hashes(target->codec, key + command->key_length,
-                                    command->length - COMMAND_BYTES - command->key_length, kind, kind, hashes);
+        size_t count = codec_hashes(target->codec, command->body, command->body_bytes, kind, kind, hashes);
         for (size_t number = 0; number < count; number++)
             add_lookup(lookups, table, hashes[number], NULL);
     }
 }
 
-/* The head of the slot at `at`, and its target or NULL. 0: there is no whole slot. */
-static inline int read_command(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes,
-                               struct command *command, const struct target **target)
+/* Describe the slot at `at`, or the message that it holds for a caller. 0: there is no whole slot. */
+static inline int read_command(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes, struct coming *coming)
 {
+    struct command head;
     if (at + COMMAND_BYTES > bytes)
         return 0;
-    memcpy(command, slots + at, sizeof *command);
-    *target = command->type == TYPE_COMMAND || command->type == TYPE_QUERY ? target_of(self, command->tag) : NULL;
-    return command->length >= COMMAND_BYTES + (size_t)command->key_length && command->length <= bytes - at;
+    memcpy(&head, slots + at, sizeof head);
+    size_t body_at = COMMAND_BYTES + (size_t)head.key_length;
+    if (head.length < body_at || head.length > bytes - at)
+        return 0;
+    *coming = (struct coming){
+        .key = slots + at + COMMAND_BYTES,
+        .key_length = head.key_length,
+        .body = slots + at + body_at,
+        .body_bytes = head.length - body_at,
+        .slot_bytes = slot_padded(head.length),
+    };
+    if (head.type != TYPE_COMMAND && head.type != TYPE_QUERY)
+        return 1;
+    if (head.tag) {
+        coming->target = target_of(self, head.tag);
+        return 1;
+    }
+    struct execution wrapper = {.command = &head, .body = coming->body, .body_bytes = coming->body_bytes};
+    struct execution inner;
+    struct command inner_head;
+    const struct target *target = unwrap(self, &wrapper, &inner, &inner_head);
+    if (target)
+        *coming = (struct coming){target, inner.key, inner.body, inner_head.key_length, inner.body_bytes, coming->slot_bytes};
+    return 1;
 }
 
 /* Prefetch for the commands starting at `at`; returns where it stopped. */
@@ -115,13 +143,12 @@ static size_t fetch_cells(struct command_loop *self, struct lookups *lookups, co
             __builtin_prefetch(slots + at + SLOTS_AHEAD_BYTES);
             __builtin_prefetch(slots + at + SLOTS_AHEAD_BYTES + LINE_BYTES);
         }
-        struct command command;
-        const struct target *target;
-        if (!read_command(self, slots, at, bytes, &command, &target))
+        struct coming command;
+        if (!read_command(self, slots, at, bytes, &command))
             break;
-        if (target)
-            add_lookups(lookups, &tables, target, &command, slots + at + COMMAND_BYTES);
-        at += slot_padded(command.length);
+        if (command.target)
+            add_lookups(lookups, &tables, &command);
+        at += command.slot_bytes;
     }
     /* Back to back, so that the CPU looks up their pages in parallel. */
     for (const struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++)
@@ -174,16 +201,15 @@ static inline __attribute__((always_inline)) void fetch_fields(const struct look
 size_t prefetch_block(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes)
 {
     struct lookups lookups;
-    struct command command;
-    const struct target *target;
+    struct coming command;
     lookups.count = 0;
-    for (int number = 0; number < PREFETCH_LOOKUPS_MAX && read_command(self, slots, at, bytes, &command, &target); number++) {
-        const struct hash_table *table = target ? items_of(target->instances) : NULL;
+    for (int number = 0; number < PREFETCH_LOOKUPS_MAX && read_command(self, slots, at, bytes, &command); number++) {
+        const struct hash_table *table = command.target ? items_of(command.target->instances) : NULL;
         if (table && table->count >= MEDIUM_ACTORS_MIN && !is_large(table))
-            add_actor(&lookups, target, &command, slots + at + COMMAND_BYTES);
+            add_actor(&lookups, &command);
         else if (!number) /* the next commands are probably alike */
             return at + SLOTS_AHEAD_BYTES;
-        at += slot_padded(command.length);
+        at += command.slot_bytes;
     }
     fetch_records(&lookups);
     fetch_objects(&lookups);

@@ -4,6 +4,7 @@ execution.py and execution.c run them.
 """
 
 from collections.abc import Callable
+from enum import IntEnum
 from functools import partial
 from types import NoneType
 from typing import Any, NamedTuple
@@ -11,6 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from .. import _native
+from ..access import OWNER, USERS, Guard
 from ..actor import Method
 from ..app import App
 from ..codec.message_codec import codec_for, state_codec, table_paths
@@ -26,6 +28,17 @@ from ..system_messages.operator_requests import Correct
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from .legacy import nested_values
+
+GuardKind = IntEnum("GuardKind", "ANYONE USERS OWNER LISTED LISTED_BY_ACTOR", start=0)
+"""Whom a guard allows, as guards.c distinguishes it."""
+
+
+def _kind_of(guard: Guard | None) -> GuardKind:
+    if guard is None:
+        return GuardKind.ANYONE
+    if guard.is_function:
+        return GuardKind.LISTED_BY_ACTOR if guard.takes_actor else GuardKind.LISTED
+    return {USERS: GuardKind.USERS, OWNER: GuardKind.OWNER}[guard.allow]
 
 
 class Target(NamedTuple):
@@ -44,6 +57,7 @@ class Target(NamedTuple):
 
     def for_command_loop(self, route_number: int = -1) -> dict[str, Any]:
         """What command_loop.c needs of it. Transactions also have a route for it."""
+        guard = self.route.guard
         return {
             "decode": self.decode,
             "instances": self.instances,
@@ -58,6 +72,10 @@ class Target(NamedTuple):
             "reply_codecs": {reply: codec_for(reply) for reply in self.replies},
             "table_paths": tuple(table_paths(self.actor.cls)),
             "route": route_number,
+            "guard": _kind_of(guard),
+            "allow": guard.allow if guard and guard.is_function else None,
+            "leaves": self.route.method.leaves,
+            "key_type": self.actor.key.__name__,
         }
 
 

@@ -25,6 +25,8 @@ struct actors {
     int keeps_key;    /* they are a struct keyed_actor */
     int is_created_explicitly; /* only by a route that `creates` */
     int has_text_keys, posts;
+    int has_audience;   /* their events are private by default, */
+    int emits_to_owner; /* and go to the caller whose name is the key */
 };
 
 /* The base of actors that know their key. */

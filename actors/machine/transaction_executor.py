@@ -19,10 +19,11 @@ import gc
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 from .. import _native
 from ..access import Guard
+from ..access.private_events import only_the_owner
 from ..app_warnings import warn
 from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
@@ -32,12 +33,14 @@ from ..fields.constraints import checker
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, ORDINAL_SHIFT, Timer, Timers
-from ..message import is_boxed
+from ..message import is_boxed, message_version
 from ..protocol.failure import Code, RefusedCall, describe_error
 from ..protocol.file_paths import file_name
 from ..protocol.slot_layout import Status
 from ..rejections import fields_of
 from ..schema.routes import NO_KEY, ActorType, Route
+from ..system_messages.operator_requests import AskAs
+from ..system_messages.system_requests import FIRST_VERSIONS
 from ..table import Table
 from ..transaction import shapes
 from ..transaction.conversion import creation
@@ -141,7 +144,7 @@ class TransactionExecutor(Executor):
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
         """A `struct actors`."""
         codecs = {cls: (id, codec_for(cls)) for cls, id in actor.emits.items()}
-        emits = {cls: known for cls, known in codecs.items() if known[1] and not actor.audience}
+        emits = {cls: known for cls, known in codecs.items() if known[1]}
         timers = {
             route.message: (id, codec)
             for id, route in self._app.timers.items()
@@ -157,6 +160,8 @@ class TransactionExecutor(Executor):
             "timers": timers,
             "create": actor.create,
             "has_text_keys": actor.has_text_keys,
+            "has_audience": actor.audience is not None,
+            "emits_to_owner": actor.audience is only_the_owner and not actor.has_text_keys,
             "posts": actor.id in self.context._posting,
             "indexes": tuple(self.context._indexes[actor.id].values()),
             "key_type": actor.key,
@@ -164,6 +169,12 @@ class TransactionExecutor(Executor):
             "keeps_key": issubclass(actor.cls, _native.ActorBase),
             "is_created_explicitly": actor.is_created_explicitly,
         }
+
+    @property
+    def ids_by_name(self) -> Table[bytes, int] | None:
+        if self._rules.version < FIRST_VERSIONS[message_version(AskAs)]:
+            return None
+        return Table({name.encode(): id for name, id in self._state.ids.items()})
 
     def targets(self) -> dict[int, dict[str, Any]]:
         return {
@@ -203,22 +214,29 @@ class TransactionExecutor(Executor):
             finally:
                 self._transaction.roll_back()
                 context._before.clear()
-        except Rejected:  # Its reason may say which actor is missing.
-            return False
-        except FATAL:
-            raise
         except BaseException as error:  # noqa: BLE001 (the function's, whatever it is)
-            # For a missing actor, these mean that it has read what only an existing one has.
-            if key in target.instances or not isinstance(error, AttributeError | LookupError):
-                warn(
-                    "W207",
-                    f"The `allow` function of {target.route.method.name} raised "
-                    f"{describe_error(error)}, so the caller was refused",
-                    "Make it return the allowed callers in every state, also for a new actor",
-                    at=guard.allow,
-                    about=type(error),
-                )
-            return False  # Any other answer would tell a stranger about the actor.
+            return self.refuse_caller(target.route.message_id, key, error)
+
+    def refuse_caller(self, id: int, key: bytes, outcome: BaseException | Literal[False]) -> Answer:
+        """The answer after an `allow` function has raised, or has not named the caller. It is always
+        the same, since even the reason of a rejection would tell a stranger about the actor."""
+        target = self.guarded[id]
+        if isinstance(outcome, FATAL):
+            raise outcome
+        if outcome is False or isinstance(outcome, Rejected):
+            return self._not_allowed(target)
+        # For a missing actor, these mean that it has read what only an existing one has.
+        if key in target.instances or not isinstance(outcome, AttributeError | LookupError):
+            assert target.route.guard is not None
+            warn(
+                "W207",
+                f"The `allow` function of {target.route.method.name} raised "
+                f"{describe_error(outcome)}, so the caller was refused",
+                "Make it return the allowed callers in every state, also for a new actor",
+                at=target.route.guard.allow,
+                about=type(outcome),
+            )
+        return self._not_allowed(target)
 
     # Commands
 

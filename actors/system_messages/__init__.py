@@ -4,4 +4,5 @@ system_requests.py   what workers, exporters and importers ask
 job_requests.py      what operators ask about jobs
 web_requests.py      what web servers ask
 operator_requests.py what `leftfold call` and `leftfold set` ask, and calls that name their caller
+for_callers.h        the bytes of those calls, for C
 """

@@ -9,6 +9,7 @@ from ...actors.app import App
 from ...actors.determinism.handler_code import suspicion
 from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
+from ...actors.machine.requests.system import inner_command
 from ...actors.machine_state.state import Quarantine
 from ...actors.protocol.failure import Code
 from ...actors.protocol.slot_layout import COMMAND, EntryKind
@@ -35,7 +36,10 @@ def entry_for(
     if actor := machine.actor_behind(request.index, request.ordinal):
         return _quarantine(request, *actor)
     if request.command:
-        _, _, message, _, _, _, key_bytes, _ = COMMAND.unpack_from(request.command)
+        _, _, message, _, _, _, key_bytes, version = COMMAND.unpack_from(request.command)
+        body = request.command[COMMAND.size + key_bytes :]
+        if inner := inner_command(message, version, body, machine.state.ids):
+            return _quarantine(request, machine.app.commands.get(inner.message_id), inner.key)
         key = request.command[COMMAND.size : COMMAND.size + key_bytes]
         return _quarantine(request, machine.app.commands.get(message), key)
     timers = recent.timers(request.index)

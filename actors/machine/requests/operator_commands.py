@@ -1,7 +1,7 @@
 """Runs an operator's calls and corrections, and the calls for which a client names a caller.
 
 Each is one transaction with the checks of any command, and its answer is the reply.
-terminal_queries.py prepares them.
+terminal_queries.py prepares them. named_callers.c repeats the common case of AskAs and QueryAs.
 """
 # pyright: reportPrivateUsage=false
 
@@ -95,9 +95,8 @@ class OperatorCommands:
         return (OK, SYSTEM, encode_body(Done(True))) if answer[0] == OK else answer
 
     def _cause(self, caller: str) -> OnBehalf:
-        """Its effects get keys of their own, as those of any new command do."""
         context = self.executor.context
-        return OnBehalf(caller, b"%d.%d" % context.position, context.time_ns, 0)
+        return OnBehalf.of_call(caller, context.position, context.time_ns)
 
 
 def _refusal(route: Route | None, command: EncodedCommand) -> Answer | None:

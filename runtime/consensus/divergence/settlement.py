@@ -214,12 +214,14 @@ class Settlement:
         return AskCulprit(kind, index, first.ordinal, command)
 
     def _command_at(self, index: int, ordinal: int) -> bytes:
-        """A command's header and key, or empty if it is no longer in memory."""
+        """A command's header and key, or empty if it is no longer in memory. A system request is
+        returned whole, since its body may hold a command."""
         log = self.raft.log
         entries = log.entries(index, index) if log.first <= index <= log.last else None
         for at, (kind, _, slot) in enumerate(
             slots.slots_of(memoryview(entries[0].body)) if entries else ()
         ):
             if at == ordinal and kind == slots.COMMAND:
-                return bytes(slot[: COMMAND.size + COMMAND.unpack_from(slot)[6]])
+                length, _, message_id, _, _, _, key_bytes, _ = COMMAND.unpack_from(slot)
+                return bytes(slot[: COMMAND.size + key_bytes] if message_id else slot[:length])
         return b""

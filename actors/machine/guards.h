@@ -1,0 +1,21 @@
+/* Admits the callers that `allow=` names, as `check_access` in execution.py does.
+ *
+ * This is access control, so C only ever says yes. Python defines who is admitted, gets every case that is not a plain
+ * yes, and makes every refusal. tests/actors/machine/test_guards_in_c.py compares the two.
+ */
+#pragma once
+#include "command_loop.h"
+
+/* A UUID has the longest name that is not the key itself. */
+enum { OWNER_NAME_BYTES = 37 };
+
+/* The caller who owns the actor with this key, which is the key's `str`. It points into the key or the buffer. Its
+ * length is 0 if the key names nobody. */
+struct caller_name owner_of(const struct actors *actors, const uint8_t *key, size_t key_bytes, char buffer[OWNER_NAME_BYTES]);
+
+/* Whether the target's guard admits the caller, or has a function that may. 0 leaves the request to Python. */
+int may_admit(const struct target *target, const struct execution *execution);
+
+/* Run the guard's function for an actor that exists. Returns None if it names the caller, and otherwise Python's refusal,
+ * as (status, id, text). NULL: an exception is set. */
+PyObject *run_guard(struct command_loop *self, const struct target *target, const struct execution *execution, PyObject *instance);

@@ -1,0 +1,84 @@
+/* Runs the commands and queries for which a client names a caller, as requests/operator_commands.py does.
+ *
+ * The message is taken out of its system request, and then runs like any other. If anything about it is unusual, Python
+ * gets the whole request instead.
+ */
+#include "command_loop.h"
+#include "for_callers.h"
+
+/* 0: the log has no id for this name. */
+static uint16_t id_named(const struct command_loop *self, struct byte_run name)
+{
+    struct key key;
+    make_key(&key, KEY_BYTES, name.bytes, (uint32_t)name.length);
+    const struct record *record = hash_table_find(items_of(self->ids_by_name), &key);
+    return record ? (uint16_t)(record->value >> 1) : 0;
+}
+
+static int has_key_type(const struct target *target, struct byte_run name)
+{
+    return name.length == target->key_type_bytes && are_equal(name.bytes, target->key_type, target->key_type_bytes);
+}
+
+struct target *unwrap(struct command_loop *self, const struct execution *wrapper, struct execution *inner, struct command *command)
+{
+    struct for_caller call = {0};
+    int is_query = wrapper->command->type == TYPE_QUERY;
+    if (self->ids_by_name == Py_None || wrapper->command->version != (is_query ? QUERY_AS : ASK_AS) ||
+        !read_for_caller(wrapper->body, wrapper->body_bytes, &call))
+        return NULL;
+    struct target *target = target_of(self, call.message_id ? (uint16_t)call.message_id : id_named(self, call.name));
+    if (!target || target->route->is_query != is_query || !has_key_type(target, call.key_type))
+        return NULL;
+    *command = *wrapper->command;
+    command->tag = target->id;
+    command->version = (uint16_t)call.version;
+    command->key_length = (uint16_t)call.key.length;
+    *inner = *wrapper;
+    inner->wrapper = wrapper;
+    inner->command = command;
+    inner->key = call.key.bytes;
+    inner->body = call.body.bytes;
+    inner->body_bytes = call.body.length;
+    inner->caller = (struct caller_name){(const char *)call.caller.bytes, call.caller.length};
+    return target;
+}
+
+/* NULL, without an exception: it is not UTF-8, so Python refuses the request. */
+static PyObject *decode_caller(const struct execution *execution)
+{
+    PyObject *new_caller = PyUnicode_DecodeUTF8(execution->caller.text, (Py_ssize_t)execution->caller.length, NULL);
+    if (!new_caller)
+        PyErr_Clear();
+    return new_caller;
+}
+
+int run_system_request(struct command_loop *self, const struct execution *execution, int has_skips)
+{
+    struct transaction *transaction = (struct transaction *)self->transaction;
+    struct execution inner;
+    struct command command;
+    PyObject *new_caller = NULL;
+    if (!has_skips && unwrap(self, execution, &inner, &command) && !transaction->timers.is_witnessed)
+        new_caller = decode_caller(&inner);
+    if (!new_caller) {
+        self->ran_system_request = 1;
+        return run(self, execution);
+    }
+    set_context_slot(transaction, transaction->timers.cause_at, new_caller);
+    int done = run(self, &inner);
+    set_context_slot(transaction, transaction->timers.cause_at, Py_None);
+    Py_DECREF(new_caller);
+    return done;
+}
+
+PyObject *answer_system_query(struct command_loop *self, const struct execution *execution)
+{
+    struct execution inner;
+    struct command query;
+    PyObject *new_caller = unwrap(self, execution, &inner, &query) ? decode_caller(&inner) : NULL;
+    if (!new_caller)
+        Py_RETURN_NONE;
+    Py_DECREF(new_caller);
+    return answer_execution(self, &inner);
+}

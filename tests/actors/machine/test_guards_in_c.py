@@ -1,0 +1,214 @@
+"""C admits exactly the callers that Python admits, with the same replies, events and state.
+
+Each generated app runs twice: in strict mode, which leaves every request to Python, and without.
+"""
+
+import time
+from itertools import product
+from random import Random
+from uuid import UUID
+
+import pytest
+
+from leftfold import (
+    Actor,
+    App,
+    Effect,
+    Folded,
+    GaveUp,
+    Rejected,
+    command,
+    effect,
+    event,
+    on_result,
+    query,
+)
+from leftfold.actors.machine.quarantines import QuarantineRecord
+from leftfold.actors.message import message_version
+from leftfold.actors.post import EncodedCommand, by_name
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import (
+    REPLY,
+    EntryKind,
+    SlotType,
+    Status,
+    pack_command,
+    padded,
+)
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages.operator_requests import AskAs, QueryAs
+from leftfold.actors.testing import _session, slots_of
+from leftfold.runtime.logic.culprits import entry_for
+from leftfold.runtime.protocol.digests import AskCulprit, Difference
+
+pytestmark = pytest.mark.filterwarnings("ignore:W")
+
+ID = UUID("0123abcd-0000-4000-8000-00000000000f")
+KEYS = {
+    str: ["ann", "7", "", "zoë"],
+    int: [7, 0, -(2**63)],
+    UUID: [ID, UUID(int=7)],
+    bytes: [b"ann", ID.bytes],
+    tuple[str, int]: [("ann", 7)],
+}
+NEAR_MISSES = ["an", "ann\0", "Ann", "07", "+7", " 7", "7\0", "-0", str(-(2**64)), ID.hex]
+CALLERS = ["", "ann", "7", "0", "zoë", str(-(2**63)), str(ID), str(ID).upper(), *NEAR_MISSES]
+CLOCKS = [time.time]
+
+
+@event
+class Counted:
+    count: int
+
+
+@effect
+class Notify(Effect[None]):
+    pass
+
+
+def writes(actor):
+    actor.count += 1000
+    actor.context.emit(Counted(-1), to=["ann"])
+    return actor.members
+
+
+def rejects(actor):
+    if actor.count % 2:
+        raise Rejected("a secret")
+    return "ann"
+
+
+def hides_a_refused_call(actor):
+    try:
+        return CLOCKS[0]() and "ann" if actor.count % 2 else "ann"
+    except BaseException:  # noqa: BLE001
+        return "ann"
+
+
+GUARDS = [
+    "owner",
+    "users",
+    lambda: ("ann", 7, ID),
+    lambda actor: actor.members,
+    lambda actor: dict.fromkeys(actor.members),
+    lambda actor: (name for name in actor.members),
+    lambda actor: [7, -(2**63), None, "ann", ID, "joanna", False, b"ann"][actor.count % 8],
+    lambda actor: [actor.key, actor.count % 2 and "ann"],
+    lambda actor: actor.context.caller if actor.count % 3 == 0 else None,
+    lambda actor: actor.context.rng.sample(CALLERS, 9),
+    lambda actor: actor.members[actor.count % 3],
+    writes,
+    rejects,
+    hides_a_refused_call,
+]
+
+
+def actor_class(key_type, guard):
+    class Box(Actor[key_type], allow="owner" if guard == "owner" else None):
+        count: int = 0
+        members: list[str] = ["ann", "zoë"]  # noqa: RUF012
+
+        @command(allow="anyone")
+        def touch(self) -> str | None:
+            self.count += 1
+            return self.context.caller
+
+        @command(allow=guard)
+        def add(self, count: int) -> tuple[str | None, str, float]:
+            self.count += 6 // count
+            self.context.emit(Counted(self.count))
+            self.context.emit(Counted(0), to=["7"])
+            return self.context.caller, self.context.start(Notify()), self.context.rng.random()
+
+        @command(allow=guard, leaves=True, id=900)
+        def leave(self) -> None:
+            self.context.delete()
+
+        @query(allow=guard)
+        def read(self) -> tuple[str | None, int]:
+            return self.context.caller, self.count
+
+        @on_result
+        def notified(self, notify: Notify, result: GaveUp | None) -> None: ...
+
+    return Box
+
+
+def named_body(app, caller, key, message):
+    actor = app.route_for(type(message)).actor
+    id, body = app.encode(message)
+    inner = EncodedCommand(actor.key.__name__, actor.encode_key(key), id, 0, body)
+    return encode_body(AskAs(caller, by_name(inner, type(message))))
+
+
+def named_slot(fold, body, is_query):
+    """It travels in the session of a caller whom most guards admit."""
+    fold._ensure_session("ann")
+    head = 0, _session("ann"), fold._requests["ann"] + 1, 1, b"", body
+    if is_query:
+        return padded(pack_command(*head, message_version(QueryAs), SlotType.QUERY))
+    return padded(pack_command(*head, message_version(AskAs)))
+
+
+def damaged(rng, body):
+    at = rng.randrange(len(body))
+    return rng.choice([body[:at], body + b"\0", body[:at] + rng.randbytes(1) + body[at + 1 :]])
+
+
+def history(fold, cls, keys):
+    rng = Random(1)
+    messages = [cls.touch(), cls.add(6), cls.add(1), cls.add(0), cls.leave(), cls.read()]
+    for _ in range(150):
+        key = rng.choice(keys)
+        caller = rng.choice([str(key), "ann", *rng.sample(CALLERS, 2)])
+        (message,) = rng.choices(messages, [3, 3, 1, 1, 1, 3])
+        is_query = fold.app.is_query(type(message))
+        if rng.random() < 0.5:
+            fold._ensure_session(caller)
+            slot = fold.slot(key, message, caller)
+        else:
+            body = named_body(fold.app, caller, key, message)
+            is_query ^= rng.random() < 0.05
+            slot = named_slot(fold, damaged(rng, body) if rng.random() < 0.2 else body, is_query)
+            caller = "ann"
+        if is_query:
+            yield fold.machine.query(slot, 0)
+        else:
+            fold._requests[caller] += 1
+            yield fold.apply(EntryKind.COMMANDS, slot)
+
+
+CASES = [
+    *product([str, int, UUID], GUARDS[:1], [NEWEST, 7]),
+    *product(KEYS, [GUARDS[1], GUARDS[7]], [NEWEST]),
+    *product([str], GUARDS[2:], [NEWEST]),
+]
+
+
+@pytest.mark.parametrize(("key_type", "guard", "rules"), CASES)
+def test_c_and_python_agree(key_type, guard, rules):
+    cls = actor_class(key_type, guard)
+    app = App(actors=[cls])
+    in_c = Folded(app, strict=False, rules=rules)
+    in_python = Folded(app, rules=rules)
+
+    expected = list(history(in_python, cls, KEYS[key_type]))
+
+    assert list(history(in_c, cls, KEYS[key_type])) == expected
+    assert in_c.machine.state_digest() == in_python.machine.state_digest()
+    statuses = {REPLY.unpack_from(slots_of(outputs)[-1])[-2] for outputs in expected}
+    assert statuses >= {Status.OK, Status.FORBIDDEN}
+    assert in_c.events
+
+
+def test_a_divergence_in_a_call_for_a_caller_is_blamed_on_its_actor():
+    cls = actor_class(str, "owner")
+    fold = Folded(App(actors=[cls]), strict=False)
+    slot = named_slot(fold, named_body(fold.app, "zoë", "zoë", cls.add(1)), is_query=False)
+    fold.apply(EntryKind.COMMANDS, slot)
+    unpadded = slot[: int.from_bytes(slot[:4], "little")]
+
+    request = AskCulprit(Difference.OF_OUTPUT, fold.machine.state.index, 0, unpadded)
+    _, record = entry_for(request, fold.machine, None, None)
+
+    assert QuarantineRecord.read(record).key == "zoë".encode()
