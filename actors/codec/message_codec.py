@@ -29,8 +29,10 @@ FIELDS_MAX = 15
 NAME_BYTES_MAX = 31
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 OWN = ("__new__", "__setattr__", "__getattribute__")
-CLASSES_MAX = 4_096
-"""Results are cached by class: every machine needs them, and a simulation makes thousands."""
+CLASSES_MAX = 1 << 18
+"""Results are cached by class: every machine needs them, and a simulation makes thousands. Each machine
+asks for all classes in turn, so a cache that is too small never hits. This one holds two builds that use
+every id."""
 MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
 MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
 LEAVES: tuple[Any, ...] = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))
