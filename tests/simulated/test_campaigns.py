@@ -25,7 +25,7 @@ FINDINGS = {
 
 def passed(seed):
     outcome = run_seed(seed)
-    if outcome.error is not None:
+    if outcome.has_failed:
         raise outcome.error
     return outcome
 

@@ -5,7 +5,7 @@ from itertools import combinations
 
 import pytest
 from simulated_cluster import CLIENTS, MS, Cluster, build_of
-from simulated_cluster.costs import SLOW_FACTOR, Costs
+from simulated_cluster.costs import Costs
 
 APP = build_of("""
 from leftfold import Actor, App, command, query
@@ -81,5 +81,5 @@ def test_an_endless_query_is_interrupted():
 def test_neighbors_are_slow_together():
     costs = Costs(seed=1, usual_ns=1000, slow_share=0.5, neighbors=10)
     drawn = [costs.of("pay", key) for key in range(200)]
-    assert set(drawn) == {min(drawn), SLOW_FACTOR * min(drawn)}
+    assert set(drawn) == {min(drawn), 100 * min(drawn)}
     assert all(cost == drawn[key - key % 10] for key, cost in enumerate(drawn))

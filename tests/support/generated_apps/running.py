@@ -21,7 +21,7 @@ def run_case(case, servers):
     if case.mode == MODE:
         return run_releases(case)
     with WORLDS[case.mode](case, servers) as world:
-        if _passes(world, "start", world.start) and _run_history(world):
+        if _passes(world, "start", world.start) and run_history(world):
             for name in sorted(case.readers, key=lambda name: READERS[name].is_last):
                 world.rng.seed(f"{case.seed} {name}")
                 with world.checking(name):
@@ -36,7 +36,7 @@ def _passes(world, subject, action, *arguments):
     return len(world.findings) == count
 
 
-def _run_history(world):
+def run_history(world):
     """Return whether the model still describes the state. If not, every reader would differ."""
     for step in world.case.steps:
         if isinstance(step, Call):

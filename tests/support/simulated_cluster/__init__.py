@@ -31,8 +31,14 @@ disk.py        lost and torn writes, and a full disk
 checks.py      the invariants
 interpreter.py what it takes to run many replicas in one interpreter
 campaign.py    one seed of a campaign, and the rare paths that campaigns must reach
+hardware.py    the links and disks that a seed draws
 faults.py      the faults and operations that a campaign draws from
-workload.py    its app and clients, and the checks of what they saw
+weather.py     storms of those, and calms in between
+promises.py    what must hold in a calm, under load
+trials/        the apps that a campaign runs
+workload.py    the smallest of them, which scenarios use too, and the checks of what its clients saw
+deployment.py  commands, rollouts and restores that last through any weather
+backups.py     backups of a simulated replica
 planted.py     bugs that a campaign must find
 """
 

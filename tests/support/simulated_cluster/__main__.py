@@ -2,12 +2,15 @@
 
 import argparse
 import contextlib
-import gc
+import multiprocessing
 import sys
 import traceback
 from collections import Counter
+from functools import partial
 
-from .campaign import RARE_PATHS, run_seed
+from attrs import evolve
+
+from .campaign import APPS, RARE_PATHS, run_seed
 from .planted import PLANTED
 
 
@@ -17,29 +20,47 @@ def seeds_in(text):
         yield from range(int(first), int(last or first) + 1)
 
 
+def run(options, seed):
+    """The outcome, with its error as text, so that another process can take it."""
+    with PLANTED[options.plant]() if options.plant else contextlib.nullcontext():
+        outcome = run_seed(seed, options.app)
+    if outcome.error is None:
+        return outcome
+    text = f"{outcome.error!r:.300}"
+    if options.seeds.isdigit():
+        text += "\n" + "".join(traceback.format_exception(outcome.error, limit=-8))
+    return evolve(outcome, error=text)
+
+
+def outcomes(options, seeds):
+    """Each seed runs in a fork, since the apps that it imports are never freed."""
+    with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=1) as pool:
+        yield from pool.imap(partial(run, options), seeds)
+
+
 def main():
     parser = argparse.ArgumentParser(prog="python -m simulated_cluster", description=__doc__)
     parser.add_argument("--seeds", default="0-19", help="such as 17, or 0-99,500")
     parser.add_argument("--timeline", action="store_true", help="print each seed's whole timeline")
     parser.add_argument("--plant", choices=PLANTED, help="put this bug into the product first")
+    parser.add_argument("--app", choices=APPS, help="default: the seeds take turns")
+    parser.add_argument("--jobs", type=int, default=1, help="how many seeds run at once")
     options = parser.parse_args()
     seeds, failed, reached = list(seeds_in(options.seeds)), [], Counter()
     cpu_s = simulated_s = 0
-    for seed in seeds:
-        with PLANTED[options.plant]() if options.plant else contextlib.nullcontext():
-            outcome = run_seed(seed)
-        if seed % 20 == 0:
-            gc.collect()
+    for outcome in outcomes(options, seeds):
         reached.update(outcome.reached.keys())
         cpu_s, simulated_s = cpu_s + outcome.cpu_s, simulated_s + outcome.simulated_s
         if options.timeline:
             print(*outcome.timeline, sep="\n")
-        verdict = "ok" if outcome.error is None else f"FAILED: {outcome.error!r:.300}"
-        print(f"seed {seed}: {outcome.fingerprint}, {outcome.cpu_s:.1f} s, {verdict}", flush=True)
-        if outcome.error is not None:
-            failed.append(seed)
-            if len(seeds) == 1:
-                traceback.print_exception(outcome.error, limit=-6, file=sys.stdout)
+        verdict = "ok"
+        if outcome.has_failed:
+            verdict = f"FAILED: {outcome.error}"
+            failed.append(outcome.seed)
+        elif outcome.error is not None:
+            verdict = f"an open bug: {outcome.error}"
+        name = f"seed {outcome.seed} ({outcome.app})"
+        print(f"{name}: {outcome.fingerprint}, {outcome.cpu_s:.1f} s, {verdict}", flush=True)
     print("Seeds that took each rare path:", ", ".join(f"{p} {reached[p]}" for p in RARE_PATHS))
     print(f"{len(seeds)} seeds simulated {simulated_s:.0f} s in {cpu_s:.0f} s of CPU time.")
     if failed:

@@ -23,6 +23,9 @@ from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.protocol import build_names
 
 MODULE = "simulated_app"
+_ROOT = tempfile.mkdtemp(prefix="simulated-builds-")
+"""Forks share it, since they do not run `atexit`."""
+atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)
 
 
 @frozen
@@ -51,8 +54,7 @@ def build_of(code):
         app = load_app(code, settings={})
         sys.path[:] = path
         return Build(code, Path(), app, sys.modules[code.partition(":")[0]])
-    directory = Path(tempfile.mkdtemp(prefix="simulated-build-"))
-    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    directory = Path(tempfile.mkdtemp(dir=_ROOT))
     (directory / f"{MODULE}.py").write_text(textwrap.dedent(code))
     sys.modules.pop(MODULE, None)
     app = load_app(f"{MODULE}:app", directory, {})

@@ -73,6 +73,10 @@ class Checks:
         self._queries = {}
         """Those numbers and the membership, as they were when each query arrived."""
 
+    def restored(self, replica, index):
+        """The cluster begins with this replica, whose log is committed up to the index."""
+        self.committed = self._longest[replica.id] = index
+
     def starting(self, replica):
         self._committed_at_start[replica.id] = self.committed
         self._applied[replica.id] = 0

@@ -43,6 +43,7 @@ LIMITS = TransportLimits(
     },
 )
 """Small enough for short runs to fill rings and segments. An entry still holds an app's sources."""
+PATIENT_S = 3600
 TIMELINE_LINES = 40
 IN_TIMELINE = ("role", "ready", "snapshot", "notice", "warning", "fatal", "restart", "quarantined")
 
@@ -53,13 +54,19 @@ class Refused(Exception):
 
 class Cluster:
     """`size` replicas of an app: a Build, or what `build_of` takes. `replicated` has fields of Limits,
-    and `settings` those of ReplicaConfig. With `size=1` and `peer_address=""`, the replica is alone."""
+    and `settings` those of ReplicaConfig. With `size=1` and `peer_address=""`, the replica is alone.
+    Without `hardware`, all replicas are on one machine."""
 
-    def __init__(self, app, size=3, *, seed=0, start=True, replicated=None, **settings):
+    def __init__(
+        self, app, size=3, *, seed=0, start=True, replicated=None, hardware=None, **settings
+    ):
         self.build = app if isinstance(app, Build) else build_of(app)
         self.seed, self.rng, self.loop = seed, random.Random(seed), Loop()
         self.loop.connect = self._connect
         self.network = Network(self.loop, self.rng)
+        self.hardware = hardware
+        if hardware is not None:
+            hardware.connect(self.network)
         self.costs = Costs()
         self.reached = Counter()
         """How often the run has taken each rare path."""
@@ -70,6 +77,7 @@ class Cluster:
         self.replicas = {}
         self._founders = {id: peer_address(id) for id in range(1, size + 1)}
         self._cluster_id = self.rng.randbytes(16)
+        self._hash_seed = None
         self._replicated, self._settings = replicated or {}, {"limits": LIMITS, **settings}
         self._starts, self._client = start, None
         self._cleanup = contextlib.ExitStack()
@@ -121,10 +129,35 @@ class Cluster:
         )
         founders = founders if config.peer_address else {}
         identity = member_identity(
-            config.app, id, self._cluster_id, founders, limits=self._replicated, joining=joining
+            config.app,
+            id,
+            self._cluster_id,
+            founders,
+            limits=self._replicated,
+            hash_seed=self._hash_seed,
+            joining=joining,
         )
         self.replicas[id] = Replica(self, evolve(identity, created_ns=0), config, self.build)
+        if self.hardware is not None:
+            self.hardware.equip(self.replicas[id])
         return self.replicas[id]
+
+    def replace_all(self, identity, directory, index):
+        """Give up all replicas for the one in this directory, whose log ends at the index."""
+        for replica in self:
+            replica.kill()
+            replica.disk.close()
+            shutil.rmtree(replica.directory, ignore_errors=True)
+        self.replicas = {}
+        self._client = None
+        self._cluster_id = identity.cluster_id
+        self._hash_seed = identity.hash_seed
+        restored = self._add(identity.replica_id, {}, joining=False)
+        restored.identity = evolve(identity, created_ns=0)
+        directory.rename(restored.directory)
+        self.checks = Checks(self.reached)
+        self.checks.restored(restored, index)
+        return restored
 
     # Time
 
@@ -265,8 +298,13 @@ class Cluster:
         client._addresses.rng.seed(self.rng.random())
         return client
 
+    def patient_client(self):
+        """A client that never gives up, and tries the replicas in an order of its own."""
+        replicas = self.rng.sample(list(self), len(self.replicas))
+        return self.client(*replicas, connect_s=PATIENT_S, deadline_s=PATIENT_S)
+
     def open_client(self, *replicas, **options):
-        """The same, already open. Pass its calls to `complete` or `spawn`."""
+        """A client that is already open. Pass its calls to `complete` or `spawn`."""
         return self.complete(self.client(*replicas, **options).__aenter__())
 
     def ask(self, *arguments, **options):
@@ -283,7 +321,7 @@ class Cluster:
     async def request(self, replica, control, /, **body):
         """Send a request such as "status", "snapshot", "transfer", "members" or "upgrade", and return
         its answer. Raises Refused, or OSError if there is no answer."""
-        if control != "status" and body.get("operation") != "list":
+        if control != "status" and body.get("operation") != "list" and "prepare" not in body:
             self.note(f"the operator asks replica {replica.id}: {control} {body or ''}")
         operation = getattr(slots, f"CONTROL_{control.upper()}")
         frame = slots.pack_control(

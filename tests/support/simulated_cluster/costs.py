@@ -10,8 +10,6 @@ from attrs import frozen
 
 from . import interpreter
 
-SLOW_FACTOR = 100
-
 
 def spend(duration_ns):
     """Take exactly this long."""
@@ -27,26 +25,23 @@ def work(method, key):
 
 @frozen
 class Costs:
-    """Each method has its usual cost, and some actors take SLOW_FACTOR times as long for it."""
+    """Each method has its usual cost, and some actors take `slow_factor` times as long for it."""
 
     seed: int = 0
     usual_ns: int = 0
     """The usual cost of the dearest method. The cheapest takes a tenth of that."""
     slow_share: float = 0
     """The share of the actors that are slow."""
+    slow_factor: int = 100
     neighbors: int = 1
     """How many consecutive integer keys are slow together, as the accounts of one age might be."""
-
-    @property
-    def longest_ns(self):
-        return self.usual_ns * (SLOW_FACTOR if self.slow_share else 1)
 
     def of(self, method, key):
         cost_ns = int(self.usual_ns * (0.1 + 0.9 * self._draw(method)))
         if isinstance(key, int):
             key //= self.neighbors
         if self._draw((method, key)) < self.slow_share:
-            return SLOW_FACTOR * cost_ns
+            return self.slow_factor * cost_ns
         return cost_ns
 
     def _draw(self, subject):

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 
 from .cluster import Refused
+from .hardware import HOSTS
 from .loop import MS, SECOND
 from .network import CLIENTS
 from .workload import BUILDS, tallies
@@ -26,20 +27,35 @@ def operation(function):
 
 
 class Chaos:
-    """Starts the given actions at random, `pause_s` apart on average."""
+    """From `start` until `stop`, it starts the given actions at random, `pause_s` apart on average."""
 
     def __init__(self, cluster, actions, pause_s):
         self.cluster, self.rng = cluster, cluster.rng
-        self.voters = set(cluster.replicas)
-        """The members, as of the last change that is known to be complete."""
-        self.is_changing_members = False
+        self.actions = actions
+        self.pause_s = pause_s
         self.build_number = 0
-        self._tasks = [cluster.spawn(self._run(actions, pause_s))]
+        self._tasks = []
+        self.reset_members()
 
-    async def _run(self, actions, pause_s):
-        while actions:
-            await asyncio.sleep(self.rng.expovariate(1 / pause_s))
-            self._tasks.append(self.cluster.spawn(self._try(self.rng.choice(actions))))
+    def reset_members(self):
+        """The cluster is new, and all of its replicas vote."""
+        self.voters = set(self.cluster.replicas)
+        self.members = set(self.voters)
+        """The voters and the learners, as of the last change that is known to be complete."""
+        self.is_changing_members = False
+
+    def start(self):
+        self._tasks.append(self.cluster.spawn(self._run()))
+
+    async def _run(self):
+        while True:
+            await asyncio.sleep(self.rng.expovariate(1 / self.pause_s))
+            self.strike()
+
+    def strike(self):
+        """Start an action now, unless it is stopped."""
+        if self._tasks:
+            self._tasks.append(self.cluster.spawn(self._try(self.rng.choice(self.actions))))
 
     async def _try(self, action):
         with contextlib.suppress(Refused, OSError):  # An operator's request has failed.
@@ -49,16 +65,20 @@ class Chaos:
         """Leave everything as broken as it is."""
         for task in self._tasks:
             task.cancel()
+        self._tasks.clear()
 
     def victim(self):
         """A replica, and quite often the leader."""
         leader = self.cluster.current_leader()
         if leader is not None and self.rng.random() < 0.4:
             return leader
-        return self.rng.choice([r for r in self.cluster if not self.is_removed(r)])
+        return self.rng.choice(self.possible_members())
+
+    def possible_members(self):
+        return [replica for replica in self.cluster if not self.is_removed(replica)]
 
     def is_removed(self, replica):
-        is_unknown = replica.id not in self.voters and not self.is_changing_members
+        is_unknown = replica.id not in self.members and not self.is_changing_members
         return is_unknown or bool(replica.said("a member of") or replica.said("was removed"))
 
     def intact(self):
@@ -185,6 +205,28 @@ async def one_way_partition(chaos):
 
 
 @fault
+async def leader_hidden_from_clients(chaos):
+    cluster, leader = chaos.cluster, chaos.leader()
+    cluster.cut(CLIENTS, leader.id)
+    cluster.cut(leader.id, CLIENTS)
+    cluster.reached["leader hidden from clients"] += 1
+    await asyncio.sleep(chaos.rng.uniform(1, 6))
+    cluster.heal()
+
+
+@fault
+async def connection_reset(chaos):
+    if not (replica := chaos.victim()).is_up:
+        return
+    gateway = replica.generation.gateway
+    to_peers = [end for link in gateway.links.values() for end in (link.regular, link.bulk)]
+    if ends := [*gateway.clients.values(), *to_peers]:
+        end = chaos.rng.choice(ends)
+        replica.note(f"has a connection to {end.other.host} reset")
+        end.reset()
+
+
+@fault
 async def slow_link(chaos):
     cluster, rng, id = chaos.cluster, chaos.rng, chaos.victim().id
     cluster.note(f"the links to replica {id} are slow")
@@ -212,7 +254,7 @@ async def slow_disk(chaos):
     replica.note("has a slow disk")
     replica.disk.sync_ns = chaos.rng.randrange(5 * MS, 150 * MS)
     await asyncio.sleep(5 * chaos.rng.random())
-    replica.disk.sync_ns = MS
+    chaos.cluster.hardware.equip(replica)
 
 
 @fault
@@ -229,7 +271,8 @@ async def full_disk(chaos):
 @fault
 async def lost_disk(chaos):
     replica = chaos.victim()
-    if chaos.may_lose_a_disk() and not replica.identity.joining:
+    is_founder = replica.identity.founders and not replica.identity.joining
+    if chaos.may_lose_a_disk() and is_founder:
         replica.empty_disk()
         await chaos.start_later(replica)
 
@@ -305,17 +348,37 @@ async def upgrade(chaos):
 
 
 @operation
-async def change_members(chaos):
+async def add_learner(chaos):
+    """It stays a learner, unless a later change promotes or removes it."""
+    if chaos.members == chaos.voters:
+        await change_members(chaos, _add_learner)
+
+
+async def _add_learner(chaos, leader):
+    await chaos.start_later(await chaos.cluster.add_member(leader, promote=False))
+
+
+async def _change_voters(chaos, leader):
+    cluster = chaos.cluster
+    learners = chaos.members - chaos.voters
+    if learners and chaos.rng.random() < 0.3:
+        await cluster.request(leader, "members", operation="promote", id=min(learners))
+    elif len(chaos.voters) > 2 and chaos.rng.random() < 0.5:
+        await cluster.request(leader, "members", operation="remove", id=chaos.victim().id)
+    else:
+        await chaos.start_later(await cluster.add_member(leader))
+
+
+@operation
+async def change_members(chaos, change=_change_voters):
     cluster, leader = chaos.cluster, chaos.leader()
     is_safe = len(chaos.intact()) == len(chaos.voters) and not chaos.is_changing_members
-    if not is_safe or not leader.config.peer_address:
+    has_spare_host = max(cluster.replicas) + 1 in HOSTS
+    if not (is_safe and has_spare_host and leader.config.peer_address):
         return
     chaos.is_changing_members = True
     with contextlib.suppress(Refused, OSError):
-        if len(chaos.voters) > 2 and chaos.rng.random() < 0.5:
-            await cluster.request(leader, "members", operation="remove", id=chaos.victim().id)
-        else:
-            await chaos.start_later(await cluster.add_member(leader))
+        await change(chaos, leader)
     while chaos.is_changing_members:
         await asyncio.sleep(0.3)
         with contextlib.suppress(Refused, OSError):
@@ -327,11 +390,14 @@ async def learn_members(chaos):
     cluster = chaos.cluster
     listed = await cluster.request(chaos.leader(), "members", operation="list")
     members = {member["id"] for member in listed["members"]}
-    for id in sorted(members - chaos.voters):
+    for id in sorted(members - chaos.members):
         if not cluster[id].is_up:
             cluster[id].start()
     is_current = listed["commit"] == listed["last"] >= cluster.checks.committed
     if listed["settled"] and is_current and listed["leader"] == listed["id"]:
-        cluster.reached["member added"] += len(members - chaos.voters)
-        cluster.reached["member removed"] += len(chaos.voters - members)
-        chaos.voters, chaos.is_changing_members = members, False
+        cluster.reached["member added"] += len(members - chaos.members)
+        cluster.reached["member removed"] += len(chaos.members - members)
+        chaos.members = members
+        chaos.voters = {member["id"] for member in listed["members"] if member["kind"] == "voter"}
+        chaos.is_changing_members = False
+        cluster.reached["lasting learner"] += members != chaos.voters

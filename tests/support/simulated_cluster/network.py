@@ -122,6 +122,12 @@ class End:
             self.send(None)
         self.is_closed = True
 
+    def reset(self):
+        """Break the connection, as a firewall might. Both ends learn of it, and data on the way is lost."""
+        for end in (self, self.other):
+            end._unsent.clear()
+            self.network.loop.after(0, end._arrive, None)
+
     def flush(self):
         network, route = self.network, (self.host, self.other.host)
         if not network.passes(*route):

@@ -10,6 +10,8 @@ Syncs and the app's code take simulated time. The process is then busy, and its 
 import signal
 from collections import deque
 
+from attrs import define
+
 from leftfold.runtime._native import lib
 from leftfold.runtime.consensus.fast_path.switch import FastPath
 from leftfold.runtime.consensus.startup import start_consensus
@@ -18,6 +20,7 @@ from leftfold.runtime.logic.query_guard import QueryInterrupted
 from leftfold.runtime.logic.startup import start_logic
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.duty_cycle import SLEEP_NS_MAX
+from leftfold.runtime.replica.running_command import INDEX
 from leftfold.runtime.supervisor.stalls import STUCK_BUDGETS
 from leftfold.shm import Waiter
 from leftfold.shm._native import lib as shm_lib
@@ -30,6 +33,7 @@ NEVER = 1 << 63
 WAKE_NS = 60 * US
 TURNS_WITHOUT_SLEEP_MAX = 20_000
 ITERATIONS_PER_TURN = 4
+STRETCHES_MAX = 1_000
 UNSYNCED_SLOTS = (slots.READ, slots.READ_CHUNK, slots.RESTORE, slots.DISCARD)
 """What the journal takes from `persist` without a sync."""
 
@@ -249,6 +253,21 @@ class JournalProcess(Process):
             self.generation.close_descriptors(writer._wake, self.process.snapshot_receiver._file)
 
 
+@define
+class Stretch:
+    """The app's code that logic runs for one entry, query or slice. No client is served in between."""
+
+    place: tuple
+    is_slice: bool
+    is_switch: bool
+    has_visits: bool
+    """Whether a job is running."""
+    end_ns: int = 0
+    duration_ns: int = 0
+    dearest_ns: int = 0
+    """The longest that one handler or upcaster took."""
+
+
 class LogicProcess(Process):
     """The app's code moves logic's clock ahead of the simulation's. What logic writes to its rings
     appears when the simulation has caught up."""
@@ -258,12 +277,13 @@ class LogicProcess(Process):
         self._loader, self._packets = loader, packets
         self.logic = None
         self.children = []
+        self.stretches = deque(maxlen=STRETCHES_MAX)
+        self.switching_until_ns = 0
+        """When the last switch of the build ends, if it took time."""
         self._unsent = deque()
         self._producers = list(generation.wiring("logic").producers.values())
         self._written = []
         """(time, the position of each producer), for each time in this step at which it wrote."""
-        self._interruptible = 0
-        self._interruptible_since_ns = 0
 
     def wake_ns(self):
         return super().wake_ns() + self.replica.logic_delay_ns
@@ -273,22 +293,33 @@ class LogicProcess(Process):
 
     def spend(self, duration_ns):
         self._note_written()
-        self._interrupt_if_overdue()
-        self._busy_until_ns = self.monotonic_ns() + duration_ns
+        stretch = self._current_stretch()
+        self._interrupt_if_overdue(stretch)
+        stretch.end_ns = self._busy_until_ns = self.monotonic_ns() + duration_ns
+        stretch.duration_ns += duration_ns
+        stretch.dearest_ns = max(stretch.dearest_ns, duration_ns)
+        if stretch.is_switch:
+            self.switching_until_ns = stretch.end_ns
 
-    def _interrupt_if_overdue(self):
-        """Do what the supervisor does to a query or a slice that seems to hang."""
+    def _current_stretch(self):
         running = self.generation.position
-        number = running.interruptible_number()
-        if number != self._interruptible:
-            self._interruptible = number
-            self._interruptible_since_ns = self.monotonic_ns()
-        if not number:
-            return
+        place = self.loop.now_ns, running.words[INDEX], running.interruptible_number()
+        if not self.stretches or self.stretches[-1].place != place:
+            has_visits = bool(self.logic.machine.state.jobs.running)
+            self.stretches.append(
+                Stretch(place, running.is_preparing(), running.is_changing_build(), has_visits)
+            )
+        return self.stretches[-1]
+
+    def _interrupt_if_overdue(self, stretch):
+        """Do what the supervisor does to a query or a slice that seems to hang."""
         budget_ms = self.replica.config.query_budget_ms
-        if running.is_preparing():
+        if stretch.is_slice:
             budget_ms = STUCK_BUDGETS * self.replica.config.handler_budget_ms
-        if self.monotonic_ns() - self._interruptible_since_ns >= budget_ms * MS:
+        if (
+            stretch.duration_ns >= budget_ms * MS
+            and self.generation.position.interruptible_number()
+        ):
             raise QueryInterrupted
 
     def step(self):
@@ -298,7 +329,6 @@ class LogicProcess(Process):
             self.logic = start_logic(wiring, self._loader, position, self, self._child_for)
             self.logic.failure_reports.clock_ns = wiring.clock.monotonic_ns
             self.logic.quarantine_reports.clock_ns = wiring.clock.monotonic_ns
-        self._interruptible = 0
         interpreter.logic = self
         try:
             is_waiting = self._work(self.logic)

@@ -1,4 +1,4 @@
-"""The app that a campaign runs, its clients, and the checks of what they saw.
+"""The smallest app that a campaign runs, its clients, and the checks of what they saw.
 
 Each command adds 1 to a tally and carries a token of its own, so replies and events show whether it
 was applied exactly once (I9), and in which order.
@@ -17,6 +17,7 @@ from leftfold import (
     DiskFull,
     EventsLost,
     NoSuchActor,
+    SessionExpired,
     TimedOut,
     Unknown,
 )
@@ -30,6 +31,7 @@ SOURCE = """
 from hashlib import shake_128
 
 from leftfold import Actor, App, command, event, query, timer
+from simulated_cluster.costs import work
 
 @event
 class Added:
@@ -43,12 +45,14 @@ class Tally(Actor[int]):
 
     @command
     def add(self, token: int, padding: bytes) -> int:
+        work("add", self.key)
         self.total += 1
         self.context.emit(Added(self.key, token, self.total))
         return self.total
 
     @query
     def read(self) -> int:
+        work("read", self.key)
         return self.total
 
 class Alarm(Actor[int]):
@@ -60,6 +64,7 @@ class Alarm(Actor[int]):
 
     @timer
     def ring(self, token: int) -> None:
+        work("ring", token)
         self.rung.append(token)
 
     @query
@@ -78,7 +83,7 @@ app = App(actors=[Tally, Alarm, Ballast], name="tallies")
 """
 BUILDS = 3
 KEYS = 3
-PATIENT_S = 3600
+BURST_MAX = 24
 
 
 def tallies(number=0):
@@ -106,9 +111,16 @@ class Workload:
         self.pause_s, self.padding_bytes, self.ballast_bytes = pause_s, padding_bytes, ballast_bytes
         self.may_forget = False
         """Whether old replies and events may be gone."""
+        self.may_expire = False
+        """Whether sessions time out within a run."""
+        self.unanswered = {}
+        """The key of each token that was sent, until it is answered. An expired session leaves some."""
+        self.unanswered_alarms = set()
         self.history = []
         self.totals = {}
         """The key and the reply of each token that was answered."""
+        self.applied = 0
+        """How many commands the tallies have counted in the end."""
         self.alarms = set()
         self.served_ns = [0] * clients
         """For each client, when the last command was sent that has been answered."""
@@ -117,32 +129,46 @@ class Workload:
         self._is_over = False
         self._clients = [cluster.spawn(self._client(number)) for number in range(clients)]
 
-    def connect(self, **options):
-        addresses = self.rng.sample(list(self.cluster), len(self.cluster.replicas))
-        return self.cluster.client(*addresses, connect_s=PATIENT_S, deadline_s=PATIENT_S, **options)
+    def connect(self):
+        return self.cluster.patient_client()
 
     async def _client(self, number):
-        async with self.connect() as client:
-            await asyncio.gather(*(self._calls(client, number) for _ in range(2)))
+        while not self._is_over:
+            async with self.connect() as client:
+                await asyncio.gather(*(self._calls(client, number) for _ in range(2)))
+
+    @contextlib.contextmanager
+    def _until_expired(self):
+        try:
+            yield
+        except SessionExpired:
+            require(self.may_expire, "a session has expired")
+            self.cluster.reached["expired session"] += 1
 
     async def _calls(self, client, number):
+        while not self._is_over and client.session.dead is None:
+            with self._until_expired():
+                await self._call(client, number)
+            await asyncio.sleep(self.rng.random() * self.pause_s)
+
+    async def _call(self, client, number):
         rng, app = self.rng, self.app
-        while not self._is_over:
-            key, draw = rng.randrange(KEYS), rng.random()
-            if draw < 0.5:
-                await self._add(client, number, key)
-            elif draw < 0.53:
-                burst = range(rng.randrange(2, 25))
-                await asyncio.gather(*(self._add(client, number, key) for _ in burst))
-            elif draw < 0.85:
-                await self._read(client, key)
-            elif draw < 0.92:
-                token = next(self._tokens)
-                await self._ask(client, 0, app.Alarm.set(token, rng.randrange(1500 * MS)))
-                self.alarms.add(token)
-            else:
-                await self._ask(client, rng.randrange(8), app.Ballast.fill(self.ballast_bytes))
-            await asyncio.sleep(rng.random() * self.pause_s)
+        key, draw = rng.randrange(KEYS), rng.random()
+        if draw < 0.5:
+            await self._add(client, number, key)
+        elif draw < 0.53:
+            burst = range(rng.randint(2, BURST_MAX))
+            await asyncio.gather(*(self._add(client, number, key) for _ in burst))
+        elif draw < 0.85:
+            await self._read(client, key)
+        elif draw < 0.92:
+            token = next(self._tokens)
+            self.unanswered_alarms.add(token)
+            await self._ask(client, 0, app.Alarm.set(token, rng.randrange(1500 * MS)))
+            self.unanswered_alarms.remove(token)
+            self.alarms.add(token)
+        else:
+            await self._ask(client, rng.randrange(8), app.Ballast.fill(self.ballast_bytes))
 
     async def _ask(self, client, key, command):
         """Execute a command. Returns its reply, or None if that has been forgotten."""
@@ -164,9 +190,12 @@ class Workload:
     async def _add(self, client, number, key):
         token, called_ns = next(self._tokens), self.cluster.loop.now_ns
         padding = bytes(self.rng.randrange(self.padding_bytes + 1))
-        total = await self._ask(client, key, self.app.Tally.add(token, padding))
-        self.totals[token] = key, total
-        self.served_ns[number] = max(self.served_ns[number], called_ns)
+        total = None
+        self.unanswered[token] = key
+        with self._until_expired():
+            total = await self._ask(client, key, self.app.Tally.add(token, padding))
+            self.totals[token] = self.unanswered.pop(token), total
+            self.served_ns[number] = max(self.served_ns[number], called_ns)
         returned_ns = checker.NEVER if total is None else self.cluster.loop.now_ns
         self.history.append(checker.Operation("add", 1, total, called_ns, returned_ns, key))
 
@@ -215,14 +244,20 @@ class Workload:
                 added = sum(key == other for other, _ in self.totals.values())
                 while (total := await self._read(client, key)) is None:
                     pass
-                require(total == added, f"I9: {added} commands added {total} to tally {key}")
+                in_doubt = sum(key == other for other in self.unanswered.values())
+                require(
+                    added <= total <= added + in_doubt,
+                    f"I9: {added} commands, and {in_doubt} in doubt, added {total} to tally {key}",
+                )
+                self.applied += total
             rung = []
             for _ in range(20 * bool(self.alarms)):
                 rung = await client.query(0, self.app.Alarm.tokens())
-                if len(rung) >= len(self.alarms):
+                if self.alarms <= {*rung}:
                     break
                 await asyncio.sleep(0.3)
-            require(sorted(rung) == sorted(self.alarms), f"timers {self.alarms} fired as {rung}")
+            expected = self.alarms | (self.unanswered_alarms & {*rung})
+            require(sorted(rung) == sorted(expected), f"timers {self.alarms} fired as {rung}")
 
 
 class Stream:
@@ -247,17 +282,20 @@ class Stream:
                 self.is_lost = True
 
     def is_complete(self):
-        return self.is_lost or len(self.events) >= len(self.workload.totals)
+        return self.is_lost or len(self.events) >= self.workload.applied
 
     def check(self):
         """I8: the events are those of the answered commands, each once and in order."""
         positions, counts = [event.position for event in self.events], Counter()
         require(positions == sorted(set(positions)), "events are out of order")
+        tokens = [event.message.token for event in self.events]
+        require(len(tokens) == len({*tokens}), "I9: a command has two events")
         for event in self.events:
             added = event.message
             counts[added.tally] += 1
             require(added.total == counts[added.tally], f"{added} follows a gap, or is repeated")
-            key, total = self.workload.totals.get(added.token, (None, None))
+            in_doubt = self.workload.unanswered.get(added.token), None
+            key, total = self.workload.totals.get(added.token, in_doubt)
             require(
                 key == added.tally and total in (added.total, None), f"{added} had reply {total}"
             )
