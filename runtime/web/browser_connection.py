@@ -9,6 +9,7 @@ meanwhile; events are not queued for it (event_stream.py), and the cluster's win
 
 import asyncio
 import contextlib
+from functools import lru_cache, partial
 from hashlib import blake2b
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, cast
@@ -66,7 +67,7 @@ from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
 from .page_spans import PageSpans
 from .presence import owner_of, page_owners
 from .quotas import BYTES_PER_REQUEST
-from .websocket import WebSocket
+from .websocket import WebSocket, encoded
 
 if TYPE_CHECKING:
     from .process import WebServer
@@ -80,6 +81,14 @@ SCANNED_PER_REQUEST = 2_000
 FAILURES_MAX = 4_096
 TOO_MANY_PAGES = "This user has opened too many pages within an hour."
 TOO_LARGE = "the request is too large"
+MESSAGES_KEPT = 256
+"""Pages number their subscriptions themselves, so a broadcast takes one message for each number."""
+
+
+@lru_cache(MESSAGES_KEPT)
+def _events_message(number: int, count: int, events: bytes) -> bytes:
+    head = EVENTS_HEAD.pack(EVENTS_HEAD.size + len(events), EVENTS, 0, number, count)
+    return encoded(WSMsgType.BINARY, head + events)
 
 
 class BrowserConnection:
@@ -87,6 +96,7 @@ class BrowserConnection:
 
     def __init__(self, server: "WebServer", socket: WebSocket, request: LoginRequest) -> None:
         self.server, self.socket, self._request = server, socket, request
+        self._flush_soon = partial(server.flush_soon, self)
         socket.on_writable = self._flush_soon
         self.session = b""
         """Empty until Hello."""
@@ -531,7 +541,7 @@ class BrowserConnection:
             self._send(WSMsgType.BINARY, self._answers.take())
         if self._sync is not None:
             self._send_synced(*self._sync)
-        for number, cursor in [*self.subscriptions.items()]:
+        for number, cursor in self.subscriptions.items():
             if cursor.has_more and self._has_room:
                 self._send_events(number, cursor)
         if self._behind and self._has_room and not self._has_more:
@@ -550,10 +560,8 @@ class BrowserConnection:
         if cursor.skip_gap():
             self.send_text(Subscribed(number, cursor.stream.floor, gap=True))
         events, count = cursor.read(RUN_BYTES_MAX)
-        if count:
-            length = EVENTS_HEAD.size + len(events)
-            head = EVENTS_HEAD.pack(length, EVENTS, 0, number, count)
-            self._send(WSMsgType.BINARY, head + events)
+        if count and self._closing is None:
+            self.socket.send_encoded(_events_message(number, count, events))
         if cursor.has_more:
             self._flush_soon()
 
@@ -575,6 +583,3 @@ class BrowserConnection:
     def _send(self, kind: WSMsgType, message: bytes) -> None:
         if self._closing is None:
             self.socket.send(kind, message)
-
-    def _flush_soon(self) -> None:
-        self.server.flush_soon(self)

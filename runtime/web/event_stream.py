@@ -9,11 +9,12 @@ An event is identified by its position in the log, and here by its serial number
 
 from bisect import bisect_right
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any
 
 from attrs import define, field
 
-from ...actors.access.private_events import may_receive
+from ...actors.access.private_events import SEPARATOR, may_receive
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 
@@ -25,6 +26,46 @@ SPARE_SHARE = 8
 
 SCANNED_MAX = 5_000
 """How many events one call of `read` scans, so that a lagging browser delays no other."""
+
+SCANS_KEPT_MAX = 64
+"""Readers that have caught up are all at the same position, so one scan serves a whole topic."""
+
+
+@lru_cache(SCANS_KEPT_MAX)  # The events of one actor mostly have the same audience.
+def _callers_of(audience: bytes) -> frozenset[bytes]:
+    return frozenset(audience.split(SEPARATOR)[1:-1])
+
+
+@define(eq=False)
+class Scan:
+    """Consecutive events of one topic, for all readers at one position."""
+
+    events: list[tuple[bytes, bytes]]
+    """The frame and the audience of each."""
+    end: int
+    """The serial number at which to continue."""
+    _all: tuple[bytes, int, int] = field(init=False)
+    _callers: dict[bytes, frozenset[bytes]] = field(init=False)
+    """By audience."""
+
+    def __attrs_post_init__(self) -> None:
+        self._all = b"".join([frame for frame, _ in self.events]), len(self.events), self.end
+        self._callers = {audience: _callers_of(audience) for _, audience in self.events if audience}
+
+    def read(self, caller: bytes) -> tuple[bytes, int, int]:
+        """Return the frames that a caller may receive, their count, and `end`."""
+        for callers in self._callers.values():
+            if caller not in callers:
+                return self._read_some(caller)
+        return self._all
+
+    def _read_some(self, caller: bytes) -> tuple[bytes, int, int]:
+        visible = [
+            frame
+            for frame, audience in self.events
+            if not audience or caller in self._callers[audience]
+        ]
+        return b"".join(visible), len(visible), self.end
 
 
 @define(eq=False)
@@ -40,8 +81,10 @@ class EventStream:
     """The position of the last event received, listed or not."""
     floor: Position = BEFORE_ALL
     """The position of the last event that is no longer retained."""
-    first: int = 0
+    first: int = field(default=0, init=False)
     """The serial number of the oldest retained event."""
+    end: int = field(default=0, init=False)
+    """The serial number of the next event."""
     number: int = 0
     """The number of the subscription in the cluster."""
     live: bool = False
@@ -54,20 +97,12 @@ class EventStream:
     )
     """Position, message id, key, frame without its audience, audience."""
     _bytes: int = field(default=0, init=False)
-    _last_private: int = field(default=-1, init=False)
-    """The serial number of the newest private event."""
     _touched: set[Topic] = field(factory=set[Topic], init=False)
     _unannounced: int = field(default=0, init=False)
     _unannounced_bytes: int = field(default=0, init=False)
     """The events since all readers were last woken."""
-    _read: tuple[tuple[Topic, int, int, int, bytes], tuple[bytes, int, int]] | None = field(
-        default=None, init=False
-    )
-
-    @property
-    def end(self) -> int:
-        """The serial number of the next event."""
-        return self.first + len(self._events)
+    _scans: dict[tuple[Topic, int, int], Scan] = field(factory=dict, init=False)
+    """By the arguments of `read`, until the events change."""
 
     # From the cluster
 
@@ -78,8 +113,8 @@ class EventStream:
         self.position = event.position
         if event.message_id not in self.listed:
             return
-        if event.audience:
-            self._last_private = self.end
+        self._scans.clear()
+        self.end += 1
         self._events.append((event.position, event.message_id, event.key, frame, event.audience))
         self._bytes += len(frame) + len(event.audience)
         self._touched.add((event.message_id, event.key))
@@ -103,6 +138,7 @@ class EventStream:
             self._start_after(floor)
             # The gap takes a serial number, so that a reader who was up to date notices it.
             self.first += 1
+            self.end += 1
             self._touched.update(self.wake)
 
     def forget(self) -> None:
@@ -112,6 +148,7 @@ class EventStream:
     def _start_after(self, floor: Position) -> None:
         self.first = self.end
         self._events.clear()
+        self._scans.clear()
         self._bytes = 0
         self.floor = self.position = floor
 
@@ -158,31 +195,30 @@ class EventStream:
     def read(
         self, topic: Topic, serial: int, bytes_max: int, caller: bytes = b""
     ) -> tuple[bytes, int, int]:
-        """The frames of a topic from a serial number on, their count, and where to continue.
+        """The frames of a topic from a serial number on, their count, and where to continue."""
+        scan = self._scans.get((topic, serial, bytes_max))
+        if scan is None:
+            if len(self._scans) >= SCANS_KEPT_MAX:
+                self._scans.clear()
+            scan = self._scans[topic, serial, bytes_max] = self._scan(topic, serial, bytes_max)
+        return scan.read(caller)
 
-        Most browsers are at the same position, so the last result is cached.
-        """
-        request = (
-            topic,
-            serial,
-            self.end,
-            bytes_max,
-            caller if serial <= self._last_private else b"",
-        )
-        if self._read is not None and self._read[0] == request:
-            return self._read[1]
-        matching: list[bytes] = []
+    def _scan(self, topic: Topic, serial: int, bytes_max: int) -> Scan:
+        matching: list[tuple[bytes, bytes]] = []
+        audiences: set[bytes] = set()
         size = 0
         at = max(0, serial - self.first)
         limit = min(len(self._events), at + SCANNED_MAX)
         while at < limit and size < bytes_max:
-            if self._matches(at, topic, caller):
-                matching.append(self._events[at][3])
-                size += len(matching[-1])
+            _, message_id, key, frame, audience = self._events[at]
+            if message_id == topic[0] and topic[1] in (None, key):
+                matching.append((frame, audience))
+                size += len(frame)
+                if audience not in audiences:  # Each has to be decoded, so it counts too.
+                    audiences.add(audience)
+                    size += len(audience)
             at += 1
-        answer = (b"".join(matching), len(matching), self.first + at)
-        self._read = (request, answer)
-        return answer
+        return Scan(matching, self.first + at)
 
     def _matches(self, at: int, topic: Topic, caller: bytes) -> bool:
         _, message_id, key, _, audience = self._events[at]
@@ -222,7 +258,8 @@ class Cursor:
         stream, after = self.stream, self._after
         if after is None:
             gap = self.serial < stream.first
-            self.serial = max(self.serial, stream.first)
+            if gap:
+                self.serial = stream.first
             return gap
         self.serial = stream.serial_after(after)
         if after <= stream.position:
@@ -231,7 +268,8 @@ class Cursor:
 
     def read(self, bytes_max: int) -> tuple[bytes, int]:
         """The next frames, and their count."""
-        self._skip_other_topics()
+        if self._is_idle:
+            self._skip_other_topics()
         events, count, self.serial = self.stream.read(
             self.topic, self.serial, bytes_max, self.caller
         )
@@ -246,16 +284,16 @@ class Cursor:
 
     def _woken(self) -> None:
         assert self._wake is not None
-        self._skip_other_topics()
-        self._is_idle = False
+        if self._is_idle:
+            self._skip_other_topics()
+            self._is_idle = False
         self._wake()
 
     def _note_if_idle(self) -> None:
         self._is_idle = self._wake is not None and self._after is None and not self.has_more
 
     def _skip_other_topics(self) -> None:
-        if self._is_idle:
-            self.serial = max(self.serial, self.stream.announced)
+        self.serial = max(self.serial, self.stream.announced)
 
     def close(self) -> None:
         """Stop watching."""

@@ -35,6 +35,17 @@ LAST_DATA_MS = Struct("52xI")
 """tcpi_last_data_recv, in the kernel's struct tcp_info."""
 
 
+def encoded(kind: WSMsgType, message: bytes) -> bytes:
+    """Return a message as it goes on the wire."""
+    first = FINAL | kind
+    length = len(message)
+    if length < 126:
+        return bytes((first, length)) + message
+    if length < 1 << 16:
+        return MEDIUM_HEAD.pack(first, 126, length) + message
+    return LONG_HEAD.pack(first, 127, length) + message
+
+
 @define(eq=False)
 class WebSocket:
     """One connection."""
@@ -46,7 +57,7 @@ class WebSocket:
     on_writable: Callable[[], None] = lambda: None
     draining: "asyncio.Task[None] | None" = field(default=None, init=False)
     """Set while the browser has too much unread output."""
-    _corked: bytearray | None = field(default=None, init=False)
+    _corked: bytes | None = field(default=None, init=False)
     _silent_checks: int | None = field(default=None, init=False)
     """None unless the web server is waiting for a message."""
 
@@ -97,23 +108,20 @@ class WebSocket:
 
     def send(self, kind: WSMsgType, message: bytes) -> None:
         """Queue a message, unless the connection is closing."""
-        first, length = FINAL | kind, len(message)
-        if length < 126:
-            head = bytes((first, length))
-        elif length < 1 << 16:
-            head = MEDIUM_HEAD.pack(first, 126, length)
-        else:
-            head = LONG_HEAD.pack(first, 127, length)
+        self.send_encoded(encoded(kind, message))
+
+    def send_encoded(self, data: bytes) -> None:
+        """Queue the result of `encoded`, which many connections may share."""
         if self._corked is None:
-            self._write(head + message)
+            self._write(data)
             return
-        self._corked += head + message
+        self._corked += data  # This does not copy the first message.
         if len(self._corked) >= CORKED_BYTES_MAX:
             self.uncork()
 
     def cork(self) -> None:
         """Collect small messages until `uncork`, so that they take one write and one wakeup."""
-        self._corked = bytearray()
+        self._corked = b""
 
     def uncork(self) -> None:
         """Write what was collected."""
@@ -121,7 +129,7 @@ class WebSocket:
         if corked:
             self._write(corked)
 
-    def _write(self, data: bytes | bytearray) -> None:
+    def _write(self, data: bytes) -> None:
         if self.response.closed or self.transport.is_closing():
             return
         self.transport.write(data)

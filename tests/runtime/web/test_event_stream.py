@@ -2,6 +2,7 @@
 
 import random
 
+from leftfold.actors.access.private_events import encode_audience
 from leftfold.actors.protocol.slot_layout import EVENT, SlotType
 from leftfold.runtime.protocol.client_frames import Decoder
 from leftfold.runtime.web.event_stream import Cursor, EventStream
@@ -101,10 +102,8 @@ def test_an_up_to_date_reader_sees_a_gap_exactly_once() -> None:
 
 def test_the_reader_of_a_quiet_topic_does_not_scan_the_events_of_others(monkeypatch):
     """A page is flushed for each of its pings, and a scan would delay every other page."""
-    events, scanned, matches = stream(), [], EventStream._matches
-    monkeypatch.setattr(
-        EventStream, "_matches", lambda *call: scanned.append(call[1]) or matches(*call)
-    )
+    events, scanned, scan = stream(), [], EventStream._scan
+    monkeypatch.setattr(EventStream, "_scan", lambda *call: scanned.append(call[2]) or scan(*call))
     cursor = Cursor(events, (TRADED, b"quiet"), 0)
     cursor.watch(lambda: None)
 
@@ -117,7 +116,7 @@ def test_the_reader_of_a_quiet_topic_does_not_scan_the_events_of_others(monkeypa
     announce(*map(event, range(31, 61)))
     announce(event(61, key=b"quiet"))
     assert cursor.read(1000) == (event(61, key=b"quiet"), 1)
-    assert scanned == [60]
+    assert scanned == [30, 60], "each scan starts behind the events of others"
 
 
 def test_watching_readers_miss_nothing_whenever_they_read():
@@ -140,3 +139,18 @@ def test_watching_readers_miss_nothing_whenever_they_read():
     for cursor, received in cursors.items():
         expected = (frame for key, frame in sent if cursor.topic[1] in (key, None))
         assert b"".join(received) + cursor.read(1 << 20)[0] == b"".join(expected)
+
+
+def test_readers_share_the_frames_that_they_may_all_receive():
+    events = stream(event(1))
+    for index, callers in [(2, ["ann", "bob", "cy"]), (3, ["ann", "bob"])]:
+        (decoded,) = Decoder().receive(event(index))
+        decoded.audience = encode_audience(callers)
+        events.take(decoded, event(index))
+
+    def read(caller):
+        return events.read((TRADED, None), 0, 1000, caller)[0]
+
+    assert read(b"ann") is read(b"bob") == event(1) + event(2) + event(3)
+    assert read(b"cy") == event(1) + event(2)
+    assert read(b"an") == read(b"") == event(1)
