@@ -26,8 +26,8 @@ class WebLimits:
     requests_burst_max: int = 400
     message_bytes_max: int = 1 * MIB
     """A WebSocket message, which may hold many requests."""
-    subscriptions_max: int = 64
-    """Subscriptions and live queries of one browser."""
+    subscriptions_max: int = 256
+    """Subscriptions and live queries of one browser. Each page of a list counts."""
     live_queries_max: int = 200_000
     """Distinct queries, across all browsers."""
     caller_connections_max: int = 64

@@ -151,13 +151,12 @@ def test_a_paginated_list_follows_random_changes_and_a_leader_kill(chromium, tmp
             if step % 100 == 20:
                 page.wait("window.isLoading === false")
                 page.run("loadMore()")
-        page.wait(f"ids.join() === {','.join(map(str, ids[:220]))!r}")
+        page.wait(f"ids.slice(0, 220).join() === {','.join(map(str, ids[:220]))!r}")
 
         assert [card.id for card in board.first(220)] == ids[:220]
         # Whatever was drawn on the way was the start of a list that the server once had.
         for text in {*page.run("drawn")}:
             drawn = (*map(int, text.split(",")),)
-            assert len(drawn) % 20 == 0
             assert any(state[: len(drawn)] == drawn for state in states)
         assert page.errors == []
         chromium.close(page)

@@ -159,7 +159,7 @@ def test_a_reload_resends_commands_however_often_the_page_connects(page, running
     assert run(
         page,
         """connect({ token: "dee" }).close();
-        return new Promise(done => connect({ token: "dee", resumed: (...outcome) => done(outcome) }))""",
+        return new Promise(done => connect({ token: "dee", resumed: (...outcome) => done(outcome.slice(0, 3)) }))""",
     ) == ["put", None, None]
 
 

@@ -31,7 +31,7 @@ SIGNATURE = "by `leftfold types`."
 BIGINT_LINE = "type Bigint = {};\n"
 _OWN_NAMES = """
 Leftfold LeftfoldError State LiveOptions EventOptions ConnectOptions Connection Bigint Rejection
-Presence PresenceOptions AskOptions OptimisticUpdate PaginateOptions Pagination Omit
+Presence PresenceOptions AskOptions OptimisticUpdate PaginateOptions Pagination PendingCall Omit Extract
 Array Date Error Map Promise Record Set Uint8Array
 """
 _KEYWORDS = """
@@ -184,7 +184,7 @@ class Declarations:
                 yield f"live(query: {name}, fields: {fields_type}, draw: {draw}, options?: LiveOptions): () => void;"
                 if reply.startswith("Array<") and any(f[0] == "limit" for f in message["fields"]):
                     draw = f"(items: {reply} | null, page: Pagination) => void"
-                    yield f'paginate(query: {name}, fields: Omit<{fields_type}, "limit">, draw: {draw}, options?: PaginateOptions): () => void;'
+                    yield f'paginate(query: {name}, fields: Omit<{fields_type}, "limit">, draw: {draw}, options?: PaginateOptions<Extract<{reply}, unknown[]>[number]>): () => void;'
                 queries.append(f"{name}: {{ fields: {fields_type}; answer: {reply} }}")
         fields = f"{{ {'; '.join(commands)} }}"
         yield f"presence: Presence<{fields}>;"

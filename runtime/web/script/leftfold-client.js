@@ -5,6 +5,7 @@
 
 import { PING, REQUEST_HEAD_BYTES, TYPE, bodyOf, parseEvents, parseRefusal, parseReply, requestFrame, splitFrames } from "./leftfold-frames.js";
 import { Live } from "./leftfold-live.js";
+import { Pending } from "./leftfold-pending.js";
 import { Leaving } from "./leftfold-presence.js";
 import { Requests } from "./leftfold-requests.js";
 import { Outbox } from "./leftfold-session.js";
@@ -57,6 +58,7 @@ export class Client {
   constructor(urls, options) {
     this.options = options;
     this.urls = urls;
+    this.pending = new Pending(this);
     this.outbox = new Outbox(this, this.urls[0]);
     this.leaving = new Leaving(this);
     this.requests = new Requests(this);
@@ -183,7 +185,7 @@ export class Client {
   forgetCaller() {
     this.identified = false;
     this.leaving.forgetCaller();
-    this.live.changes = this.live.changes.filter(({ command }) => command.login === this.outbox.login);
+    this.live.keepChangesOf(this.outbox.login);
     for (const subscription of this.subscriptions.all()) subscription.reset();
   }
 
@@ -295,7 +297,10 @@ export class Client {
     this.tries = 0;
     this.features = featuresOf(message);
     const starting = this.fresh ? this.subscriptions.all() : [];
-    if (this.fresh) this.requests.isPageNamed = false;
+    if (this.fresh) {
+      this.requests.isPageNamed = false;
+      this.live.beginConnection();
+    }
     this.fresh = false;
     const queries = [...this.requests.queries.values()];
     this.leaving.enterAgain();  // A waiting command may depend on it. From here on, a callback may change the login.
@@ -314,8 +319,7 @@ export class Client {
   changeCluster(cluster) {
     this.session.cluster = cluster;
     this.requests.written = 0;
-    this.live.changes = this.live.changes.filter(({ command }) => !command.number);
-    for (const sync of this.live.syncs) sync.index = 0;
+    this.live.changeCluster();
     this.requests.expire("the cluster was replaced", true);
     for (const subscription of this.subscriptions.all()) subscription.startOver?.();
   }
@@ -400,6 +404,7 @@ export class Client {
   takeFrames(bytes) {
     const { socket } = this;
     const frames = splitFrames(bytes);
+    const answers = [];
     for (const [at, frame] of frames.entries()) {
       // A callback may have ended the login, and the rest is then the previous user's.
       if (this.socket !== socket) return;
@@ -409,9 +414,10 @@ export class Client {
         case TYPE.REFUSED: this.requests.takeRefusal(parseRefusal(frame)); break;
         case TYPE.REPLY: this.requests.takeReply(this.replyOf(frame, next)); break;
         case TYPE.ANSWER: this.requests.takeAnswer(this.replyOf(frame, next)); break;
-        case TYPE.LIVE: case TYPE.PATCHED: this.live.takeAnswer(frame.type, this.replyOf(frame, next));
+        case TYPE.LIVE: case TYPE.PATCHED: answers.push({ type: frame.type, ...this.replyOf(frame, next) });
       }
     }
+    if (answers.length && this.socket === socket) this.live.takeAnswers(answers);
   }
 
   replyOf(frame, next) {

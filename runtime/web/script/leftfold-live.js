@@ -1,34 +1,131 @@
-/** Draws the answers of a page's live queries, with the optimistic changes that they do not reflect yet. */
+/** Decides when a page draws the answers of its live queries, and with which optimistic changes.
+ *
+ * Guarantees: all views (leftfold-views.js) show the same log index, which never goes back, and they are drawn in one
+ * task. An optimistic change is drawn until that index reaches its command, and never with an answer that reflects it.
+ *
+ * The web server sends answers that agree. The page still keeps showing the earlier ones
+ * - after a reconnect, until every view has its answer again, and the web server has caught up with the page;
+ * - while it cannot tell whether they reflect a command, because the reply was lost;
+ * - while a list fetches items that it has shown before.
+ */
 
 import { TYPE } from "./leftfold-frames.js";
 import { nameOf } from "./leftfold-session.js";
-import { copyOf, deduplicated, guarded, patched, reporter, settle } from "./leftfold-values.js";
+import { patched } from "./leftfold-values.js";
 
-const PAGE_SIZE = 50;
-const END = 0xffffffff;
+const END = 0xffffffff;         // as an ordinal or an event's number: after all others of the same log entry
 export const ADDRESS = Symbol.for("leftfold.address"); // by which react.js compares actors
 
 export class Live {
+  views = new Set();
   changes = [];                 // optimistic, in order: { command, subject, change }
-  syncs = [];                   // { index, resolve, reject }
+  syncs = [];                   // the calls of `synced`: { index, isReached, resolve, reject }
+  receivedIndex = 0;            // at which the answers of this connection are valid
+  shownIndex = 0;               // at which the views are valid
+  isCatchingUp = false;         // whether the web server has been asked to report when it reaches `shownIndex`
+  isUpdateDue = false;
 
   constructor(client) {
     this.client = client;
   }
 
-  takeAnswer(type, { id, number, index, ordinal, error, body }) {
-    const { client } = this;
-    const subscription = client.subscriptions.get(number);
-    if (!subscription) return;
-    // In place of an ordinal, a patch has the number of the live query whose last answer it changes.
-    if (type === TYPE.PATCHED) body = patched(client.subscriptions.get(ordinal).received, body);
-    subscription.received = body;
-    subscription.take({ error, read: client.decoder(id, body), index, at: client.position([index, END, END]) });
+  /** An older web server sends each answer as it comes, so each is valid only at its own index. */
+  get isTogether() { return this.client.features.includes("together"); }
+
+  /** Returns the function that stops the view. */
+  open(view) {
+    this.views.add(view);
+    view.start();
+    return () => {
+      this.views.delete(view);
+      view.stop();
+      this.updateSoon();        // The others may have been waiting for it.
+    };
   }
 
-  takeSynced(reached) {
-    for (const { index, resolve } of this.syncs) if (index <= reached) resolve();
-    this.syncs = this.syncs.filter(({ index }) => index > reached);
+  // From the connection
+
+  beginConnection() {
+    this.receivedIndex = this.isTogether ? 0 : this.shownIndex;
+    this.isCatchingUp = false;
+  }
+
+  /** The indexes of another cluster mean something else, and it knows nothing of the commands that were sent. */
+  changeCluster() {
+    this.shownIndex = 0;
+    this.changes = this.changes.filter(({ command }) => !command.number);
+    for (const sync of this.syncs) sync.index = 0;
+  }
+
+  keepChangesOf(login) {
+    this.changes = this.changes.filter(({ command }) => command.login === login);
+  }
+
+  /** Takes the live answers of one WebSocket message. */
+  takeAnswers(answers) {
+    const { client } = this;
+    const { socket, subscriptions } = client;
+    for (const { type, id, number, index, ordinal, error, body } of answers) {
+      const subscription = subscriptions.get(number);
+      if (!subscription) continue;
+      // In place of an ordinal, a patch has the number of the live query whose last answer it changes.
+      subscription.received = type === TYPE.PATCHED ? patched(subscriptions.get(ordinal).received, body) : body;
+      const read = client.decoder(id, subscription.received);
+      subscription.take({ error, read, index, at: client.position([index, END, END]) });
+      if (client.socket !== socket) return; // A callback has ended the login.
+    }
+    this.takeIndex(Math.max(...answers.map(({ index }) => index)));
+  }
+
+  takeSynced(index) {
+    for (const sync of this.syncs) sync.isReached ||= sync.index <= index;
+    this.isCatchingUp = false;
+    this.takeIndex(index);
+  }
+
+  /** The index is 0 for answers that do not depend on the state. */
+  takeIndex(index) {
+    if (index > 0 && (this.isTogether || index > this.receivedIndex)) this.receivedIndex = index;
+    this.update();
+  }
+
+  // Drawing
+
+  /** Updates before the next frame, and once for many commands. */
+  updateSoon() {
+    if (this.isUpdateDue) return;
+    this.isUpdateDue = true;
+    queueMicrotask(() => {
+      this.isUpdateDue = false;
+      this.update();
+    });
+  }
+
+  update() {
+    if (this.prepare()) this.advance();
+    for (const view of this.views) view.draw();
+  }
+
+  /** Asks for whatever is missing to show `receivedIndex`. Returns whether nothing is. */
+  prepare() {
+    if (!this.client.subscribing) return false;
+    if (this.receivedIndex < this.shownIndex) {
+      if (!this.isCatchingUp) this.client.text({ type: "sync", index: this.shownIndex });
+      this.isCatchingUp = true;
+      return false;
+    }
+    const views = [...this.views];
+    const isUnclear = ({ command, subject }) => command.isInDoubt && views.some(view => view.subject === subject);
+    if (this.receivedIndex > this.shownIndex && this.changes.some(isUnclear)) return false;
+    for (const view of views) view.prepare();
+    return views.every(view => view.isReady);
+  }
+
+  advance() {
+    this.shownIndex = this.receivedIndex;
+    for (const view of this.views) view.advance();
+    for (const { isReached, resolve } of this.syncs) if (isReached) resolve();
+    this.syncs = this.syncs.filter(({ isReached }) => !isReached);
   }
 
   /** Resolves once the live queries reflect the log up to this index. */
@@ -70,11 +167,11 @@ export class Live {
     const { resolve, reject } = command;
     const remove = () => {
       this.changes = this.changes.filter(change => change.command !== command);
-      this.drawSoon();
+      this.updateSoon();
     };
     command.resolve = reply => {
       this.synced(command.index).then(remove, remove);
-      this.drawSoon();
+      this.updateSoon();
       resolve(reply);
     };
     command.reject = error => {
@@ -82,130 +179,12 @@ export class Live {
       reject(error);
     };
     this.changes.push(...changes);
-    this.drawSoon();
+    this.updateSoon();
   }
 
-  /** Before the next frame, and once for many commands. */
-  drawSoon() {
-    if (this.drawing) return;
-    this.drawing = true;
-    queueMicrotask(() => {
-      this.drawing = false;
-      for (const subscription of this.client.subscriptions.all()) subscription.draw?.();
-    });
-  }
-
-  // Lists
-
-  /** The first items of a query that takes a `limit`. They are one answer, so they have no gap and no duplicate; to
-   *  load more, a live query with a higher limit takes over. */
-  paginate(actor, key, name, fields, render, { pageSize = PAGE_SIZE, ...options } = {}) {
-    const given = copyOf(fields ?? {}), access = options.access && deduplicated(options.access);
-    let shown = null, loading = null, isStopped = false;
-    const load = count => {
-      if (!Number.isSafeInteger(count) || count <= (shown?.count ?? 0)) throw new RangeError("a page has a positive whole number of items");
-      // One item more says whether there are more.
-      const fields = Object.assign(copyOf(given), { limit: count + 1 });
-      const live = loading = new LiveQuery(this.client, actor, key, name, fields, items => {
-        if (items !== null && !Array.isArray(items)) return live.fail(new TypeError(`${name} must return a list to be paginated`));
-        const hasMore = items?.length > count, isLoading = loading !== null;
-        const loadMore = (more = pageSize) => {
-          if (!hasMore || loading || isStopped || shown !== live) return;
-          // As an event handler, it gets the event.
-          load(count + (typeof more === "number" ? more : pageSize));
-          live.redrawSoon();
-        };
-        render(items && items.slice(0, count), { hasMore, isLoading, loadMore });
-      }, { ...options, access });
-      live.count = count;
-      live.former = shown;
-      live.onAnswer = error => {
-        if (loading !== live) return;
-        loading = null;
-        if (shown && error && !["NoSuchActor", "Forbidden"].includes(error.name)) {
-          live.stop();          // The items so far stay, as when the longer list is too large.
-          shown.redrawSoon();
-          live.fail(error);
-          return;
-        }
-        shown?.stop();
-        [shown, live.former] = [live, null];
-      };
-      live.stop = this.client.subscriptions.subscribe(live);
-    };
-    load(pageSize);
-    return () => {
-      isStopped = true;
-      loading?.stop();
-      shown?.stop();
-    };
-  }
-}
-
-/** A subscription to a query, which draws its newest answer with the optimistic changes that this does not reflect. */
-export class LiveQuery {
-  received = null;              // the body of the newest answer, which a patch refers to
-  answer = null;                // the newest: { error, read, index, at }
-  shown = null;                 // { answer, changes }
-  former = null;                // a live query whose answer the first one probably resembles
-
-  constructor(client, actor, key, name, fields, render, { error, reset, access } = {}) {
-    Object.assign(this, { client, actor, name, render, key: copyOf(key), fields: copyOf(fields ?? {}) });
-    this.subject = nameOf(actor, key, name);
-    this.options = { error, reset };
-    this.fail = reporter(error);
-    this.tell = access && deduplicated(access);
-  }
-
-  begin() {
-    const { client } = this, call = client.requests.encode("query", this.actor, this.key, this.name, this.fields);
-    if (client.features.includes("patches")) client.send(client.request(TYPE.PATCHED, call.id, this.number, call, this.former?.number));
-    else client.send(client.request(TYPE.LIVE, call.id, this.number, call));
-  }
-
-  reset() {
-    const at = this.answer?.at;
-    this.answer = this.shown = null;
-    if (at) guarded(this.options.reset ?? (() => this.render(null, at)));
-  }
-
-  take(answer) {
-    const { client } = this, { socket } = client, isForbidden = answer.error?.name === "Forbidden";
-    // A user whose access has ended must not keep the last answer either.
-    if (isForbidden) (this.former ?? this).reset();
-    this.onAnswer?.(answer.error);
-    this.tell?.(!isForbidden);
-    if ((isForbidden && this.tell) || client.socket !== socket || !client.subscriptions.get(this.number)) return;
-    this.answer = answer;
-    this.draw();
-  }
-
-  redrawSoon() {
-    this.shown = null;
-    this.client.live.drawSoon();
-  }
-
-  draw() {
-    const { shown } = this;
-    if (!this.answer) return;
-    const pending = this.client.live.changes.filter(({ subject }) => subject === this.subject);
-    // After a reconnect, only the reply to a command can say whether the newest answer reflects it.
-    const isUnclear = shown && !this.answer.error && pending.some(({ command }) => command.isInDoubt);
-    const answer = isUnclear ? shown.answer : this.answer, { error, read, index, at } = answer;
-    const failure = error?.name === "NoSuchActor" ? null : error;
-    const changes = failure ? [] : pending.filter(({ command }) => (command.index ?? Infinity) > index);
-    const isShown = shown?.answer === answer && shown.changes.length === changes.length;
-    if (isShown && changes.every((change, at) => change === shown.changes[at])) return;
-    this.shown = { answer, changes };
-    settle({ resolve: value => guarded(() => this.render(value, at)), reject: this.fail }, failure, () => {
-      let value = error ? null : read(); // Decoded anew, so that a change may modify it.
-      for (const { change } of changes) {
-        guarded(() => {
-          const changed = change(value, this.fields);
-          if (changed !== undefined) value = changed;
-        });
-      }
-      return value;
-    });
+  /** The changes to a query that its answer does not reflect. */
+  changesFor(subject, answer) {
+    const reflected = this.isTogether ? this.shownIndex : answer.index;
+    return this.changes.filter(change => change.subject === subject && (change.command.index ?? Infinity) > reflected);
   }
 }

@@ -6,7 +6,7 @@
  */
 
 import { TYPE } from "./leftfold-frames.js";
-import { LeftfoldError, Writer, copyOf, encodeKey, joined, settle, writeFields } from "./leftfold-values.js";
+import { LeftfoldError, Writer, copyOf, encodeKey, joined, pack, settle, writeFields } from "./leftfold-values.js";
 
 const DISK_FULL = 3;                    // a reason for a refusal
 const COMMANDS_WAIT = "commands wait, because the cluster's disk is full";
@@ -56,11 +56,14 @@ export class Requests {
     return this.encode("command", actor, key, name, fields);
   }
 
-  /** `command`: { type, actor, key, name, fields }, and the `login` that it belongs to if that is not the current one. */
+  /** `command`: { type, actor, key, name, fields }, and the `login` that it belongs to if that is not the current one.
+   *  With `isAsked`, the page itself has called it, and can see it while it is pending. */
   ask(command, optimistic) {
     return new Promise((resolve, reject) => {
       this.client.requireConnection();
       Object.assign(command, { resolve, reject });
+      const { actor, key, name, fields = {} } = command;
+      if (command.isAsked) command.call = pack({ actor, key, name, fields });
       const changes = optimistic ? this.client.live.changesOf(command, optimistic) : [];
       this.client.outbox.add(command);
       this.flushSoon();

@@ -55,7 +55,8 @@ const locksLeftBy = item => item.left ?? [item.id];
  *
  * A command is { type, actor, key, name, fields, login, sent, resolve, reject }, where `sent` counts how often it may
  * have reached the cluster. It is `unnumbered` until the caller and the schema are known. Then it is encoded, gets the
- * session's next number, and is `waiting` for its reply. The stored item uses the same two names.
+ * session's next number, and is `waiting` for its reply. The stored item uses the same two names. A command from `ask`
+ * also has its `call`: { actor, key, name, fields }, packed.
  *
  * Invariants, which outbox_model.mjs checks after every step:
  * 1. The numbers in `waiting` ascend, and none exceeds `session.last`.
@@ -134,18 +135,29 @@ export class Outbox {
       // The page before has seen the reply that the cluster has forgotten.
       if (command.type !== TYPE.COMMAND || error?.name === "AnswerForgotten") return;
       const name = command.name ?? client.schema?.messages[command.id]?.name;
-      if (client.options.resumed) guarded(() => client.options.resumed(name, reply, error));
+      if (client.options.resumed) guarded(() => client.options.resumed(name, reply, error, this.callOf(command)));
       else if (error) console.warn(`${name}, which was called before the page was reloaded, has failed: ${error}`);
     };
     new Promise((resolve, reject) => Object.assign(command, { resolve, reject })).then(reply => tell(reply, null), error => tell(null, error));
     return command;
   }
 
-  /** Stores the outbox. If there is no room, it stores the commands' names, so that the next page can report them. */
+  /** What the page has called; null unless it is known to be the current user's, since it holds what that user wrote. */
+  callOf(command) {
+    const isKnown = command.login === this.login || this.login.caller !== undefined;
+    if (!command.call || !isKnown || !isSameUser(command.login, this.login)) return null;
+    return command.unpackedCall ??= unpack(command.call);
+  }
+
+  /** Stores the outbox after a change. If there is no room, it leaves out the calls. If that is not enough, it stores only
+   *  the commands' names, so that the next page can report them. */
   save() {
+    this.client.pending.checkSoon();
     if (!this.store.isActive) return;
     const item = this.toItem();
     if (this.store.write(item)) return;
+    const withoutCall = stored => ({ ...stored, call: undefined });
+    if (this.store.write({ ...item, waiting: item.waiting.map(withoutCall), unnumbered: item.unnumbered.map(withoutCall) })) return;
     const lost = [...item.waiting, ...item.unnumbered].filter(({ type }) => type === TYPE.COMMAND).map(({ name }) => name);
     this.store.write({ ...emptySession(), previous: item.previous, waiting: [], lost });
   }
@@ -155,11 +167,11 @@ export class Outbox {
     const { inherited, session } = this;
     const previous = this.login.caller ?? this.login.previous;
     const left = this.locksToLeave();
-    const unnumbered = this.unnumbered.map(({ type, actor, key, name, fields, login }) =>
-      ({ type, actor, key, name, fields, login, holder: session.id }));
+    const unnumbered = this.unnumbered.map(({ type, actor, key, name, fields, login, call }) =>
+      ({ type, actor, key, name, fields, login, call, holder: session.id }));
     if (inherited) return { waiting: [], ...inherited, previous, left, unnumbered: [...inherited.unnumbered ?? [], ...unnumbered] };
-    const waiting = [...this.waiting.values()].map(({ number, type, name, id, version, key, body }) =>
-      ({ number, type, name, id, version, key: hex(key), body: hex(body) }));
+    const waiting = [...this.waiting.values()].map(({ number, type, name, id, version, key, body, login, call }) =>
+      ({ number, type, name, id, version, key: hex(key), body: hex(body), login, call }));
     return { ...session, previous, left, waiting, unnumbered };
   }
 

@@ -101,9 +101,11 @@ export class Subscriptions {
     if (this.client.hasEnded) subscription.fail(new LeftfoldError("Disconnected", this.client.reason));
     else if (this.client.subscribing) this.start(subscription);
     else this.client.tellLoggedOut(subscription);
-    return () => {
-      if (this.byNumber.delete(number) && this.client.subscribing) this.client.text({ type: "stop", number });
-    };
+    return () => this.stop(number);
+  }
+
+  stop(number) {
+    if (this.byNumber.delete(number) && this.client.subscribing) this.client.text({ type: "stop", number });
   }
 
   subscribed(subscription, { after, gap }) {

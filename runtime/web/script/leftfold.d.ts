@@ -18,15 +18,19 @@ export interface LiveOptions {
   access?: (isAllowed: boolean) => void;
 }
 
-export interface PaginateOptions extends LiveOptions {
+export interface PaginateOptions<Item = any> extends LiveOptions {
   /** Default: 50. */
   pageSize?: number;
+  /** What the query takes as `after` to continue behind an item. With it, each page is a query of its own. */
+  cursor?: (item: Item) => unknown;
 }
 
 export interface Pagination {
   hasMore: boolean;
   /** Whether `loadMore` is waiting for its items. */
   isLoading: boolean;
+  /** Why the last attempt to load items has failed. */
+  error: LeftfoldError | null;
   /** Adds a page, or this many items. It can serve as an event handler. */
   loadMore: (count?: number | object) => void;
 }
@@ -70,6 +74,14 @@ export interface EventOptions extends LiveOptions {
   gap?: () => void;
 }
 
+/** A call of `ask`. */
+export interface PendingCall {
+  actor: string;
+  key: any;
+  name: string;
+  fields: any;
+}
+
 export interface ConnectOptions {
   /** A function is called for each connection, before its token expires, and at intervals after a refusal. */
   token?: string | (() => string | null | Promise<string | null>);
@@ -77,8 +89,11 @@ export interface ConnectOptions {
   url?: string | string[];
   /** Integers are BigInt. */
   bigint?: Bigint;
-  /** Receives the outcome of a command that was called before the page was reloaded. */
-  resumed?: (name: string, reply: unknown, error: Error | null) => void;
+  /** Receives the outcome of a command that was called before the page was reloaded. `call` is null if another user
+   *  has made it, or if it could not be stored. */
+  resumed?: (name: string, reply: unknown, error: Error | null, call: PendingCall | null) => void;
+  /** Whether the browser asks before it closes a tab with unanswered commands. Default: true. */
+  warnOnClose?: boolean;
 }
 
 export interface Connection {
@@ -88,6 +103,10 @@ export interface Connection {
   readonly isLoggedOut: boolean;
   /** Calls the watcher now and at each change. Returns a function that unsubscribes it. */
   status(watcher: (state: State, reason: string) => void): () => void;
+  /** The current user's unanswered commands, oldest first. */
+  readonly pending: readonly PendingCall[];
+  /** Calls the watcher now and whenever `pending` changes. Returns a function that unsubscribes it. */
+  onPending(watcher: (calls: readonly PendingCall[]) => void): () => void;
   /** Resolves when the live queries show all commands that have been answered. */
   synced(): Promise<void>;
   /** Log in again, after the user has changed. */

@@ -16,9 +16,11 @@
 
 import { Client } from "./leftfold-client.js";
 import { TYPE } from "./leftfold-frames.js";
-import { ADDRESS, LiveQuery } from "./leftfold-live.js";
+import { CursorList, LimitList } from "./leftfold-lists.js";
+import { ADDRESS } from "./leftfold-live.js";
 import { ALL_KEYS } from "./leftfold-subscriptions.js";
 import { LeftfoldError, reporter } from "./leftfold-values.js";
+import { View } from "./leftfold-views.js";
 
 export { LeftfoldError };
 
@@ -38,11 +40,14 @@ function actorOf(client, name) {
     [ADDRESS]: [client, name, key],
     ask: (command, fields, options) => {
       client.leaving.reconcile(); // The command may depend on a presence that has just begun.
-      return client.requests.ask({ type: TYPE.COMMAND, actor: name, key, name: command, fields }, options?.optimistic);
+      return client.requests.ask({ type: TYPE.COMMAND, actor: name, key, name: command, fields, isAsked: true }, options?.optimistic);
     },
     query: (query, fields) => client.requests.query(name, key, query, fields),
-    live: (query, fields, render, options) => client.subscriptions.subscribe(new LiveQuery(client, name, key, query, fields, render, options)),
-    paginate: (query, fields, render, options) => client.live.paginate(name, key, query, fields, render, options),
+    live: (query, fields, render, options) => client.live.open(new View(client, { actor: name, key, name: query, fields }, render, options)),
+    paginate: (query, fields, render, options) => {
+      const List = options?.cursor ? CursorList : LimitList;
+      return client.live.open(new List(client, { actor: name, key, name: query, fields }, render, options));
+    },
     onLeave: (command, fields) => client.leaving.onLeave(name, key, command, fields),
     presence: (enter, leave, { error, ...fields } = {}) => client.leaving.presence(name, key, { enter, leave, ...fields, fail: reporter(error) }),
     on: (event, listener, options) => client.subscriptions.on(name, key, event, listener, options),
@@ -67,6 +72,8 @@ export function connect(options = {}) {
     },
     get caller() { return client.identified && client.caller || null; },
     get isLoggedOut() { return client.refusals > 0; },
+    get pending() { return client.pending.calls; },
+    onPending: watcher => client.pending.watch(watcher),
     renew: () => client.renew(),
     synced: () => client.live.synced(),
     close: () => client.close(),

@@ -5,6 +5,7 @@
  *     useEvents(app.Lot(id), "Sold", sold => notify(sold));
  *     usePresence(app.Lot(id), "Watch", "Unwatch");
  *     const { state, caller } = useStatus(app);
+ *     const unsent = usePending(app);
  *
  * Actors and fields are compared by value, so both can be written inline. A null actor subscribes to nothing.
  */
@@ -46,9 +47,21 @@ export function useLive(actor, query, fields = {}) {
     (show, options) => actor.live(query, fields, data => show({ data }), options));
 }
 
-export function usePaginated(actor, query, fields = {}, { pageSize } = {}) {
-  return useSubscription(actor, [query, fields, pageSize], NO_PAGE,
-    (show, options) => actor.paginate(query, fields, (data, page) => show({ data, ...page }), { ...options, pageSize }));
+export function usePaginated(actor, query, fields = {}, { pageSize, cursor } = {}) {
+  return useSubscription(actor, [query, fields, pageSize, Boolean(cursor)], NO_PAGE, (show, { error, reset }) => {
+    let loadError = null;       // It comes with the items so far, which must stay.
+    const render = (data, page) => {
+      loadError = page.error;
+      show({ data, ...page });
+    };
+    return actor.paginate(query, fields, render, { pageSize, cursor, reset, error: failure => failure === loadError || error(failure) });
+  });
+}
+
+export function usePending(app) {
+  const [pending, setPending] = useState([]);
+  useEffect(() => app.onPending(setPending), [app]);
+  return pending;
 }
 
 export function useEvents(actor, event, listener, options = {}) {

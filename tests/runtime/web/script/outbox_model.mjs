@@ -7,18 +7,21 @@
  */
 
 import assert from "node:assert/strict";
-import { readFileSync, readdirSync } from "node:fs";
+import { readFileSync } from "node:fs";
 
 const [folder, firstSeed, count] = process.argv.slice(2);
 const CALLS_MAX = 40, STEPS = 60;
 const GLOBALS = ["globalThis", "document", "navigator", "sessionStorage", "WebSocket", "AbortSignal", "Date", "Math",
   "setTimeout", "clearTimeout", "setInterval", "clearInterval"];
-const source = readdirSync(folder).filter(name => /^leftfold.*\.js$/.test(name)).map(name => readFileSync(`${folder}/${name}`, "utf8"))
+const read = name => readFileSync(`${folder}/${name}`, "utf8");
+/** A module, after those that it imports. */
+const withImports = name => [...[...read(name).matchAll(/ from "\.\/(.*)";$/gm)].flatMap(([, other]) => withImports(other)), name];
+const source = [...new Set(withImports("leftfold.js"))].map(read)
   .join("\n").replace(/^import \{[^}]*\} from .*$|^export \{.*$|^export /gm, "").replace("import.meta.url", "''");
 /** Each page gets its own copy of the modules, with its own globals. */
 const load = new Function(...GLOBALS, `${source}; return connect;`);
 
-// Each call has a command of its own, since `resumed` is told only its name.
+// Each call has a command of its own, since `resumed` tells another user only its name.
 const schema = { actors: { Room: { id: 1, key: "str" } }, messages: Object.fromEntries(Array.from({ length: CALLS_MAX }, (_, at) =>
   [at + 1, { name: `call${at}`, kind: "command", actor: "Room", version: 0, fields: [["text", "str", false]] }])) };
 const OUT_OF_ORDER = 4, SESSION_EXPIRED = 5, ANSWER_FORGOTTEN = 11;
@@ -289,9 +292,10 @@ class Tab {
 
     const document = { addEventListener() {} }, reportError = error => { throw error; };
     const addEventListener = (name, listener) => { page.listeners[name] = listener; };
+    const removeEventListener = name => { delete page.listeners[name]; };
     const query = async () => ({ held: [...world.locks].filter(([, requests]) => requests.length).map(([name]) => ({ name })) });
     const math = Object.create(Math, { random: { value: () => world.random() } });
-    const connect = load({ document, reportError, addEventListener }, document, { locks: { request, query } }, storage, Socket, { timeout: ms => ms },
+    const connect = load({ document, reportError, addEventListener, removeEventListener }, document, { locks: { request, query } }, storage, Socket, { timeout: ms => ms },
       { now: () => world.now_ms, [Symbol.hasInstance]: () => false }, math, after, timer => world.timers.delete(timer), every, () => {});
     this.app = connect({
       url: "ws://model",
@@ -299,7 +303,13 @@ class Tab {
         if (!world.areTokensUp) throw new Error("the token service is down");
         return page.token = this.user && `${this.user}.${world.rotatesTokens ? world.random() : 0}`;
       },
-      resumed: (name, _, error) => page.isAlive && this.tell(Number(name.slice("call".length)), `resumed ${error?.name ?? "ran"}`),
+      resumed: (name, _, error, call) => {
+        if (!page.isAlive) return;
+        const at = Number(name.slice("call".length));
+        if (!error) assert.deepEqual(call, { actor: "Room", key: "hall", name, fields: { text: `text ${at}` } });
+        if (call) this.checkOwner(call);
+        this.tell(at, `resumed ${error?.name ?? "ran"}`);
+      },
     });
   }
 
@@ -315,6 +325,14 @@ class Tab {
     assert(!identified || unnumbered.length === 0, "invariant 3");
     assert(!inherited || waiting.size === 0, "invariant 4");
     assert([...waiting.values(), ...unnumbered].every(({ name }) => storedNames.includes(name)), "invariant 5");
+    for (const call of this.app.pending) if (identified) this.checkOwner(call);
+    if (identified) assert.equal(this.app.pending.length, waiting.size, "a command is not shown as pending");
+    if (!this.app.isLoggedOut) assert.equal("beforeunload" in this.page.listeners, waiting.size + unnumbered.length > 0, "the warning");
+  }
+
+  checkOwner({ name }) {
+    const { owners } = this.world.calls[Number(name.slice("call".length))];
+    assert(!owners || owners.includes(this.user), `another user can read ${name}`);
   }
 
   tell(at, outcome) {

@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from browsers.chat_history import ChatHistory
 from browsers.chromium import browser, stopped
 from documentation.browsers_guide import examples, lamps, save_files
 from paths import APPS
@@ -81,7 +82,7 @@ BOARD = """
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
 import { connect } from "leftfold";
-import { usePaginated } from "leftfold/react";
+import { usePaginated, usePending } from "leftfold/react";
 
 const board = connect({ token: "ann" }).Board("react");
 board.ask("fill", { count: 5 });
@@ -89,6 +90,14 @@ board.paginate("first", {}, cards => { document.title = cards?.[0].title ?? ""; 
 const archive = () => board.ask("move", { id: 1, column: "archive" }, {
   optimistic: update => update(board, "first", cards => cards && cards.filter(({ id }) => id !== 1)),
 }).catch(() => {});
+
+export function useTypes(): string {
+  board.paginate("first", {}, () => {}, { cursor: card => card.id });
+  usePaginated(board, "first", {}, { cursor: card => card.id });
+  // @ts-expect-error
+  usePaginated(board, "first", {}, { cursor: card => card.number });
+  return usePending(connect())[0].name;
+}
 
 function Cards() {
   const { data, hasMore, loadMore } = usePaginated(board, "first", {}, { pageSize: 3 });
@@ -233,3 +242,34 @@ def test_a_paginated_list_has_types_loads_more_and_shows_optimistic_updates(
         page.wait("shown.textContent === '01234'")
 
         assert page.errors == []
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(seed, marks=pytest.mark.long if seed else pytest.mark.campaign)
+        for seed in range(6)
+    ],
+)
+def test_every_frame_of_a_chat_is_right(project: Path, tmp_path: Path, seed: int) -> None:
+    shutil.copy(Path(__file__).with_name("chat_page.jsx"), project)
+    (pages := tmp_path / "pages").mkdir()
+    (pages / "index.html").write_text(
+        '<main></main><script type="module" src="/chat_page.js"></script>'
+    )
+    flags = "--bundle", "--format=esm", "--jsx=automatic", "--minify", f"--outdir={pages}"
+    succeed(project, "node_modules/.bin/esbuild", "chat_page.jsx", *flags)
+
+    with ChatHistory(tmp_path, seed) as history:
+        history.start(pages)
+        history.play()
+
+        texts = history.texts()
+        assert len(texts) == len({*texts})
+        for tab in history.tabs:
+            record = tab.run("record")
+            print(record["frames"], "frames;", {*record["outcomes"].values()})
+            assert (record["problems"], tab.errors) == ([], [])
+            assert record["frames"] > 20
+            for text, outcome in record["outcomes"].items():
+                assert outcome == "Unknown" or (text in texts) == (outcome == "ran")

@@ -1,0 +1,164 @@
+/** A view is what one call of `live` or `paginate` shows. It gets its answers from feeds, which are live queries at the
+ * web server. leftfold-live.js decides when it moves on to them.
+ *
+ * An answer is { error, read, index, at }, where `read()` returns a new copy of its value.
+ *
+ * Guarantees: each optimistic change gets a copy of its own. The parts of a value that have not changed since the last
+ * draw are the same objects as then.
+ */
+
+import { TYPE } from "./leftfold-frames.js";
+import { clone, kindOf, reuse } from "./leftfold-identity.js";
+import { nameOf } from "./leftfold-session.js";
+import { copyOf, deduplicated, guarded, reporter, settle } from "./leftfold-values.js";
+
+/** A subscription to a query. */
+export class Feed {
+  received = null;              // the body of the newest answer, which a patch refers to
+  answer = null;                // the newest of this connection
+  hasFailed = false;            // whether it could not be started, so that no answer will come
+  similar = null;               // the number of a feed whose answer the first one probably resembles
+
+  constructor(view, fields) {
+    this.view = view;
+    this.fields = fields;
+  }
+
+  /** Only the first feed has the page's callbacks, so that the page hears of a logout once. */
+  get options() { return this === this.view.feeds[0] ? this.view.options : {}; }
+
+  begin() {
+    const { client, actor, key, name } = this.view;
+    this.take(null);
+    this.hasFailed = false;
+    const call = client.requests.encode("query", actor, key, name, this.fields);
+    if (client.features.includes("patches")) client.send(client.request(TYPE.PATCHED, call.id, this.number, call, this.similar ?? 0));
+    else client.send(client.request(TYPE.LIVE, call.id, this.number, call));
+  }
+
+  take(answer) {
+    this.answer = answer;
+    this.view.hasNews = true;
+  }
+
+  fail = error => {
+    this.hasFailed = true;
+    this.view.fail(error);
+  };
+
+  reset() { this.view.reset(); }
+}
+
+export class View {
+  feeds = [];
+  hasNews = false;              // whether a feed has changed since `prepared` was made
+  prepared = null;              // the answer that the feeds make; null while one is missing
+  answer = null;                // the answer to show
+  drawn = null;                 // what was drawn last: { answer, changes }
+  value = undefined;            // what `render` got last
+
+  /** `query` is { actor, key, name, fields }. */
+  constructor(client, { actor, key, name, fields }, render, { error, reset, access } = {}) {
+    Object.assign(this, { client, actor, name, render, key: copyOf(key), fields: copyOf(fields ?? {}) });
+    this.subject = nameOf(actor, key, name);
+    this.options = { error, reset };
+    this.fail = reporter(error);
+    this.tellAccess = access && deduplicated(access);
+  }
+
+  start() { this.openFeed(new Feed(this, this.fields)); }
+
+  stop() {
+    for (const feed of this.feeds) this.closeFeed(feed);
+    this.answer = null;
+  }
+
+  openFeed(feed) {
+    this.feeds.push(feed);
+    this.client.subscriptions.subscribe(feed);
+    return feed;
+  }
+
+  closeFeed(feed) {
+    this.feeds = this.feeds.filter(other => other !== feed);
+    this.client.subscriptions.stop(feed.number);
+  }
+
+  // Moving on
+
+  prepare() {
+    if (!this.hasNews) return;
+    this.prepared = this.combine();
+    this.hasNews = false;
+  }
+
+  combine() { return this.feeds[0].answer; }
+
+  /** Whether the page can move on without leaving this view behind. */
+  get isReady() { return this.prepared !== null || this.answer === null || this.feeds.some(feed => feed.hasFailed); }
+
+  advance() { this.answer = this.prepared ?? this.answer; }
+
+  /** The login has ended. */
+  reset() {
+    this.prepared = this.answer = null;
+    this.erase();
+  }
+
+  // Drawing
+
+  /** Takes what was drawn off the screen. */
+  erase() {
+    const answer = this.drawn?.answer;
+    this.drawn = null;
+    this.value = undefined;
+    const isErased = !answer || (answer.error?.name === "Forbidden" && this.tellAccess);
+    if (!isErased) guarded(this.options.reset ?? (() => this.show(null, { at: answer.at })));
+  }
+
+  draw() {
+    const { answer } = this;
+    if (!answer) return;
+    const failure = answer.error?.name === "NoSuchActor" ? null : answer.error;
+    const changes = failure ? [] : this.client.live.changesFor(this.subject, answer);
+    if (this.isDrawn(answer, changes)) return;
+    const isForbidden = failure?.name === "Forbidden";
+    if (isForbidden) this.erase(); // A user whose access has ended must not keep the last answer either.
+    this.tellAccess?.(!isForbidden);
+    if (this.answer !== answer) return; // A callback has stopped the view, or ended the login.
+    this.drawn = { answer, changes };
+    if (isForbidden && this.tellAccess) return;
+    const resolve = value => {
+      this.value = value;
+      guarded(() => this.show(value, answer));
+    };
+    settle({ resolve, reject: this.fail }, failure, () => reuse(this.value, this.changedValue(answer, changes)));
+  }
+
+  isDrawn(answer, changes) {
+    const { drawn } = this;
+    return drawn?.answer === answer && drawn.changes.length === changes.length && changes.every((change, at) => change === drawn.changes[at]);
+  }
+
+  changedValue(answer, changes) { return applyChanges(answer.error ? null : answer.read(), changes, this.fields); }
+
+  show(value, answer) { this.render(value, answer.at); }
+}
+
+/** Returns a value with these optimistic changes, which shares no object with them. A change that throws has no effect. */
+export function applyChanges(value, changes, fields) {
+  for (const { change } of changes) {
+    guarded(() => {
+      const draft = clone(value);
+      const returned = change(draft, copyOf(fields));
+      value = clone(isReplacement(returned, draft) ? returned : draft);
+    });
+  }
+  return value;
+}
+
+/** A change that modifies its answer may return something by accident, as `all => all.push(item)` does. */
+function isReplacement(returned, draft) {
+  if (returned === undefined) return false;
+  return returned === null || kindOf(draft) === "scalar" || kindOf(returned) === kindOf(draft);
+}

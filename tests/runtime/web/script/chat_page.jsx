@@ -1,0 +1,105 @@
+/** A page for team_chat.py that checks everything React commits, and so every frame that can be painted.
+ *
+ * Its findings are kept in sessionStorage, across reloads.
+ */
+
+import { memo, useLayoutEffect, useState } from "react";
+import { createRoot } from "react-dom/client";
+import { connect } from "leftfold";
+import { useLive, usePaginated, usePending } from "leftfold/react";
+
+const PAGE_SIZE = 4;
+const cursor = line => line.number;
+const record = window.record = JSON.parse(sessionStorage.record ?? '{ "user": "ann", "frames": 0, "problems": [], "outcomes": {} }');
+addEventListener("pagehide", () => { sessionStorage.record = JSON.stringify(record); });
+
+function expect(isRight, problem, shown) {
+  if (!isRight) record.problems.push(`${problem}: ${JSON.stringify(shown)}`);
+}
+
+let socket;
+window.WebSocket = class extends WebSocket { constructor(url) { super(url); socket = this; } };
+const app = window.app = connect({
+  url: `ws://127.0.0.1:${location.hash.slice(1)}/leftfold`,
+  token: () => record.user,
+  resumed: (name, reply, error, call) => {
+    if (!call) return;
+    expect(call.fields.text.endsWith(record.user), "another user's text came back", call);
+    record.outcomes[call.fields.text] = error?.name ?? "ran";
+  },
+});
+
+window.say = (key, text) => {
+  text += ` by ${record.user}`;
+  const channel = app.Channel(key);
+  const optimistic = update => {
+    update(channel, "latest", lines => [{ text }, ...lines ?? []]);
+    update(app, "said_by_all", count => count + 1);
+  };
+  channel.ask("say", { text }, { optimistic }).then(() => "ran", error => error.name).then(outcome => { record.outcomes[text] = outcome; });
+};
+
+window.logIn = user => {
+  record.user = user;
+  before = {};
+  app.renew();
+};
+
+/** The page hears nothing more, until it notices the silence or `drop` is called. */
+window.deafen = () => { if (socket) socket.onmessage = null; };
+window.drop = () => socket?.close();
+
+/** How many messages a channel has by this list, including the optimistic ones. */
+const totalOf = lines => lines.filter(line => !line.number).length + (lines.find(cursor)?.number ?? 0);
+
+function checkList(lines, earlier = []) {
+  const texts = new Set(lines.map(({ text }) => text));
+  const numbers = lines.filter(cursor).map(cursor);
+  expect(texts.size === lines.length, "a message is drawn twice", lines);
+  expect(numbers.every((number, at) => number === numbers[0] - at), "the list has a gap", lines);
+  for (const line of earlier) {
+    if (line.number) expect(lines.includes(line), "a message is gone, or is another object", [line, lines]);
+    else expect(texts.has(line.text) || line.text.startsWith("rude"), "an optimistic message has flickered", [line, lines]);
+  }
+}
+
+let before = {};
+
+function checkFrame(frame) {
+  const { red, blue, preview, total, user, pending, errors } = frame;
+  record.frames++;
+  expect(errors.length === 0, "a hook has an error", errors.map(String));
+  expect(user === undefined || user === record.user, "another user's answer is shown", user);
+  expect(pending.every(({ fields }) => fields.text.endsWith(record.user)), "another user's command is shown", pending);
+  for (const name of ["red", "blue"]) {
+    if (frame[name] || before[name]) checkList(frame[name] ?? [], before[name]);
+  }
+  if (preview) checkList(preview);
+  if (preview && red) expect(totalOf(preview) === totalOf(red), "two lists of one channel differ", frame);
+  if (red && blue && total !== undefined) expect(totalOf(red) + totalOf(blue) === total, "half a transaction", frame);
+  expect(document.querySelectorAll("li").length === (red?.length ?? 0) + (blue?.length ?? 0), "the document differs", frame);
+  before = window.frame = frame;
+}
+
+const Line = memo(({ line }) => <li>{line.text}</li>);
+
+function Chat() {
+  const [hasPreview, setHasPreview] = useState(false);
+  const hooks = {
+    red: usePaginated(app.Channel("red"), "latest", {}, { pageSize: PAGE_SIZE, cursor }),
+    blue: usePaginated(app.Channel("blue"), "latest", {}, { pageSize: PAGE_SIZE, cursor }),
+    preview: usePaginated(hasPreview ? app.Channel("red") : null, "latest", {}, { pageSize: PAGE_SIZE }),
+    total: useLive(app, "said_by_all"),
+    user: useLive(app.Desk("front"), "user"),
+  };
+  const pending = usePending(app);
+  useLayoutEffect(() => {
+    const shown = Object.fromEntries(Object.entries(hooks).map(([name, { data }]) => [name, data]));
+    checkFrame({ ...shown, pending, errors: Object.values(hooks).flatMap(({ error }) => error ?? []) });
+    window.loadMore = name => hooks[name].loadMore();
+    window.togglePreview = () => setHasPreview(!hasPreview);
+  });
+  return ["red", "blue"].map(name => <ol key={name}>{hooks[name].data?.map(line => <Line key={line.text} line={line} />)}</ol>);
+}
+
+createRoot(document.querySelector("main")).render(<Chat />);
