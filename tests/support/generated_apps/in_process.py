@@ -37,6 +37,7 @@ class InProcess(World):
     def start(self):
         self.enter_context(warnings.catch_warnings())
         warnings.filterwarnings("ignore", "W202")  # The model knows what is dropped.
+        warnings.filterwarnings("ignore", "W210")  # It also knows whom a job has missed.
         self.load_next_version()
         self.scenario, self.far = Tolerant(self.modules[0].app), None
 

@@ -59,6 +59,13 @@ def _jobs(world):
         expected.append([name, *counts])
     columns = "command", "done", "rejected", "failed"
     expect("list", [[row[column] for column in columns] for row in rows], expected)
+    for row, (_, _, rejected, failed) in zip(rows, expected, strict=True):
+        expect("completeness", row["is_complete"], not rejected and not failed)
+        expect("debt", row["is_debt"], failed > 0)
+        if not row["is_complete"]:
+            answer = world.ask_cluster("jobs", "--json", "--missed", str(row["id"])).stdout
+            actors = {each["actor"] for each in parse_json(answer)["missed"]}
+            expect("missed actors", len(actors), rejected + failed)
     world.ask_cluster("jobs")
 
 
