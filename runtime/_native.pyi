@@ -53,6 +53,7 @@ class Lib:
     WIRE_ERROR: Final[int]
     WIRE_PONG: Final[int]
     WIRE_ANSWER_PART: Final[int]
+    WIRE_PROOF: Final[int]
     WIRE_ROSTER: Final[int]
     WIRE_ROSTER_BYTES_MAX: Final[int]
     WIRE_ENTRY: Final[int]
@@ -187,6 +188,7 @@ class Lib:
     LOOP_INTERRUPTED: Final[int]
     LOOP_BROKEN: Final[int]
     LOOP_MALFORMED: Final[int]
+    LOOP_CHALLENGE: Final[int]
     LOOP_LINK: Final[int]
     LOOP_LINKS_MAX: Final[int]
     WATCH_LINK: Final[int]
@@ -258,6 +260,7 @@ class Lib:
     ) -> int: ...
     def gateway_adopt(self, gateway: CData, fd: int, now_ns: int, /) -> int: ...
     def gateway_set_tokens(self, gateway: CData, limits: CData, /) -> None: ...
+    def gateway_prove(self, gateway: CData, index: int, frame: bytes, length: int, /) -> None: ...
     def gateway_expire(self, gateway: CData, now_ns: int, /) -> None: ...
     def gateway_stop(self, gateway: CData, now_ns: int, /) -> None: ...
     def gateway_output(self, gateway: CData, number: int, length: CData, /) -> CData: ...

@@ -30,6 +30,7 @@ outage_log.py           warns a subscriber that no replica serves it
 log_ids.py              an App with the ids that a cluster has assigned
 window_queue.py         `WindowQueue`, kept only for compatibility
 credentials.py          the certificate authority and the token
+greeting.py             how a connection begins, and who is sent the token; no I/O
 history.py              a record of all calls, for consistency checkers
 tracing.py              OpenTelemetry spans that carry a position in the log
 

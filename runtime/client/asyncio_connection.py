@@ -48,13 +48,16 @@ class Connection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # Other event loops, such as uvloop's, have transports that do not inherit from asyncio's.
         self.transport = cast(asyncio.Transport, transport)
-        self.write(frames.greeting(self.client.session.cluster_id, self.client.token))
+        self.write(self.client._greet(self.link))  # pyright: ignore[reportPrivateUsage]
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self.link.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
         self.client._received(self, nbytes)  # pyright: ignore[reportPrivateUsage]
+        if self.link.unsent:
+            self.write(self.link.unsent)
+            self.link.unsent = b""
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self.departure is None and exc is not None:

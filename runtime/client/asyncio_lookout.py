@@ -8,7 +8,6 @@ from typing import Protocol, cast
 
 from attrs import define, field
 
-from ..protocol import client_frames as frames
 from .asyncio_connection import set_done
 from .codec import ATTEMPT_S
 from .failover import CLOSED, Departure, on_exception
@@ -127,10 +126,14 @@ class _ScoutConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         if not self.transport.is_closing():
-            self.transport.write(frames.greeting(self.scout.cluster_id, self.watcher.token))
+            self.transport.write(
+                self.scout.begin(self.watcher.token, has_tls=self.watcher.tls is not None)
+            )
 
     def data_received(self, data: bytes) -> None:
-        self.scout.receive(data)
+        answer = self.scout.receive(data)
+        if answer and self.transport is not None and not self.transport.is_closing():
+            self.transport.write(answer)
         self.watcher.wake()
         if self.scout.is_over:
             set_done(self.lost)

@@ -546,7 +546,7 @@ class BlockingClient(ClusterClient):
             return False
         self._wait_for_socket = waiter(self._socket)
         self._link = Link()
-        self._unsent = frames.greeting(self.session.cluster_id, self.token)
+        self._unsent = self._greet(self._link)
         self._greet_by_s = time.monotonic() + attempt_s
         return True
 
@@ -590,6 +590,9 @@ class BlockingClient(ClusterClient):
             raise _Leave(departure)
         if self.session.connected_now:
             self._greet_by_s = None
+        else:
+            self._unsent += self._link.unsent
+            self._link.unsent = b""
 
     def _refused(self, refusal: frames.Refused, deadline: float) -> None:
         """Go to the leader or to another replica, or retry this one after a pause."""

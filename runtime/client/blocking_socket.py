@@ -16,7 +16,6 @@ from typing import Any
 
 from attrs import field, frozen
 
-from ..protocol import client_frames as frames
 from .failover import on_exception
 from .lookout import SCOUT_S, Scout
 from .reconnect import Address
@@ -100,12 +99,13 @@ class ScoutThreads:
         try:
             with open_socket(scout.address, self.tls, SCOUT_S / 2, deadline) as connected:
                 connected.settimeout(HOLD_S)
-                connected.sendall(frames.greeting(scout.cluster_id, self.token))
+                connected.sendall(scout.begin(self.token, has_tls=self.tls is not None))
                 while not scout.is_over and time.monotonic() < deadline:
                     with suppress(TimeoutError):
                         if not (data := connected.recv(SCOUT_READ_BYTES)):
                             break
-                        scout.receive(data)
+                        if answer := scout.receive(data):
+                            connected.sendall(answer)
         except (OSError, UnicodeError) as error:
             scout.end(on_exception(error).reason)
         finally:

@@ -35,6 +35,7 @@ from .failover import (
     on_exception,
     on_rejection,
 )
+from .greeting import Greeting
 from .history import Recorder
 from .liveness import PATIENCE_S, Liveness
 from .lookout import Lookout
@@ -60,6 +61,9 @@ class Link:
     decoder: frames.Decoder = field(factory=frames.Decoder)
     retries: int = 0
     has_served: bool = False
+    greeting: Greeting = field(factory=Greeting)
+    unsent: bytes = field(default=b"", repr=False)
+    """The rest of the greeting, which the client sends after `_take`."""
 
 
 @define(eq=False)
@@ -163,12 +167,20 @@ class ClusterClient:
         listening = len(session.subscriptions) > 0
         return lookout.check(now_s, waiting=session.is_waiting, listening=listening)
 
+    def _greet(self, link: Link) -> bytes:
+        """The first bytes to send on a new connection."""
+        has_tls = self._tls is not None
+        link.greeting = self._lookout.greeting(self.session.cluster_id, self.token, has_tls=has_tls)
+        return link.greeting.begin()
+
     def _take(self, link: Link, count: int, now_s: float) -> Departure | None:
         """Handle `count` bytes that were read into the link's buffer. Returns any departure."""
         session, replies = self.session, self.session.replies
         self._liveness.heard(now_s)
         try:
             for frame in link.decoder.remaining(link.buffer[:count], session.take):
+                if not session.connected_now:
+                    link.unsent += link.greeting.answer(frame)
                 if isinstance(frame, frames.Welcome) and not session.connected_now:
                     session.connected(frame)
                     self._lookout.greeted(frame, now_s)

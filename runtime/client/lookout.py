@@ -22,6 +22,7 @@ from attrs import define, field
 from ..protocol import client_frames as frames
 from ..replica.host_address import address_text
 from .failover import Departure, Redirect, TryNext, depart
+from .greeting import Greeting
 from .liveness import Liveness
 from .reconnect import Address, Addresses
 
@@ -39,6 +40,8 @@ class Scout:
     address: Address
     cluster_id: bytes
     sent_s: float
+    is_given: bool = False
+    """Whether the user gave its address."""
     welcome: frames.Welcome | None = field(default=None, init=False)
     roster: frames.Roster | None = field(default=None, init=False)
     failure: str = field(default="", init=False)
@@ -46,12 +49,21 @@ class Scout:
     """Set by either side; the socket is then closed."""
     is_noted: bool = field(default=False, init=False)
     """Whether the addresses know that it was greeted, or why not."""
+    _greeting: Greeting = field(factory=Greeting, init=False)
     _decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
 
-    def receive(self, data: bytes) -> None:
-        """Take what the socket has returned."""
+    def begin(self, token: str, *, has_tls: bool) -> bytes:
+        """What to send as soon as the socket is connected."""
+        untrusted = None if self.is_given or has_tls else self.address
+        self._greeting = Greeting(self.cluster_id, token, untrusted)
+        return self._greeting.begin()
+
+    def receive(self, data: bytes) -> bytes:
+        """Take what the socket has returned, and return what to send."""
+        answer = b""
         try:
             for frame in self._decoder.receive(data):
+                answer += self._greeting.answer(frame)
                 if isinstance(frame, frames.Error):
                     self.end(frame.text)
                 elif isinstance(frame, frames.Welcome) and frame.cluster_id != self.cluster_id:
@@ -62,6 +74,7 @@ class Scout:
                     self.roster = frame
         except frames.ProtocolError as error:
             self.end(str(error))
+        return answer
 
     def end(self, failure: str = "") -> None:
         """The connection has ended, or should."""
@@ -106,6 +119,14 @@ class Lookout:
         if pause_s:
             self._send_scouts(self.addresses.spare, now_s)
         return address, pause_s
+
+    def greeting(self, cluster_id: bytes, token: str, *, has_tls: bool) -> Greeting:
+        """How to begin at the current address. A given one must lead to `cluster_id`, which may be
+        ANY_CLUSTER, and a learned one to the cluster that it was learned from."""
+        addresses = self.addresses
+        if addresses.current in addresses.given:
+            return Greeting(cluster_id, token)
+        return Greeting(addresses.cluster_id, token, None if has_tls else addresses.current)
 
     def greeted(self, welcome: frames.Welcome, now_s: float) -> None:
         """There is a new connection, to the current address."""
@@ -202,6 +223,8 @@ class Lookout:
         }
         for address in targets:
             if address not in scouts and len(scouts) < SCOUTS_MAX:
-                scout = Scout(address, self.addresses.cluster_id, now_s)
+                scout = Scout(
+                    address, self.addresses.cluster_id, now_s, address in self.addresses.given
+                )
                 self.io.dispatch(scout)
                 scouts[address] = scout

@@ -52,6 +52,12 @@ struct audited_request {
     uint8_t frame[320];         /* as much of it as fits */
 };
 
+/* What a client has sent in place of its token (runtime/protocol/member_proof.py). */
+struct challenge {
+    uint32_t connection, generation;
+    uint8_t bytes[49];          /* the mark, the nonce and the signature */
+};
+
 struct gateway_limits {
     uint32_t connections_max;
     uint32_t sessions_max;
@@ -106,6 +112,9 @@ struct gateway_report {
     /* For the audit log; the caller consumes them by setting both counts to 0. */
     uint64_t audited, unaudited;
     struct audited_request audit[512];
+    /* The caller answers each with gateway_prove, and then sets `challenged` to 0. */
+    uint64_t challenged;
+    struct challenge challenges[512];
 };
 
 struct gateway *gateway_new(const struct gateway_limits *limits);
@@ -136,6 +145,11 @@ void gateway_stop(struct gateway *gateway, uint64_t now_ns);
 const uint8_t *gateway_output(struct gateway *gateway, uint32_t number, uint64_t *length);
 void gateway_sent(struct gateway *gateway, uint32_t number, uint64_t length);
 int gateway_state(struct gateway *gateway, uint32_t number);
+
+/* frame_connection.c */
+
+/* Answer the challenge at this index of the report with a PROOF, or refuse it if `length` is 0. */
+void gateway_prove(struct gateway *gateway, uint32_t index, const uint8_t *frame, uint32_t length);
 
 /* authorization.c */
 
@@ -193,6 +207,7 @@ struct connection {
     uint8_t reads_details;               /* it gets the class and the fields of a rejection */
     uint8_t reads_parts;                 /* it gets large answers */
     uint8_t reads_roster;                /* it gets each new ROSTER */
+    uint8_t has_challenged;              /* its first HELLO held a challenge */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
     uint8_t *output;

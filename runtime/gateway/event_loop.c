@@ -186,6 +186,8 @@ static int64_t turn(struct gateway *gateway, struct loop *loop)
         reasons |= LOOP_ACCEPT;
     if (loop->now_ns >= loop->due_ns)
         reasons |= LOOP_DUE;
+    if (gateway->report.challenged)
+        reasons |= LOOP_CHALLENGE;
     if (gateway->report.drained)
         reasons |= LOOP_DRAINED;
     if (loop->interrupt || loop->one_turn)

@@ -62,6 +62,7 @@ enum loop_reason {
     LOOP_INTERRUPTED = 64,    /* by a signal, `interrupt` or `one_turn` */
     LOOP_BROKEN = 128,        /* a ring or the doorbell failed; Python finds the reason */
     LOOP_LINK = 512,          /* a forwarder needs Python */
+    LOOP_CHALLENGE = 1024,    /* a client waits for gateway_prove */
     LOOP_MALFORMED = 256      /* `egress` held a slot that logic must not write: a bug of ours */
 };
 

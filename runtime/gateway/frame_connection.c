@@ -2,6 +2,44 @@
 #include "frame_connection.h"
 #include "authorization.h"
 
+enum { CHALLENGE_MARK = 0xff };
+
+/* Handle a HELLO without a valid token. If it holds a challenge, leave that to Python. */
+static int take_challenge(struct gateway *gateway, struct connection *connection,
+                          const uint8_t *frame)
+{
+    struct gateway_report *report = &gateway->report;
+    if (wire_length(frame) != WIRE_HELLO_BYTES + sizeof report->challenges[0].bytes ||
+        frame[WIRE_HELLO_BYTES] != CHALLENGE_MARK || connection->has_challenged)
+        return WIRE_BAD_TOKEN;
+    if (report->challenged == sizeof report->challenges / sizeof report->challenges[0])
+        return WIRE_TOO_MANY_CONNECTIONS;
+    struct challenge *challenge = &report->challenges[report->challenged++];
+    challenge->connection = (uint32_t)(connection - gateway->connections);
+    challenge->generation = connection->generation;
+    memcpy(challenge->bytes, frame + WIRE_HELLO_BYTES, sizeof challenge->bytes);
+    connection->has_challenged = 1;
+    return WIRE_FINE;
+}
+
+void gateway_prove(struct gateway *gateway, uint32_t index, const uint8_t *frame, uint32_t length)
+{
+    const struct challenge *challenge = &gateway->report.challenges[index];
+    struct connection *connection = &gateway->connections[challenge->connection];
+    if (connection->generation != challenge->generation || connection->state != CONNECTION_GREETING)
+        return;
+    if (length)
+        connection_send(gateway, connection, frame, length);
+    else
+        connection_fail(gateway, connection, WIRE_BAD_TOKEN);
+}
+
+/* A client sends a PING right after its challenge, in case that is welcomed. It is ignored. */
+static int may_precede_welcome(const struct connection *connection, uint16_t type)
+{
+    return type == WIRE_HELLO || (type == WIRE_PING && connection->has_challenged);
+}
+
 static int greet(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
     static const uint8_t zeros[16];
@@ -17,7 +55,7 @@ static int greet(struct gateway *gateway, struct connection *connection, const u
     connection->token = (uint8_t)token_find(&gateway->limits, frame + WIRE_HELLO_BYTES,
                                             wire_length(frame) - WIRE_HELLO_BYTES);
     if (gateway->limits.tokens_count && !connection->token)
-        return WIRE_BAD_TOKEN;
+        return take_challenge(gateway, connection, frame);
     connection->state = CONNECTION_OPEN;
     connection_send(gateway, connection, gateway->limits.welcome, WIRE_WELCOME_BYTES);
     return WIRE_FINE;
@@ -90,6 +128,8 @@ static int take_frame(struct gateway *gateway, struct connection *connection, co
     uint16_t type = wire_type(frame);
     if (type == WIRE_HELLO)
         return greet(gateway, connection, frame);
+    if (connection->state == CONNECTION_GREETING)
+        return WIRE_FINE;
     if (type == WIRE_PING)
         pong(gateway, connection, frame);
     else if (type == WIRE_UNSUBSCRIBE)
@@ -112,7 +152,8 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
     while (bytes - at >= WIRE_HEADER_BYTES) {
         error = wire_check(start + at, bytes - at, gateway->limits.frame_bytes_max,
                            gateway->limits.key_bytes_max);
-        if (connection->state == CONNECTION_GREETING && wire_type(start + at) != WIRE_HELLO)
+        if (connection->state == CONNECTION_GREETING &&
+            !may_precede_welcome(connection, wire_type(start + at)))
             error = WIRE_NO_HELLO;
         if (error != WIRE_FINE || wire_length(start + at) > bytes - at)
             break;
@@ -121,7 +162,7 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
             break;
         at += wire_length(start + at);
         gateway->report.frames_in++;
-        if (connection->state != CONNECTION_OPEN)
+        if (connection->state != CONNECTION_OPEN && connection->state != CONNECTION_GREETING)
             return at; /* It was closed as a slow reader, or for a forbidden subscription. */
     }
     gateway->report.sessions = gateway->routes.count;

@@ -245,6 +245,9 @@ class Gateway:
             self.peers.handle_forwarders(now_ns)
         if reasons & lib.LOOP_SEND:
             self._deliver_send(now_ns)
+        if reasons & lib.LOOP_CHALLENGE:
+            serves = "" if self.peers is None else self.peers.own.serves
+            self.tokens.answer_challenges(self._native, self.identity.cluster_id, serves)
         if reasons & lib.LOOP_ACCEPT:
             self._accept(now_ns)
         if now_ns >= self._tick_ns:

@@ -20,6 +20,8 @@ from ...actors.system_messages import system_requests as requests
 from .._native import ffi, lib
 from ..errors import OperatorError
 from ..protocol import slots
+from ..protocol.client_frames import Proof
+from ..protocol.member_proof import ProofKey
 from ..replica.durable_files import file_stamp
 from ..replica.reporting import reporting
 from ..replica.token_file import ROLES, Token, read_token_file
@@ -122,6 +124,18 @@ class Tokens:
         except OperatorError as error:
             self.report({"warning": f"{error} The previous tokens stay valid."})
         return self.from_file != before
+
+    def answer_challenges(self, gateway: "CData", cluster_id: bytes, serves: str) -> None:
+        """Prove to the clients that have asked that this is the member which advertises `serves`."""
+        report = lib.gateway_report(gateway)
+        keys = [ProofKey(token.secret, cluster_id, serves) for token in self.active]
+        for index in range(report.challenged):
+            challenge = bytes(ffi.buffer(report.challenges[index].bytes))
+            proof = next(filter(None, (key.proof(challenge) for key in keys)), None)
+            frame = b"" if proof is None else Proof(proof).encode()
+            lib.gateway_prove(gateway, index, frame, len(frame))
+        report.challenged = 0
+        lib.gateway_flush(gateway)
 
     def report_audited(self, gateway: "CData") -> None:
         """Collect and report the requests that authorization.c has recorded."""

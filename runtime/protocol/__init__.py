@@ -4,6 +4,7 @@ slots.h, slots.py         message types and sizes; the messages between the proc
 transfer_slots.py         messages that carry parts of the log and of snapshots
 wire.[ch]                 C functions that check, split and refuse whole batches of messages
 client_frames.py          the messages between a client and the gateway
+member_proof.py           how a replica without TLS shows a client that it is a member
 answer_parts.py           the parts in which a large answer travels
 raft_messages.[ch], .py   the messages between replicas
 digests.py                the messages by which replicas compare their outputs and states

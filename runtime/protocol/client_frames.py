@@ -110,6 +110,17 @@ class Welcome:
 
 
 @define
+class Proof:
+    """The answer to a HELLO that held a challenge (member_proof.py)."""
+
+    signature: bytes
+
+    def encode(self) -> bytes:
+        """The frame."""
+        return HEADER.pack(HEADER.size + len(self.signature), SlotType.PROOF, 0) + self.signature
+
+
+@define
 class Reply:
     """The outcome of a command."""
 
@@ -244,7 +255,17 @@ class Roster:
 
 
 Frame: TypeAlias = (
-    Welcome | Reply | Answer | EventFrame | Subscribed | Lost | Refused | Error | Pong | Roster
+    Welcome
+    | Reply
+    | Answer
+    | EventFrame
+    | Subscribed
+    | Lost
+    | Refused
+    | Error
+    | Pong
+    | Roster
+    | Proof
 )
 
 
@@ -324,6 +345,8 @@ def decode(frame: bytes) -> Frame:
             return Refused(tag & 0xFF, tag >> 8, session, request, hint)
         case SlotType.ERROR:
             return Error(tag, frame[HEADER.size :].decode(errors="replace"))
+        case SlotType.PROOF:
+            return Proof(frame[HEADER.size :])
         case SlotType.ROSTER:
             _, _, _, term, leader, election_ms = ROSTER.unpack_from(frame)
             listed = (each.partition("=") for each in frame[ROSTER.size :].decode().split(","))
@@ -343,6 +366,7 @@ FIXED_BYTES: dict[int, int] = {
     SlotType.ERROR: HEADER.size,
     SlotType.PONG: PING.size,
     SlotType.ROSTER: ROSTER.size,
+    SlotType.PROOF: HEADER.size,
 }
 
 
@@ -351,15 +375,15 @@ def _event(frame: bytes) -> EventFrame:
     return EventFrame(id, position, actor_type, time_ns, key, body, version, audience)
 
 
-def hello(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
+def hello(cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "") -> bytes:
     """The first frame of a connection. Only a replica that requires a token checks it."""
-    secret = token.encode()
+    secret = token.encode() if isinstance(token, str) else token
     assert len(secret) <= TOKEN_BYTES_MAX, "no replica knows a token of that length"
     length = HELLO.size + len(secret)
     return HELLO.pack(length, SlotType.HELLO, PROTOCOL_VERSION, cluster_id, MAGIC) + secret
 
 
-def greeting(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
+def greeting(cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "") -> bytes:
     """HELLO, and then the features that this client supports. They are in the tag of a PING, which
     older gateways ignore."""
     features = READS_DETAILS | READS_PARTS | READS_ROSTER

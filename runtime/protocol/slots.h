@@ -32,6 +32,7 @@ enum wire_type {
     WIRE_PONG = 24,
     WIRE_ANSWER_PART = 25,
     WIRE_ROSTER = 26,
+    WIRE_PROOF = 27,
     /* between the processes of a replica */
     WIRE_ENTRY = 32,
     WIRE_HARD_STATE = 33,

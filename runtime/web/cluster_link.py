@@ -17,6 +17,7 @@ from ..client.asyncio_connection import set_done
 from ..client.asyncio_lookout import Watcher
 from ..client.codec import CONNECT_S
 from ..client.credentials import Credentials
+from ..client.greeting import Greeting
 from ..client.liveness import Liveness
 from ..client.lookout import Lookout
 from ..client.reconnect import Addresses
@@ -55,6 +56,7 @@ class _Connection(asyncio.Protocol):
     def __init__(self, link: "ClusterLink") -> None:
         self.link = link
         self.transport: asyncio.Transport | None = None
+        self.greeting = Greeting()
         self.partial = b""
         self.joiner = Joiner(frames.FRAME_BYTES_MAX)
         self.departure: failover.Departure | None = None
@@ -68,11 +70,18 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=OUTPUT_BYTES_MAX)
-        # A given address may lead to a new cluster, as after a restore; a learned one must not.
-        addresses = self.link.addresses
-        is_given = addresses.current in addresses.given
-        cluster_id = frames.ANY_CLUSTER if is_given else addresses.cluster_id
-        self.write(frames.greeting(cluster_id, self.link.credentials.token))
+        self.greeting = self.link.greeting()
+        self.write(self.greeting.begin())
+
+    def greet(self, frame: bytes) -> bool:
+        """Take a frame up to the WELCOME. Returns False if the connection ends because of it."""
+        try:
+            (decoded,) = frames.Decoder().receive(frame)
+            self.write(self.greeting.answer(decoded))
+        except frames.ProtocolError as error:
+            self.leave(failover.on_exception(error))
+            return False
+        return True
 
     def ping(self) -> None:
         """Ask for a sign of life."""
@@ -149,6 +158,11 @@ class ClusterLink:
         """Whether a replica has answered on the connection."""
         return self._connection is not None
 
+    def greeting(self) -> Greeting:
+        """How to begin a connection. A given address may lead to a new cluster, as after a restore."""
+        token = self.credentials.token
+        return self._lookout.greeting(frames.ANY_CLUSTER, token, has_tls=self._tls is not None)
+
     def send(self, data: bytes) -> None:
         """Send frames, or drop them if there is no connection."""
         if self._connection is not None:
@@ -188,6 +202,8 @@ class ClusterLink:
         self._liveness.heard(now_s)
         forwarded: list[tuple[int, bytes]] = []
         for kind, frame in batch:
+            if self._connection is not connection and not connection.greet(frame):
+                return
             match kind:
                 case SlotType.WELCOME | SlotType.ERROR | SlotType.ROSTER:
                     (decoded,) = frames.Decoder().receive(frame)
@@ -204,7 +220,7 @@ class ClusterLink:
                 case SlotType.REFUSED:
                     if not self._leave_refusing(connection, frame):
                         forwarded.append((kind, frame))
-                case SlotType.PONG:
+                case SlotType.PONG | SlotType.PROOF:
                     pass
                 case _:
                     if kind in (SlotType.REPLY, SlotType.ANSWER):

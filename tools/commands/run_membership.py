@@ -118,6 +118,7 @@ def join_cluster(
     from ...runtime.client.credentials import Credentials
     from ...runtime.replica.host_address import parse_address
     from ..replicas.find_leader import ask, find_leader
+    from ..replicas.member_address import advertised
     from .members import wait_settled
 
     directory, peer_address = config.directory, config.peer_address
@@ -144,8 +145,9 @@ def join_cluster(
     if replace is not None and replace in others:
         addresses = [
             leader,
+            *map(parse_address, seeds),
             *(
-                parse_address(member["serves"])
+                advertised(membership, member["id"])
                 for member in membership["members"]
                 if member["serves"]
             ),

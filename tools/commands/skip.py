@@ -50,8 +50,9 @@ def skip(
         Print one JSON object.
     """
     index, ordinal = parse_command(command)
-    leader, members = find_leader(find_cluster(directory, address).addresses(changes=True))
-    reached = statuses(leader, members)
+    addresses = find_cluster(directory, address).addresses(changes=True)
+    leader, members = find_leader(addresses)
+    reached = statuses(leader, members, addresses)
     for replica, _ in reached.values():
         ask(replica, CONTROL_SKIP, operation="check", index=index, ordinal=ordinal)
     request: dict[str, Any] = {"index": index, "ordinal": ordinal, "checked": [*reached]}

@@ -26,7 +26,6 @@ from ...runtime.logic.jobs import job_lines
 from ...runtime.protocol.release import UNNUMBERED, Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.config import KIB, MIB, TransportLimits
-from ...runtime.replica.host_address import parse_address
 from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
@@ -36,6 +35,7 @@ from ..replicas.event_text import quarantine_lines
 from ..replicas.find_cluster import find_cluster
 from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import health_of, lag_line, memory_line
+from ..replicas.member_address import advertised
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.oldest_copies import forgetting_lines
 from ..replicas.status_file import FINAL_STATES, Sample, is_leftfold, take_sample
@@ -218,7 +218,7 @@ def _ask_cluster(directory: Path) -> dict[str, Any]:
                 for member in members["members"]
             ]
             if members["leader"] != members["id"]:
-                address = parse_address(members["leader_serves"] or "")
+                address = advertised(members, members["leader"])
             with AdminClient(address, REPLY_TIMEOUT_S) as client:
                 fields |= overview_fields(client.query(ReadOverview()))
     return fields

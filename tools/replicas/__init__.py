@@ -13,6 +13,7 @@ system_client.py      queries about effects, holds and sources
 operator_client.py    commands whose classes only the cluster has
 find_cluster.py       which cluster a command means
 find_leader.py        which replica such a request goes to
+member_address.py     addresses that know which member they should lead to
 member_releases.py    the release and the Python of each member
 snapshot_request.py   ask for a snapshot, and wait for it
 child_process.py      one replica as a child process

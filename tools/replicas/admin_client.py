@@ -19,16 +19,21 @@ from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...runtime.client.codec import Reply, call
 from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials
 from ...runtime.client.failover import reason_of
+from ...runtime.client.greeting import Greeting
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.protocol.slots import CONTROL
 from ...runtime.replica.host_address import host_and_port
 from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.supervisor import read_status
+from .member_address import MemberAddress
 from .status_file import FINAL_STATES, is_leftfold
 
 DEADLINE_S = 30.0
 RECEIVE_BYTES = 1 << 20
+ATTEMPTS_MAX = 50
+"""How often to connect for one member. A proxy that picks one of five at random then misses it once
+in 70,000 times."""
 REFUSALS = {
     1: "it is not the leader",
     2: "it is not ready yet",
@@ -88,6 +93,47 @@ class AdminClient:
     _received: list[frames.Frame] = field(factory=list[frames.Frame], init=False)
 
     def __enter__(self) -> Self:
+        try:
+            if isinstance(self.address, MemberAddress):
+                self._reach(self.address)
+            else:
+                self._connect()
+                self._send(frames.hello(token=self.credentials.token))
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def _reach(self, member: MemberAddress) -> None:
+        """Connect until this member answers."""
+        is_trusted = member.is_given or self.credentials.authority is not None
+        for _ in range(ATTEMPTS_MAX):
+            self._connect()
+            untrusted = None if is_trusted else member
+            welcome = self._greet(Greeting(member.cluster_id, self.credentials.token, untrusted))
+            if welcome.replica_id == member.replica_id:
+                return
+            self.__exit__()
+        raise OperatorError(f"{self._name} does not lead to replica {member.replica_id}.")
+
+    def _greet(self, greeting: Greeting) -> frames.Welcome:
+        self._send(greeting.begin())
+        deadline = time.monotonic() + self.deadline_s
+        while True:
+            frame = self._next_frame(deadline)
+            try:
+                if answer := greeting.answer(frame):
+                    self._send(answer)
+            except frames.ProtocolError as error:
+                raise OperatorError(f"Cannot use {self._name}: {error}.") from None
+            if isinstance(frame, frames.Error):
+                raise self._closed(frame)
+            if isinstance(frame, frames.Welcome):
+                return frame
+
+    def _connect(self) -> None:
+        self._decoder = frames.Decoder()
+        self._received = []
         context = self.credentials.context()
         try:
             self._socket = socket.create_connection(self.address, self.deadline_s)
@@ -100,8 +146,6 @@ class AdminClient:
                 f"No replica answers at {self._name}: {error.strerror or error}. "
                 "Start it, or correct the address."
             ) from None
-        self._send(frames.hello(token=self.credentials.token))
-        return self
 
     def __exit__(self, *exc_info: object) -> None:
         if self._socket is not None:
@@ -148,9 +192,7 @@ class AdminClient:
                         f"The replica at {self._name} cannot answer: {reason}{hint}."
                     )
                 case frames.Error() as error:
-                    raise OperatorError(
-                        f"The replica at {self._name} closed the connection: {error.text}."
-                    )
+                    raise self._closed(error)
                 case _:
                     pass
 
@@ -182,6 +224,9 @@ class AdminClient:
             except frames.ProtocolError as error:
                 raise self._unreachable(f"it is not a leftfold replica ({error})") from None
         return self._received.pop(0)
+
+    def _closed(self, error: frames.Error) -> OperatorError:
+        return OperatorError(f"The replica at {self._name} closed the connection: {error.text}.")
 
     def _unreachable(self, reason: str) -> OperatorError:
         return OperatorError(f"The replica at {self._name} does not answer: {reason}.")

@@ -2,30 +2,49 @@
 
 import json
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
+
+from attrs import define, field
 
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
-from ...runtime.replica.host_address import parse_address
 from .admin_client import Address, AdminClient
+from .member_address import advertised, pinned
 
 ELECTION_WAIT_S = 10.0
 POLL_S = 0.1
 REPLY_TIMEOUT_S = 5.0
 
 
-def statuses(leader: Address, members: dict[str, Any]) -> dict[int, tuple[Address, dict[str, Any]]]:
+def statuses(
+    leader: Address, members: dict[str, Any], given: Sequence[Address] = ()
+) -> dict[int, tuple[Address, dict[str, Any]]]:
     """Address and status of each member that answers, by id. `members` is the leader's list."""
     reached: dict[int, tuple[Address, dict[str, Any]]] = {}
     for member in members["members"]:
-        with suppress(OperatorError):
-            address = leader if member["id"] == members["id"] else parse_address(member["serves"])
-            status = ask(address, CONTROL_STATUS)
-            if status["id"] == member["id"]:
-                reached[member["id"]] = address, status
+        ways = [leader] if member["id"] == members["id"] else _ways_to(member, members, given)
+        for address in ways:
+            with suppress(OperatorError):
+                status = ask(address, CONTROL_STATUS)
+                if status["id"] == member["id"]:
+                    reached[member["id"]] = address, status
+                    break
     return reached
+
+
+def _ways_to(
+    member: dict[str, Any], members: dict[str, Any], given: Sequence[Address]
+) -> list[Address]:
+    """The member's own address, and then the given ones that may be tunnels or proxies."""
+    if not member["serves"]:
+        return []
+    own = advertised(members, member["id"])
+    if own in given:
+        return [given[given.index(own)]]
+    return [own, *(pinned(address, members, member["id"]) for address in given)]
 
 
 def ask(
@@ -42,30 +61,73 @@ def ask(
 def find_leader(
     addresses: list[Address], credentials: Credentials | None = None
 ) -> tuple[Address, dict[str, Any]]:
-    """Return the leader's address and its member list. Waits a few seconds for an election."""
+    """Return the leader's address and its member list. Waits a few seconds for an election, or for
+    a proxy to choose the leader."""
     deadline = time.monotonic() + ELECTION_WAIT_S
-    replies: dict[Address, dict[str, Any]] = {}
-    last_error = ""
+    search = _Search(credentials)
     while time.monotonic() < deadline:
-        for address in addresses:
-            try:
-                reply = replies[address] = ask(address, CONTROL_MEMBERS, credentials=credentials)
-                if reply["leader"] == reply["id"]:
-                    return address, reply
-                if reply["leader_serves"]:
-                    leader = parse_address(reply["leader_serves"])
-                    leader_reply = ask(leader, CONTROL_MEMBERS, credentials=credentials)
-                    if leader_reply["leader"] == leader_reply["id"]:
-                        return leader, leader_reply
-            except OperatorError as error:
-                last_error = str(error)
+        if found := search.ask_each(addresses):
+            return found
         time.sleep(POLL_S)
-    if not replies:
-        raise OperatorError(last_error)
-    raise OperatorError(
-        "The cluster has no leader: a majority must be running and able to reach each other. "
-        f"{''.join(map(_missing_links, replies.values()))}{last_error}".rstrip()
-    )
+    raise OperatorError(search.failure())
+
+
+@define
+class _Search:
+    """What the replicas have said about their leader so far."""
+
+    credentials: Credentials | None
+    replies: dict[Address, dict[str, Any]] = field(factory=dict[Address, dict[str, Any]])
+    last_error: str = ""
+    silent: set[Address] = field(factory=set[Address])
+    """The addresses that have timed out, as advertised ones do behind a firewall."""
+
+    def ask_each(self, addresses: list[Address]) -> tuple[Address, dict[str, Any]] | None:
+        """Ask these replicas, and then the leaders that they name, until one is the leader."""
+        waiting = list(addresses)
+        while waiting:
+            address = waiting.pop(0)
+            reply = self._members_at(address)
+            if reply is None:
+                continue
+            if reply["leader"] == reply["id"]:
+                return pinned(address, reply, reply["id"]), reply
+            if not reply["leader_serves"] or address not in addresses:
+                continue
+            named = advertised(reply, reply["leader"])
+            if named in waiting:
+                waiting.insert(0, waiting.pop(waiting.index(named)))
+            elif named not in addresses and named not in self.silent:
+                waiting.append(named)
+        return None
+
+    def _members_at(self, address: Address) -> dict[str, Any] | None:
+        began_s = time.monotonic()
+        try:
+            self.replies[address] = ask(address, CONTROL_MEMBERS, credentials=self.credentials)
+        except OperatorError as error:
+            self.last_error = str(error)
+            self.replies.pop(address, None)
+            if time.monotonic() - began_s >= REPLY_TIMEOUT_S:
+                self.silent.add(address)
+        return self.replies.get(address)
+
+    def failure(self) -> str:
+        """Why no leader was found. The remedy for a lost majority is drastic, so a leader that is
+        only out of reach must not look like one."""
+        if not self.replies:
+            return self.last_error
+        for reply in self.replies.values():
+            if reply["leader"] and reply["leader_serves"]:
+                return (
+                    f"Replica {reply['id']} follows replica {reply['leader']}, which cannot be "
+                    f"reached from here at {reply['leader_serves']}. Through a tunnel or a proxy, "
+                    f"give --connect an address that leads to that replica. {self.last_error}"
+                ).rstrip()
+        return (
+            "The cluster has no leader: a majority must be running and able to reach each other. "
+            f"{''.join(map(_missing_links, self.replies.values()))}{self.last_error}".rstrip()
+        )
 
 
 def _missing_links(reply: dict[str, Any]) -> str:
@@ -79,4 +141,6 @@ def _missing_links(reply: dict[str, Any]) -> str:
 def leader_behind(address: Address) -> Address:
     """The leader of this replica. Unlike `find_leader`, it fails at once if none answers there."""
     reply = ask(address, CONTROL_MEMBERS)
-    return address if reply["leader"] == reply["id"] else find_leader([address])[0]
+    if reply["leader"] == reply["id"]:
+        return pinned(address, reply, reply["id"])
+    return find_leader([address])[0]

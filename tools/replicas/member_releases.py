@@ -11,8 +11,8 @@ from typing import Any
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.release import UNNUMBERED, Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
-from ...runtime.replica.host_address import parse_address
 from .admin_client import AdminClient
+from .member_address import advertised
 
 REPLY_TIMEOUT_S = 1.0
 
@@ -27,7 +27,7 @@ def add_releases(membership: dict[str, Any]) -> None:
     for member in members.values():
         if member["release"] is not None:
             continue
-        for listed in _listed_by(member, membership["cluster"]):
+        for listed in _listed_by(member, membership):
             if listed["id"] == member["id"]:
                 listed.setdefault("release", UNNUMBERED)
             if listed["id"] in members and listed.get("release"):
@@ -41,17 +41,17 @@ def add_lags(membership: dict[str, Any]) -> None:
         applied, match = member.get("applied"), member["match"]
         # The leader's figure can be a moment old, and it has none for a member that is replaying.
         if applied is None or applied < membership["commit"]:
-            asked = _applied_by(member) if member["heard"] else None
+            asked = _applied_by(member, membership) if member["heard"] else None
             applied = applied if asked is None else asked
         lags = [] if match is None else [membership["last"] - match]
         lags += [] if applied is None else [max(0, membership["commit"] - applied)]
         member.update(applied=applied, lag=max(lags, default=None))
 
 
-def _applied_by(member: dict[str, Any]) -> int | None:
+def _applied_by(member: dict[str, Any], membership: dict[str, Any]) -> int | None:
     with (
         suppress(OperatorError),
-        AdminClient(parse_address(member["serves"]), REPLY_TIMEOUT_S) as client,
+        AdminClient(advertised(membership, member["id"]), REPLY_TIMEOUT_S) as client,
     ):
         reply = json.loads(client.control(CONTROL_STATUS).body)
         if reply["id"] == member["id"]:
@@ -71,13 +71,13 @@ def release_lines(members: list[dict[str, Any]]) -> list[str]:
     ]
 
 
-def _listed_by(member: dict[str, Any], cluster: str) -> list[dict[str, Any]]:
+def _listed_by(member: dict[str, Any], membership: dict[str, Any]) -> list[dict[str, Any]]:
     """That member's own list; empty if it does not answer, or if another replica does."""
     with (
         suppress(OperatorError),
-        AdminClient(parse_address(member["serves"]), REPLY_TIMEOUT_S) as client,
+        AdminClient(advertised(membership, member["id"]), REPLY_TIMEOUT_S) as client,
     ):
         reply = json.loads(client.control(CONTROL_MEMBERS).body)
-        if (reply["cluster"], reply["id"]) == (cluster, member["id"]):
+        if (reply["cluster"], reply["id"]) == (membership["cluster"], member["id"]):
             return reply["members"]
     return []

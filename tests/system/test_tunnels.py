@@ -1,0 +1,175 @@
+"""Clients and commands behind a tunnel or a proxy, where advertised addresses cannot be trusted."""
+
+import asyncio
+import itertools
+import select
+import socket
+import socketserver
+import threading
+from contextlib import contextmanager, suppress
+
+import pytest
+from counting import Add
+from processes.cluster import STEADY, cluster
+from processes.replica import DEADLINE_S, replica
+
+from leftfold import BlockingClient, Client
+from leftfold.runtime.client.credentials import Credentials
+from leftfold.runtime.client.greeting import Greeting
+from leftfold.runtime.client.lookout import Scout
+from leftfold.runtime.client.reconnect import Addresses
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.replica.host_address import address_text
+from leftfold.runtime.replica.identity import load_identity
+from leftfold.runtime.web.cluster_link import ClusterLink
+from leftfold.tools.cli import call
+from leftfold.tools.replicas import find_leader
+from leftfold.tools.replicas.admin_client import AdminClient
+from leftfold.tools.replicas.member_address import MemberAddress
+
+pytestmark = pytest.mark.campaign
+
+TOKEN = "5f0c1e7a9b3d4c2e"
+
+
+@pytest.fixture(scope="module")
+def members(tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("LEFTFOLD_TOKEN", TOKEN)
+        directory = tmp_path_factory.mktemp("cluster")
+        with cluster(directory, tokens=("another", TOKEN), **STEADY) as running:
+            running.cluster_id = load_identity(running.path(1)).cluster_id
+            running.followers = list(running.addresses)
+            running.chief = running.followers.pop(running.leader() - 1)
+            yield running
+
+
+@contextmanager
+def proxy(*targets):
+    """Yields its address, and what clients have sent. It takes the targets in turn."""
+    turns = itertools.cycle(targets)
+    heard = bytearray()
+
+    def relay(near, *_):
+        with suppress(OSError), socket.socket() as far:
+            far.connect(next(turns))
+            while True:
+                source = select.select([near, far], [], [])[0][0]
+                if not (data := source.recv(65536)):
+                    return
+                if source is near:
+                    heard.extend(data)
+                (far if source is near else near).sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), relay) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            yield server.server_address, heard
+        finally:
+            server.shutdown()
+
+
+@pytest.fixture
+def firewall(members, monkeypatch):
+    """Commands cannot reach the members' own addresses."""
+    connect = socket.create_connection
+
+    def refuse(address, *arguments):
+        if address in members.addresses:
+            raise ConnectionRefusedError
+        return connect(address, *arguments)
+
+    monkeypatch.setattr(socket, "create_connection", refuse)
+
+
+def scouted(address, cluster_id):
+    scout = Scout(address, cluster_id, 0)
+    with socket.create_connection(address, DEADLINE_S) as link:
+        link.sendall(scout.begin(TOKEN, has_tls=False))
+        while not (scout.roster or scout.is_over):
+            data = link.recv(4096)
+            assert data
+            if answer := scout.receive(data):
+                link.sendall(answer)
+    return scout
+
+
+def test_every_kind_of_client_goes_on_to_a_member_that_proves_itself(members):
+    follower = members.followers[0]
+
+    class Listener:
+        def __getattr__(self, name):
+            return lambda *_: None
+
+        def cluster_connected(self, welcome):
+            self.link.send(frames.open_session(b"s" * 16))
+            if welcome.replica_id == members.leader():
+                self.arrived.set()
+
+    async def main():
+        async with Client.connect([follower], token=TOKEN) as client:
+            await client.ask("a", Add(1))
+        web = Listener()
+        web.arrived = asyncio.Event()
+        web.link = ClusterLink(Addresses([follower]), Credentials(token=TOKEN), web)
+        running = asyncio.create_task(web.link.run())
+        await asyncio.wait_for(web.arrived.wait(), DEADLINE_S)
+        running.cancel()
+
+    asyncio.run(main())
+    with BlockingClient.connect([follower], token=TOKEN) as client:
+        client.ask("a", Add(1))
+    assert find_leader.find_leader([follower])[0] == members.chief
+    assert scouted(follower, members.cluster_id).roster.leader == members.leader()
+
+
+def test_a_program_that_passes_the_challenge_on_to_a_member_gets_no_token(members):
+    with proxy(members.chief) as (address, heard):
+        assert "has not shown" in scouted(address, members.cluster_id).failure
+        learned = MemberAddress.of(address, members.cluster_id.hex(), 1, is_given=False)
+        with pytest.raises(OperatorError, match="has not shown"), AdminClient(learned):
+            pass
+    assert heard and TOKEN.encode() not in heard and members.cluster_id not in heard
+
+
+def test_a_proof_holds_once_and_admits_nobody(members):
+    first, second = (Greeting(members.cluster_id, TOKEN, members.chief) for _ in range(2))
+    with socket.create_connection(members.chief, DEADLINE_S) as link:
+        link.sendall(first.begin())
+        (proof,) = frames.Decoder().receive(link.recv(4096))
+        link.sendall(frames.open_session(b"s" * 16))
+        (refusal,) = frames.Decoder().receive(link.recv(4096))
+    assert isinstance(refusal, frames.Error)
+    assert TOKEN.encode() in first.answer(proof)
+    second.begin()
+    with pytest.raises(frames.ProtocolError):
+        second.answer(proof)
+
+
+def test_a_replica_that_needs_no_token_needs_no_proof(tmp_path):
+    with replica(tmp_path / "data") as running:
+        address = ("127.0.0.1", running.port)
+        assert scouted(address, load_identity(running.directory).cluster_id).roster
+        assert "another cluster" in scouted(address, b"x" * 16).failure
+
+
+def test_commands_work_through_a_proxy(members, firewall):
+    with proxy(*members.addresses) as (address, _):
+        with BlockingClient.connect([address], token=TOKEN) as client:
+            client.ask("a", Add(1))
+        for line in ("members", "state Counter a", "upgrade", "parked") * 3:
+            assert call([*line.split(), "--connect", address_text(address)]) == 0, line
+        leader, listed = find_leader.find_leader([address])
+        assert find_leader.statuses(leader, listed, [address]).keys() == {1, 2, 3}
+
+
+def test_a_tunnel_to_a_follower_names_the_leader(members, firewall, monkeypatch, capsys):
+    monkeypatch.setattr(find_leader, "ELECTION_WAIT_S", 0.1)
+    with proxy(members.followers[0]) as (address, _):
+        for line in ("members", "state Counter a", "upgrade", "transfer", "skip 1.0"):
+            assert call([*line.split(), "--connect", address_text(address)]) == 1
+            said = capsys.readouterr().err
+            assert f"cannot be reached from here at {address_text(members.chief)}" in said
+            assert "no leader" not in said
