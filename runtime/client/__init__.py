@@ -31,6 +31,7 @@ log_ids.py              an App with the ids that a cluster has assigned
 window_queue.py         `WindowQueue`, kept only for compatibility
 credentials.py          the certificate authority and the token
 greeting.py             how a connection begins, and who is sent the token; no I/O
+pickling.py             how a client is passed to another process
 history.py              a record of all calls, for consistency checkers
 tracing.py              OpenTelemetry spans that carry a position in the log
 

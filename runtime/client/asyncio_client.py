@@ -242,6 +242,7 @@ class Client(ClusterClient):
             raise
         return request.outcome() if request.is_ready else self._outcome(request)
 
+    @overload
     async def query_with_position(
         self,
         key: Key,
@@ -249,7 +250,19 @@ class Client(ClusterClient):
         *,
         deadline_s: float | None = None,
         caller: str | None = None,
-    ) -> tuple[Reply, ClusterPosition]:
+    ) -> tuple[Reply, ClusterPosition]: ...
+    @overload
+    async def query_with_position(
+        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+    ) -> tuple[Reply, ClusterPosition]: ...
+    async def query_with_position(
+        self,
+        key: Any,
+        query: Any = None,
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
+    ) -> tuple[Any, ClusterPosition]:
         """Like `query`, but also return the log position of the answer.
 
         `subscribe(after=position)` yields exactly the events that the answer does not reflect.

@@ -18,7 +18,7 @@ import socket
 import ssl
 import time
 from collections import deque
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from math import inf
 from types import TracebackType
@@ -33,12 +33,13 @@ from ..protocol import client_frames as frames
 from ..protocol.client_frames import OLDEST_RETAINED, Position
 from . import failover
 from .batch import CHUNK, Item
-from .blocking_socket import Wait, open_socket, waiter
+from .blocking_socket import ScoutThreads, Wait, open_socket, waiter
 from .cluster_client import NOT_SENT, ClusterClient, Link
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
 from .errors import ClientClosed, Disconnected, NotApplied, TimedOut, Unknown
 from .liveness import SILENCE_S
 from .outcomes import attach
+from .pickling import shared_copy
 from .positions import ClusterPosition
 from .request import Request
 from .session import Session
@@ -101,6 +102,10 @@ class BlockingClient(ClusterClient):
     _pumped_s: float = field(default=0.0, init=False)
     _waiting: set[Request] = field(factory=set[Request], init=False)
     """Requests of threads that wait for the lock. The active thread sends them too."""
+
+    def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        create, _ = super().__reduce__()
+        return shared_copy, (self.session.id, create)
 
     def __enter__(self) -> Self:
         self._begin_recording()
@@ -251,6 +256,7 @@ class BlockingClient(ClusterClient):
         `cents = client.query("alice", Account.balance())`."""
         return self._outcome(self._call(key, query, True, deadline_s, caller))
 
+    @overload
     def query_with_position(
         self,
         key: Key,
@@ -258,7 +264,19 @@ class BlockingClient(ClusterClient):
         *,
         deadline_s: float | None = None,
         caller: str | None = None,
-    ) -> tuple[Reply, ClusterPosition]:
+    ) -> tuple[Reply, ClusterPosition]: ...
+    @overload
+    def query_with_position(
+        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+    ) -> tuple[Reply, ClusterPosition]: ...
+    def query_with_position(
+        self,
+        key: Any,
+        query: Any = None,
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = None,
+    ) -> tuple[Any, ClusterPosition]:
         """Like `query`, but also return the log position of the answer.
 
         `events(after=position)` yields exactly the events that the answer does not reflect.
@@ -533,6 +551,10 @@ class BlockingClient(ClusterClient):
 
     def _connect(self, deadline: float) -> bool:
         """Connect to the next address, after any backoff. Returns False past the deadline."""
+        if self._tls is not None and type(self._tls) is not ssl.SSLContext:
+            # gevent has patched the module since, and the former context no longer works.
+            self._tls = self._credentials.context()
+            self._lookout.io = ScoutThreads(self._tls, self.token)
         address, pause_s = self._lookout.next(time.monotonic())
         self._pause(pause_s, deadline)
         if self._closing:

@@ -41,6 +41,7 @@ from .liveness import PATIENCE_S, Liveness
 from .lookout import Lookout
 from .outage_log import OutageLog
 from .outcomes import attach
+from .pickling import recipe_for
 from .reconnect import Address, Addresses
 from .request import Request
 from .session import DISK_FULL, Session, why
@@ -100,17 +101,24 @@ class ClusterClient:
     _liveness: Liveness = field(init=False)
     _lookout: Lookout = field(init=False, repr=False)
     _outage: OutageLog = field(factory=OutageLog, init=False, repr=False)
+    _credentials: Credentials = field(init=False, repr=False)
     _tls: ssl.SSLContext | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         addresses = Addresses([(self.host, self.port), *self.others])
         self._liveness = Liveness(self.patience_s)
-        self._tls = Credentials(self.authority, self.token).context()
+        # A worker may read the file again, from another working directory.
+        authority = Path(self.authority).absolute() if self.authority else None
+        self._credentials = Credentials(authority, self.token)
+        self._tls = self._credentials.context()
         scouts = ScoutThreads(self._tls, self.token)
         self._lookout = Lookout(addresses, self._liveness, scouts)
         self._codec.ids = self.session.ids
         self.session.on_new_ids = self._codec.drop_routes_without_ids
         self.session.caller = encoded_caller(self.caller)
+
+    def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        return recipe_for(self, self._credentials.authority), ()
 
     @classmethod
     def connect(

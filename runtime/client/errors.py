@@ -318,6 +318,18 @@ class BadRequest(RequestRefused):
     """
 
 
+class KeyOutOfRange(BadRequest, OverflowError):
+    """An integer key beyond 64 bits. Earlier releases raised a plain OverflowError."""
+
+
+class UnencodableText(UnicodeEncodeError, BadRequest):
+    """A lone surrogate in a key or an argument. Earlier releases raised a plain UnicodeEncodeError,
+    whose arguments it takes."""
+
+    index = 0
+    ordinal = 0
+
+
 class WindowExceeded(RequestRefused):
     """The session has too many requests in flight.
 
@@ -403,9 +415,12 @@ class ReplyTooLarge(RequestRefused):
             self.applied = False  # It was a query.
 
     def __str__(self) -> str:
+        # A replica's reason may give only the size, or also the limit and a remedy.
+        has_limit = "are allowed" in self.reason
+        reason = self.reason if has_limit else f"{self.reason}, which is too many to send"
         if self.applied:
-            return f"{self.reason}, which is too many to send; the command was applied nevertheless"
-        return f"{self.reason}, which is too many to send: ask for it in pages"
+            return f"{reason}; the command was applied nevertheless"
+        return reason if has_limit else f"{reason}: ask for it in pages"
 
 
 class Forbidden(RequestRefused):
