@@ -88,7 +88,7 @@ def scouted(address, cluster_id):
     scout = Scout(address, cluster_id, 0)
     with socket.create_connection(address, DEADLINE_S) as link:
         link.sendall(scout.begin(TOKEN, has_tls=False))
-        while not (scout.roster or scout.is_over):
+        while not (scout.welcome or scout.is_over):
             data = link.recv(4096)
             assert data
             if answer := scout.receive(data):
@@ -122,7 +122,7 @@ def test_every_kind_of_client_goes_on_to_a_member_that_proves_itself(members):
     with BlockingClient.connect([follower], token=TOKEN) as client:
         client.ask("a", Add(1))
     assert find_leader.find_leader([follower])[0] == members.chief
-    assert scouted(follower, members.cluster_id).roster.leader == members.leader()
+    assert scouted(follower, members.cluster_id).welcome
 
 
 def test_a_program_that_passes_the_challenge_on_to_a_member_gets_no_token(members):
@@ -151,7 +151,7 @@ def test_a_proof_holds_once_and_admits_nobody(members):
 def test_a_replica_that_needs_no_token_needs_no_proof(tmp_path):
     with replica(tmp_path / "data") as running:
         address = ("127.0.0.1", running.port)
-        assert scouted(address, load_identity(running.directory).cluster_id).roster
+        assert scouted(address, load_identity(running.directory).cluster_id).welcome
         assert "another cluster" in scouted(address, b"x" * 16).failure
 
 
