@@ -22,7 +22,7 @@ from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.subclasses import encode_request
 from ...actors.errors import Rejected, UnreadableVersion, UpcastFailed
 from ...actors.fields.annotations import prepare_annotations
-from ...actors.fields.text_keys import Key, key_as_sent, text_key_of
+from ...actors.fields.text_keys import Key, TextKey, key_as_sent, text_key_of
 from ...actors.message import (
     Command,
     is_boxed,
@@ -344,6 +344,13 @@ def _decoder(cls: type) -> Callable[[int, bytes], Any]:
     return decoded
 
 
+def _event_key(kind: type | TextKey, encoded: bytes) -> Key:
+    try:
+        return decode_key(kind, encoded)
+    except ValueError as error:
+        raise Unreadable(f"the event's actor has another type of key here: {error}") from error
+
+
 @frozen(eq=False)
 class EventFilter:
     """Which events a subscription wants: those of one actor class or all, of one key or all, of some
@@ -451,8 +458,8 @@ class EventFilter:
         """The event object of a frame."""
         position = position_in(cluster_id, frame.position)
         decode = self.decoders.get(frame.message_id)
-        key = decode_key(self.key_kind, frame.key)
         try:
+            key = _event_key(self.key_kind, frame.key)
             message = None if decode is None else decode(frame.version, frame.body)
         except Unreadable as error:
             error.position = position

@@ -34,7 +34,12 @@ def ids_query(session: bytes, number: int, names: list[str]) -> bytes:
 
 def ids_in(answer: frames.Answer) -> Ids:
     """A cluster that does not know the query has assigned none."""
-    return Ids({}, {}) if answer.status else _decode_ids(answer.body)
+    if answer.status:
+        return Ids({}, {})
+    try:
+        return _decode_ids(answer.body)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise frames.ProtocolError("a table of ids that cannot be decoded") from error
 
 
 def unknown_name(name: str) -> UnknownMessage:

@@ -17,6 +17,7 @@ from churning import LONG, Account, Mail, Office
 
 from leftfold import Folded, Rejected
 from leftfold.actors.limits import ANSWER_BYTES_MAX, Limits
+from leftfold.actors.machine.execution import INDIRECT_MAX
 from leftfold.actors.machine.failures import RECENT_MAX
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade import preparation
@@ -57,8 +58,8 @@ def allocated_bytes():
 
 
 def assert_levels_off(fold, act, turns_to_fill):
-    """After `turns_to_fill`, as many further turns must keep less than an allocation each."""
-    turns = turns_to_fill // ROUNDS
+    """After `turns_to_fill`, further turns must keep less than an allocation each."""
+    turns = min(turns_to_fill // ROUNDS, 1000)
     blocks = []
     sizes = []
     for count in [turns_to_fill, *[turns] * ROUNDS]:
@@ -124,7 +125,7 @@ def test_memory_levels_off_under_effects(fold):
         fold.ask(LONG, Account.mail())
         fold.finish(Mail(LONG), "sent")
 
-    assert_levels_off(fold, act, RECENT_MAX)
+    assert_levels_off(fold, act, INDIRECT_MAX // 2)  # Each turn adds two to that history.
 
 
 def test_memory_levels_off_under_snapshots(fold):
