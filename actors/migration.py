@@ -29,14 +29,22 @@ class MigrationMark:
     source: str
     """The definition as it was imported; empty if its module has no source."""
     again: bool
+    repeatable: bool
 
 
 @overload
 def migration(function: F, /) -> F: ...
 @overload
-def migration(*, was: str | Iterable[str] = (), again: bool = False) -> Callable[[F], F]: ...
 def migration(
-    function: Any = None, /, *, was: str | Iterable[str] = (), again: bool = False
+    *, was: str | Iterable[str] = (), again: bool = False, repeatable: bool = False
+) -> Callable[[F], F]: ...
+def migration(
+    function: Any = None,
+    /,
+    *,
+    was: str | Iterable[str] = (),
+    again: bool = False,
+    repeatable: bool = False,
 ) -> Any:
     """Mark a function that runs once, as a transaction, when an upgrade activates its build.
 
@@ -55,6 +63,9 @@ def migration(
 
     `was`: its former name, after a rename. `again`: it is meant to run although a migration with
     the same code has run before. Without one of these, such a build is refused.
+
+    `repeatable`: it may run once more if a rollback has dropped what it wrote. Otherwise, a build that
+    still has the migration is then refused.
     """
 
     def decorate(function: Any) -> Any:
@@ -65,7 +76,7 @@ def migration(
                 "parameter may be a Context"
             )
         cast(Any, method.message).__migration__ = MigrationMark(
-            _source_of(inspect.unwrap(function)), again
+            _source_of(inspect.unwrap(function)), again, repeatable
         )
         return method
 

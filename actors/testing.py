@@ -14,7 +14,7 @@ author (app_warnings.py) are issued as Python warnings once their entry is in th
 """
 
 import warnings
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
@@ -51,7 +51,7 @@ from .machine_state.state import Quarantine
 from .message import Command, message_version
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
-from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord
+from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_actors
 from .protocol.failure import Code
 from .protocol.rules import NEWEST
 from .protocol.slot_layout import (
@@ -318,13 +318,14 @@ class Folded:
         self._offered.append(app)
         self._activate(BuildRecord(str(len(self._offered) - 1), NEWEST).encode(), "upgrade")
 
-    def roll_back(self, *, drop_values: bool = False) -> None:
+    def roll_back(self, *, drop_values: bool = False, drop_actors: Iterable[type] = ()) -> None:
         """Return to the App before the last `upgrade`, as `leftfold upgrade --back` does. Raises
         UpgradeRefused if that App cannot read the state, or lacks a field that holds a value, unless
-        `drop_values` allows that."""
+        `drop_values` allows that. `drop_actors` has the new classes whose actors may be dropped."""
         if not self.machine.state.previous_build:
             raise UpgradeRefused("the rollback is refused: there is no earlier App")
-        self._activate(DROPPING_ROLLBACK if drop_values else b"", "rollback")
+        body = DROPPING_ROLLBACK if drop_values else b""
+        self._activate(dropping_actors(body, (cls.__qualname__ for cls in drop_actors)), "rollback")
 
     def _activate(self, body: bytes, step: str) -> None:
         old = self.machine

@@ -67,7 +67,12 @@ _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).de
 
 
 def upcast(
-    *, from_version: int, types: Mapping[str, object] | None = None, after: str | None = None
+    *,
+    from_version: int,
+    types: Mapping[str, object] | None = None,
+    after: str | None = None,
+    drops: Iterable[str] = (),
+    reinterprets: Iterable[str] = (),
 ) -> Callable[[L], L]:
     """Mark a static method that migrates the stored fields of one version to the next.
 
@@ -84,6 +89,10 @@ def upcast(
 
     Data that is several versions old passes through each upcaster in turn. `after` names a migration
     of an earlier release that this one relies on: a cluster that has not run it refuses the build.
+
+    A value that the upcaster hands on unchanged must mean the same in the new version, unless
+    `reinterprets` names its field. A value may be lost only if the upcaster's code names its field,
+    or `drops` does, or both the new class and the upcaster's result lack that field.
     """
     if type(from_version) is not int or not 0 <= from_version < VERSION_MAX:
         raise DefinitionError(
@@ -96,6 +105,8 @@ def upcast(
     def decorate(method: L) -> L:
         function: Any = getattr(method, "__func__", method)
         function.__upcasts__, function.__after__ = from_version, after
+        function.__drops__ = _field_names(drops)
+        function.__reinterprets__ = _field_names(reinterprets)
         if types:
             function.__converts__ = {
                 name: _converter(function, name, types[name]) for name in types
@@ -103,6 +114,10 @@ def upcast(
         return method
 
     return decorate
+
+
+def _field_names(names: Iterable[str]) -> frozenset[str]:
+    return frozenset([names] if isinstance(names, str) else names)
 
 
 def _converter(upcaster: Lift, name: str, hint: object) -> Callable[[object], object]:

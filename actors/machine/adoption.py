@@ -17,6 +17,7 @@ from ..protocol.failure import Code, WrongValue
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType
 from ..snapshot.writer import named
+from ..table import Table
 from ..transaction.shapes import field_names
 from .transaction_context import check_actor
 
@@ -39,15 +40,21 @@ def adopt_upgraded(app: App, state: State) -> None:
     build = BuildRecord.read(state.build)
     if build is None or not Rules(build.rules).hooks_keep_writes:
         return
+    # Older rules overlook a default such as the 0 of a Decimal.
+    adopts_all = Rules(build.rules).stored_values_checked
     for id, actor in app.actor_types.items():
-        if not state.actors.get(id) or not app.shapes.may_decode_inexactly(actor.cls):
-            continue
-        shape, instances = app.shapes.classes[actor.cls], state.actors[id]
-        for key in shape.adopt_all(instances):
-            try:
-                check_actor(shape, named(actor, key), instances[key])
-            except WrongValue as error:
-                raise SnapshotRefused(f"the new code leaves a wrong value in {error}") from None
+        if state.actors.get(id) and (adopts_all or app.shapes.may_decode_inexactly(actor.cls)):
+            adopt_decoded(app, actor, state.actors[id])
+
+
+def adopt_decoded(app: App, actor: ActorType, instances: Table[bytes, Any]) -> None:
+    """Give every value in these actors its declared type. Raises SnapshotRefused if one has none."""
+    shape = app.shapes.classes[actor.cls]
+    for key in shape.adopt_all(instances):
+        try:
+            check_actor(shape, named(actor, key), instances[key])
+        except WrongValue as error:
+            raise SnapshotRefused(f"the new code leaves a wrong value in {error}") from None
 
 
 def release_all(app: App, state: State) -> None:

@@ -122,6 +122,8 @@ class Machine:
         """The migrations that ran when the build last changed."""
         self.dropped_values: list[str] = []
         """What was lost then, by an operator's consent."""
+        self.given_up: list[str] = []
+        """The dropped timers, ended jobs and the like that the new build cannot use."""
         self.on_migrations: Callable[[dict[int, str]], None] = lambda _: None
         """Called before migrations run, with their names by message id."""
         self.has_failed_reply = False
@@ -336,11 +338,11 @@ class Machine:
         transaction.mark_changes(begun.marks)
         return begun
 
-    def prepare_slice(self, actors: int) -> None:
-        """Convert about this many actors for the expected build."""
+    def prepare_slice(self, actors: int, is_late: Callable[[], bool] = lambda: False) -> None:
+        """Convert about this many actors for the expected build, or fewer if time runs out."""
         assert self.preparation is not None
         self._executor.begin_entry(self.state.index, self.state.time_ns)
-        self.preparation.advance(actors)
+        self.preparation.advance(actors, is_late)
 
     def stop_preparing(self) -> None:
         """Expect no build any more."""

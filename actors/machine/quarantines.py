@@ -86,6 +86,7 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     """Apply a QUARANTINE entry. Returns the record with the actor's state, if the leader has
     to put that into the log."""
     record = QuarantineRecord.read(body)
+    state.fingerprints.clear()  # Replicas may have computed them from different actors.
     if record.is_first:
         state.digest = crc32(body)
     actor = app.actor_types.get(record.actor_type)

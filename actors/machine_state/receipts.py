@@ -83,14 +83,14 @@ class Receipts:
         last_ns, receipts = clock_ns + RETENTION_NS, self.by_key.values()
         for receipt in [*takewhile(lambda receipt: receipt.expires_ns <= last_ns, receipts)]:
             if receipt.caller != NOBODY:
-                self._charge(receipt.caller, -receipt.units)
-                status = int(receipt.status or Status.ANSWER_FORGOTTEN)
-                body = receipt.body if status == Status.FAILED else text
-                self.add(
-                    evolve(
-                        receipt, caller=NOBODY, status=status, message_id=0, version=0, body=body
-                    )
-                )
+                self.erase_reply(receipt, text)
+
+    def erase_reply(self, receipt: Receipt, text: bytes) -> None:
+        """Replace the reply of one receipt with this explanation."""
+        self._charge(receipt.caller, -receipt.units)
+        status = int(receipt.status or Status.ANSWER_FORGOTTEN)
+        body = receipt.body if status == Status.FAILED else text
+        self.add(evolve(receipt, caller=NOBODY, status=status, message_id=0, version=0, body=body))
 
     def _charge(self, caller: str, units: int) -> None:
         self._total += units

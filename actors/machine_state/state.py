@@ -84,6 +84,9 @@ class State:
     migrations: dict[str, AppliedMigration] = field(
         factory=dict[str, AppliedMigration], repr=False, kw_only=True
     )
+    # By actor type whose version the active build has raised without changing a value: a hash of all
+    # its actors at that time, by which a rollback sees whether any was written since.
+    fingerprints: dict[int, int] = field(factory=dict[int, int], repr=False, kw_only=True)
     creations: Creations = field(factory=Creations, repr=False)
     # Up to cluster version 6: the minor version of the Python that writes the entries, if the log
     # names it. It is not in a snapshot's content (Machine.note_sole_writer).

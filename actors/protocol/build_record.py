@@ -10,11 +10,13 @@ without a zero byte changes nothing: the first release logged only the names. Bu
 without a body rolls back to the previous build.
 
 From cluster version 8 on, an operator may let an UPGRADE entry drop stored values. Then the highest
-bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK.
+bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK. From version 9 on, either body of a
+rollback may go on with the classes whose actors it drops, each after DROPPING_ACTORS.
 """
 
 import re
 import zlib
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import lru_cache
 from struct import Struct
@@ -24,6 +26,7 @@ from attrs import evolve, field, frozen
 
 END_OF_NAMES = b"\0"
 DROPPING_ROLLBACK = b"back, dropping values"
+DROPPING_ACTORS = b"\ndropping the actors of "
 _RULES = Struct("<H")
 _MAY_DROP = 1 << 15
 _PYTHON_IN_NAME = re.compile(rb"^[0-9a-f]{16} leftfold-\S+ python-3\.(\d{1,3})$", re.MULTILINE)
@@ -64,14 +67,24 @@ class BuildRecord:
 
 def is_rollback(body: bytes) -> bool:
     """Whether an UPGRADE entry with this body activates the previous build."""
-    return body in (b"", DROPPING_ROLLBACK)
+    return body.partition(DROPPING_ACTORS)[0] in (b"", DROPPING_ROLLBACK)
+
+
+def dropping_actors(rollback: bytes, classes: Iterable[str]) -> bytes:
+    """The body of a rollback that also drops the actors of these classes."""
+    return DROPPING_ACTORS.join([rollback, *(name.encode() for name in classes)])
+
+
+def dropped_classes(rollback: bytes) -> tuple[str, ...]:
+    """The classes whose actors a rollback with this body drops."""
+    return tuple(name.decode() for name in rollback.split(DROPPING_ACTORS)[1:])
 
 
 def may_drop_values(body: bytes) -> bool:
     """Whether an operator has let this UPGRADE entry drop stored values."""
     rest = body.partition(END_OF_NAMES)[2]
     is_marked = len(rest) >= _RULES.size and _RULES.unpack_from(rest)[0] & _MAY_DROP
-    return bool(is_marked) or body == DROPPING_ROLLBACK
+    return bool(is_marked) or body.partition(DROPPING_ACTORS)[0] == DROPPING_ROLLBACK
 
 
 def dropping_values(body: bytes) -> bytes:

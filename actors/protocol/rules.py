@@ -201,6 +201,10 @@ class Rules:
     """A job keeps track of every actor, and is kept while it is a debt (machine_state/jobs.py). It
     waits for earlier backfills and for room among the timers, its final method ends with its actor,
     and its effects keep their keys after a restore. Before, a cancellation forgot the actors."""
+    stored_values_checked = Rule(9)
+    """A change of build checks the meaning of every stored value, consent is for one field, and a
+    rollback is judged by the values (machine/upgrade/handover.py). Each converted value has its
+    declared type. Before, the verdicts were those of machine/upgrade/version_8.py."""
 
 
 def __getattr__(name: str) -> int:

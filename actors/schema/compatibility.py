@@ -32,6 +32,12 @@ class Incompatibility:
     # True if old bytes are rejected or misread; False for a warning.
     breaks: bool
     sentence: str
+    # The path of the field, if the effect is that it is gone.
+    lost_field: str = ""
+
+    def to_dict(self) -> dict[str, object]:
+        """The finding as the tools print it with --json."""
+        return {"kind": self.kind, "id": self.id, "breaks": self.breaks, "sentence": self.sentence}
 
 
 def compare(old: Schema, new: Schema, guesses_renames: bool = True) -> list[Incompatibility]:
@@ -56,7 +62,9 @@ def compare(old: Schema, new: Schema, guesses_renames: bool = True) -> list[Inco
                 remedy = f"; {fault.remedy}" if fault.remedy else ""
                 problem = _of_reply(fault.problem, was["name"]) if "boxed" in was else fault.problem
                 message = f"{subject}: {problem}{remedy}."
-                problems.append(Incompatibility(kind, int(id), fault.breaks, message))
+                problems.append(
+                    Incompatibility(kind, int(id), fault.breaks, message, fault.lost_field)
+                )
         problems += _revived(old, new, kind, table)
     return problems
 
@@ -246,7 +254,7 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
         for fault in faults:
             remedy = f"{fault.remedy} {advice}" if fault.remedy else advice
             hooked = not fault.breaks and not fault.remedy
-            yield Fault(fault.problem, fault.breaks, "" if hooked else remedy)
+            yield Fault(fault.problem, fault.breaks, "" if hooked else remedy, fault.lost_field)
     elif now["version"] < version:
         yield Fault(
             f"its version was {version} and is {now['version']}",

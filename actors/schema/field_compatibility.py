@@ -38,6 +38,8 @@ class Fault:
     breaks: bool = True
     # What to do, if raising the version is not the only remedy.
     remedy: str = ""
+    # The path of the field, if the problem is that it is gone.
+    lost_field: str = ""
 
 
 @define(eq=False)
@@ -70,12 +72,14 @@ class FieldComparison:
                         f"{where} {DROPPED}",
                         False,
                         "if it was renamed or is still wanted,",
+                        lost_field=where,
                     )
                 else:
                     yield Fault(
                         f"{where} is gone and {heir} is new and of its type, as if it was renamed: what was written "
                         "in it would be dropped",
                         remedy=f'to keep it, annotate {heir} with Was("{field}"); to drop it,',
+                        lost_field=where,
                     )
                 continue
             yield from self._field(held, after[field], where)

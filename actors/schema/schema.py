@@ -28,6 +28,7 @@ The schema does not depend on where, or in what order, the classes are defined a
 """
 
 from collections.abc import Iterable, Mapping
+from enum import EnumType
 from typing import Any, cast
 
 import attrs
@@ -127,6 +128,12 @@ class Description:
     def described(self) -> list[Any]:
         """The nested classes and the enums that it has met."""
         return [getattr(cls, "__origin__", cls) for cls in self._names]
+
+    @property
+    def by_name(self) -> dict[str, Any]:
+        """The nested classes that it has met, by their keys in `classes`."""
+        named = zip(self._names.values(), self.described, strict=True)
+        return {name: cls for name, cls in named if not isinstance(cls, EnumType)}
 
     def body(self, info: msgspec.inspect.Type) -> dict[str, Any]:
         """The fields of a class, and the hooks that run when an instance is created."""

@@ -185,9 +185,17 @@ class Scenario(Folded):
         sent."""
         self._switch(partial(super().upgrade, app), invariants)
 
-    def roll_back(self, *, drop_values: bool = False, invariants: Iterable[Invariant] = ()) -> None:
+    def roll_back(
+        self,
+        *,
+        drop_values: bool = False,
+        drop_actors: Iterable[type] = (),
+        invariants: Iterable[Invariant] = (),
+    ) -> None:
         """As in `Folded`, and with these invariants."""
-        self._switch(partial(super().roll_back, drop_values=drop_values), invariants)
+        self._switch(
+            partial(super().roll_back, drop_values=drop_values, drop_actors=drop_actors), invariants
+        )
 
     def _switch(self, activate: Callable[[], None], invariants: Iterable[Invariant]) -> None:
         before, self._invariants = self._invariants, None

@@ -97,6 +97,7 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         receipts=Receipts(),
         jobs=Jobs(),
         forgetting=Forgetting(),
+        fingerprints={},  # A difference in them is one in an actor.
     )
     for record in Writer(app, bare, seed, False).records():
         hasher.add(record)

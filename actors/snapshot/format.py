@@ -5,8 +5,8 @@
     BUILD        a msgpack array: the records of the active build and of the previous one
                  (build_record.py), and the name of one that was rolled back; then, if there is one,
                  the name of the build whose calls are not checked, the table of assigned ids,
-                 and from cluster version 8 on each `AppliedMigration`. Missing if the log has named
-                 no build
+                 from cluster version 8 on each `AppliedMigration`, and from version 9 on the
+                 fingerprints. Missing if the log has named no build
     HEADER       u32 format, then a msgpack map: `Header`
     ACTORS       many actors of one type: `ACTORS`, a msgpack array of keys, one of states
     PART         items of a large dict or list of an actor in the ACTORS record before: `PART`, the
@@ -78,6 +78,7 @@ class Builds(NamedTuple):
     unchecked: str = ""
     ids: dict[str, int] | None = None
     migrations: dict[str, AppliedMigration] | None = None
+    fingerprints: dict[int, int] | None = None
 
 
 class Kind(IntEnum):

@@ -52,6 +52,7 @@ def read(
     is_upgrade: bool = False,
     *,
     is_digested: bool = False,
+    compares_types: bool = True,
 ) -> tuple[App, State]:
     """The state, and the App that reads it: that of the active build if the snapshot names one
     and `load` is given, else `app`.
@@ -61,12 +62,14 @@ def read(
 
     `is_digested`: the source of the chunks checks a digest of them all before it yields the last,
     so each record's CRC and their number suffice here.
+
+    Without `compares_types`, the caller has made sure that each stored value keeps its meaning.
     """
     collecting = gc.isenabled()
     gc.disable()
     try:
         RUNNING_ENTRY.rules = Rules(FIRST)
-        reader = Reader(app, seed, empty(limits), warn, load, is_upgrade)
+        reader = Reader(app, seed, empty(limits), warn, load, is_upgrade, compares_types)
         with more_depth(), reader.stack:
             reader.read(chunks, is_digested)
         return reader.app, reader.state
@@ -101,6 +104,7 @@ class Reader:
     warn: Warn | None = None
     load: LoadBuild | None = None
     is_upgrade: bool = False
+    compares_types: bool = True
     stack: ExitStack = Factory(ExitStack)
     # The versions of the messages in timers, by message id.
     _timer_versions: dict[int, int] = Factory(dict[int, int])
@@ -191,6 +195,7 @@ class Reader:
             raise SnapshotRefused(f"record 1 of the snapshot, BUILD: {error}") from error
         state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds[:4]
         state.ids, state.migrations = builds.ids or {}, builds.migrations or {}
+        state.fingerprints = builds.fingerprints or {}
         build = BuildRecord.read(state.build)
         if build is not None:
             RUNNING_ENTRY.rules = Rules(build.rules)
@@ -200,12 +205,15 @@ class Reader:
 
     def _header(self, payload: memoryview) -> None:
         header = records.decode_header(payload)
+        written_schema = header.schema
+        if not self.compares_types:
+            header = evolve(header, schema=self.app.schema_json())
         # An upgrade has made that guess already, if its rules call for one.
         for warning in check_fits(self.app, header, guesses_renames=not self.is_upgrade):
             if self.warn is not None:
                 self.warn(warning)
         if self.is_upgrade or header.schema != self.app.schema_json():
-            schema = msgspec.json.decode(header.schema or b"{}")
+            schema = msgspec.json.decode(written_schema or b"{}")
             self.stack.enter_context(decoding_other_build(schema))
         if header.seed != self.seed:
             raise SnapshotRefused("the snapshot was made with another seed")

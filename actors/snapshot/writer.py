@@ -137,13 +137,10 @@ class Writer:
         RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
         RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
         if state.build:
-            builds: list[object] = [state.build, state.previous_build, state.withdrawn_build]
-            if state.unchecked_build or state.ids:
-                builds.append(state.unchecked_build)
-            if state.ids:
-                builds.append(state.ids)
-            if state.migrations:  # Each has an id, so the items before it are there.
-                builds.append(state.migrations)
+            optional = [state.unchecked_build, state.ids, state.migrations, state.fingerprints]
+            while optional and not optional[-1]:  # Older releases know only the first items.
+                optional.pop()
+            builds = [state.build, state.previous_build, state.withdrawn_build, *optional]
             yield records.record(Kind.BUILD, encode_body(builds))
         header = self.header()
         payload = records.encode_header(header)

@@ -5,8 +5,8 @@ how far they are, and asking is what starts them. It proposes the build once it 
 ready. None of this is replicated: a replica that is not ready reaches the same state, only later.
 A replica of an older release counts as ready, as does one without memory for a second copy.
 
-If the new build cannot read the leader's state, the leader says why, and keeps asking: commands may
-correct the data. A replica that is no longer asked frees its copy.
+If the new build cannot read the leader's state, the leader says why, and the build waits for
+`leftfold upgrade --now`. A replica that is no longer asked frees its copy.
 
 For `leftfold upgrade --back` and `--now`, the leader asks whenever that command asks it, and proposes
 nothing until the command requests the switch. So a new leader has nothing to inherit, and a command
@@ -37,7 +37,10 @@ MESSAGES = {
     Stage.PREPARING: ("notice", "Preparing the state for the {which} build of the app."),
     Stage.FAILED: (
         "warning",
-        "The new build of the app is not used: {why}. It takes effect once it can read the state.",
+        (
+            "The new build of the app is not used: {why}. After a correction of the data, run "
+            "`leftfold upgrade --now`."
+        ),
     ),
     Stage.STOPPED: (
         "warning",
@@ -139,7 +142,7 @@ class Preparations:
         return peer in self.offers and self.offers[peer].rules >= FIRST_VERSION
 
     def for_operator(self, rules: int, now_ns: int, goal: Goal) -> tuple[bool, str]:
-        """Whether an operator's command should stop waiting; and if so, why a rollback would fail.
+        """Whether an operator's command should stop waiting; and if so, why its switch would fail.
 
         It does not wait for what may never end: `--now` is the way out of a rollout's preparation.
         """
@@ -152,9 +155,7 @@ class Preparations:
         if own.stage not in (Stage.FAILED, Stage.STOPPED):
             return self.is_ready(rules, now_ns, goal), ""
         self.forget()
-        if goal is Goal.BACK:
-            return True, own.failure
-        return True, ""
+        return True, own.failure
 
     def _own_progress(self, goal: Goal) -> Progress:
         """How far this leader's logic has come toward a goal."""

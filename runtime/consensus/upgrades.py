@@ -99,6 +99,17 @@ class Upgrades:
             return f"The voters do not offer the same build: {self._differences()}."
         return ""
 
+    def refusal_to_drop(self, classes: Any, *, back: bool) -> str:
+        """Why a request cannot drop the actors of these classes; empty if it can try."""
+        are_names = classes.__class__ is list and all(
+            isinstance(name, str) and name.isprintable() for name in classes
+        )
+        if not (back and are_names):
+            return "Only a rollback can drop actors, and it needs the names of their classes."
+        if not Rules(self.active.rules).stored_values_checked:
+            return "Dropping actors needs cluster version 9: upgrade leftfold on all voters."
+        return ""
+
     def now(self) -> bytes:
         """The body of an UPGRADE entry with the offered build, which all voters offer."""
         return self.record(self.common_version() or self.offered.rules)

@@ -1,7 +1,7 @@
 """Prepares the state for another build between entries, when consensus asks for that, and frees
 what a switch leaves behind (actors/machine/upgrade/preparation.py).
 
-A slice takes a few milliseconds, and one runs after each run of entries. If commands change actors
+A slice ends after a few milliseconds, and one runs after each run of entries. If commands change actors
 faster than that, the slices grow. If the backlog still does not end, the replica calls itself ready
 anyway, and does the rest at the switch.
 
@@ -10,6 +10,7 @@ interrupts one that is stuck (runtime/supervisor/stalls.py). None is then run un
 replica is restarted, and the old build goes on serving.
 """
 
+from collections.abc import Callable
 from enum import Enum, auto
 
 from attrs import define, evolve, field
@@ -25,7 +26,9 @@ from ..replica.running_command import IDLE, ORDINAL, PREPARING, RUNNING
 from .query_guard import QueryInterrupted
 
 SLICE_ACTORS = 500
-"""The size of a slice on an idle replica: a few milliseconds of work."""
+"""The size of a slice on an idle replica, unless its time runs out first."""
+SLICE_NS = 5_000_000
+"""The time for a slice of that size: about what a client waits for a sync of the disk."""
 SLICE_ACTORS_MAX = 8_000
 """How far a slice may grow to keep up with commands. Clients wait while it runs."""
 PASSES_MAX = 5
@@ -41,7 +44,7 @@ class Phase(Enum):
         CONVERTING, KEEPING_UP   the machine ends the preparation        IDLE
         CONVERTING, KEEPING_UP   the supervisor interrupts a slice       STOPPED
 
-    A slice that fails leaves the phase as it is, since a command may yet correct the data.
+    After a slice has failed, the next request gets the reason, and ends the preparation.
     """
 
     IDLE = auto()
@@ -62,8 +65,8 @@ class Attempt:
     """How many actors were left to convert after the last slice."""
     allowance: int
     """How many more changed actors may be converted before the replica counts as ready anyway."""
-    was_asked: bool = True
-    """Whether consensus has asked since the last slice. A failed slice is retried only then."""
+    slice_actors: int
+    """How many actors fill a slice. It is lower than SLICE_ACTORS if they are slow to convert."""
 
 
 @define(eq=False)
@@ -73,7 +76,11 @@ class Preparer:
     offered: BuildRecord
     running_words: memoryview
     """The shared words in which the supervisor sees what logic is running."""
+    clock_ns: Callable[[], int]
     phase: Phase = Phase.IDLE
+    _refusal: Progress | None = field(default=None, init=False)
+    """Why the offered build could not be rolled out. As after an entry that refuses a build, it then
+    waits for an operator, even if commands correct the data."""
     _attempt: Attempt | None = field(default=None, init=False)
     """There is an attempt exactly while the phase is CONVERTING or KEEPING_UP."""
     _slices: int = field(default=0, init=False)
@@ -90,16 +97,17 @@ class Preparer:
         if attempt and (attempt.preparation.build != build or attempt.goal is not goal):
             machine.stop_preparing()
         self._drop_if_ended(machine)
+        if goal is Goal.ROLLOUT and self._refusal is not None:
+            return self._refusal
         if rules and self.phase is Phase.IDLE:
             self._begin(machine, build, goal)
-        if self._attempt:
-            self._attempt.was_asked = True
 
         progress = self._progress(machine)
-        if progress.stage is Stage.FAILED and goal is not Goal.ROLLOUT:
-            # The operator's next request must not get this old verdict.
+        if progress.stage is Stage.FAILED:
             machine.stop_preparing()
             self._drop_if_ended(machine)
+            if goal is Goal.ROLLOUT:
+                self._refusal = progress
         return progress
 
     def _begin(self, machine: Machine, build: bytes, goal: Goal) -> None:
@@ -111,7 +119,7 @@ class Preparer:
             return
         if preparation is not None:
             allowance = PASSES_MAX * max(preparation.backlog, SLICE_ACTORS_MAX)
-            self._attempt = Attempt(preparation, goal, preparation.backlog, allowance)
+            self._attempt = Attempt(preparation, goal, preparation.backlog, allowance, SLICE_ACTORS)
             self.phase = Phase.CONVERTING
 
     def _progress(self, machine: Machine) -> Progress:
@@ -131,6 +139,7 @@ class Preparer:
 
     def retire(self, state: State, indexes: Indexes | None) -> None:
         """Free this state in slices, now that another build has taken over from it."""
+        self._refusal = None
         for id, instances in state.actors.items():
             self._leftovers.add(instances, (indexes or {}).get(id, {}).values())
 
@@ -142,11 +151,9 @@ class Preparer:
     @property
     def _is_due(self) -> bool:
         attempt = self._attempt
-        if attempt is None:
+        if attempt is None or attempt.preparation.failure:
             return False
-        if attempt.preparation.failure:
-            return attempt.was_asked
-        return self.phase is Phase.CONVERTING or attempt.preparation.backlog >= SLICE_ACTORS
+        return self.phase is Phase.CONVERTING or attempt.preparation.backlog >= attempt.slice_actors
 
     def work(self, machine: Machine) -> bool:
         """Do one slice, if one is due."""
@@ -164,22 +171,26 @@ class Preparer:
         preparation = attempt.preparation
         growth = max(0, preparation.backlog - attempt.backlog)
         budget = min(SLICE_ACTORS + growth, SLICE_ACTORS_MAX)
-        self._run_slice(machine, budget)
+        deadline_ns = self.clock_ns() + SLICE_NS * budget // SLICE_ACTORS
+        backlog_before = preparation.backlog
+        self._run_slice(machine, budget, deadline_ns)
+        if self.clock_ns() >= deadline_ns:
+            converted = backlog_before - preparation.backlog
+            attempt.slice_actors = max(1, min(converted, SLICE_ACTORS))
         machine.collect_garbage(1)  # Otherwise one collection would meet all the new objects.
         attempt.backlog = preparation.backlog
-        attempt.was_asked = False
         if self.phase is Phase.CONVERTING and not preparation.failure:
             # Only growth is charged, so the first pass always ends, however large its actors are.
             attempt.allowance -= min(growth, budget)
             if attempt.backlog == 0 or attempt.allowance <= 0:
                 self.phase = Phase.KEEPING_UP
 
-    def _run_slice(self, machine: Machine, budget: int) -> None:
+    def _run_slice(self, machine: Machine, budget: int, deadline_ns: int) -> None:
         self._slices += 1
         self.running_words[ORDINAL] = self._slices
         self.running_words[RUNNING] = PREPARING
         try:
-            machine.prepare_slice(budget)
+            machine.prepare_slice(budget, lambda: self.clock_ns() >= deadline_ns)
         except QueryInterrupted:
             machine.stop_preparing()
             self._drop_if_ended(machine)
@@ -197,3 +208,6 @@ class Preparer:
         for id, copy in attempt.preparation.copies.items():
             if copy.instances is not machine.state.actors.get(id):
                 self._leftovers.add(copy.instances, copy.indexes.values())
+            if copy.checker is not None:
+                for table in copy.checker.findings.tables:
+                    self._leftovers.add(table, ())

@@ -186,7 +186,7 @@ class Logic:
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
         is_stopped = PREPARATION in self.query_guard.crashed
         phase = Phase.STOPPED if is_stopped else Phase.IDLE
-        self._preparer = Preparer(self.offered, self.running_command.words, phase)
+        self._preparer = Preparer(self.offered, self.running_command.words, self.clock_ns, phase)
         self.watched = (self.apply,)
         self.watched_restoring = (self.restore,)
         for part in pack_offered_build(self.offered.encode(), self.applied.capacity // 8):

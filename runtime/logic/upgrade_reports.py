@@ -5,6 +5,7 @@ from typing import Any
 
 from ...actors.app import App
 from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade.migration_history import MigrationHistory
 from ...actors.machine.upgrade.upgrade_checks import warn_of_broken_methods
 from ..replica.reporting import reporting
 
@@ -17,9 +18,20 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
             report({"notice": f"The migration {name} has run."})
         for problem in machine.dropped_values:
             report({"warning": f"Values were dropped, as the operator has allowed: {problem}."})
+        for problem in machine.given_up:
+            report(
+                {"warning": f"Some stored messages can no longer be retried or read: {problem}."}
+            )
+        migrations = MigrationHistory(old, machine.app, machine.state)
         is_rollback = bool(machine.state.withdrawn_build)
         for name in old.migrations if is_rollback else ():
-            if name not in machine.app.migrations:
+            if migrations.is_undone(name):
+                warning = (
+                    f"The rollback has dropped what the migration {name} wrote. The next build must "
+                    "mark it `repeatable=True`, or leave it out."
+                )
+                report({"warning": warning})
+            elif name not in machine.app.migrations:
                 warning = (
                     f"The rollback does not undo the migration {name}. If the next build needs it "
                     "to run again, give it a new name and `again=True`."

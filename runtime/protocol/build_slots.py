@@ -50,6 +50,8 @@ class ActiveBuild:
     """The first name of the build that failed to load the state."""
     refusal: str = field(default="", kw_only=True)
     """Why it failed."""
+    dropped: str = field(default="", kw_only=True)
+    """What the active build has dropped by an operator's consent, when it took over."""
     no_way_back: str = ""
     """Why the previous build can no longer be imported here; empty if it can."""
     is_first: bool = False
@@ -74,6 +76,7 @@ def pack_active_build(build: ActiveBuild) -> bytes:
     short = evolve(
         build,
         refusal=_shortened(build.refusal, TEXT_MAX // 2),
+        dropped=_shortened(build.dropped, TEXT_MAX // 2),
         no_way_back=_shortened(build.no_way_back, TEXT_MAX),
     )
     return pack_build(json.dumps(asdict(short)), BUILD_ACTIVE)

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 from simulated_cluster import Cluster, build_of
 from simulated_cluster.cluster import Refused
+from simulated_cluster.slow_preparation import one_slice_per_request
 
 from leftfold.actors.machine.upgrade import preparation
 from leftfold.runtime.consensus import preparations
@@ -99,9 +100,7 @@ def operator(request, monkeypatch):
         cluster.converge()
         monkeypatch.setattr(preparation, "SMALL_ACTORS", 10)
         monkeypatch.setattr(preparer, "SLICE_ACTORS", 8)
-        is_due = preparer.Preparer._is_due.fget
-        paced = property(lambda self: is_due(self) and self._attempt.was_asked)
-        monkeypatch.setattr(preparer.Preparer, "_is_due", paced)
+        one_slice_per_request(monkeypatch)
         monkeypatch.setattr(command, "ask", operator.ask)
         monkeypatch.setattr(command, "find_leader", operator.find_leader)
         clock = SimpleNamespace(sleep=operator.sleep, monotonic=lambda: operator.slept_s)

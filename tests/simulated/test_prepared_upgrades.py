@@ -5,6 +5,7 @@ import random
 
 import pytest
 from simulated_cluster import Cluster, build_of
+from simulated_cluster.slow_preparation import one_slice_per_request
 
 from leftfold.actors.machine.upgrade import preparation
 from leftfold.actors.system_messages.operator_requests import (
@@ -60,9 +61,7 @@ def slow_preparation(monkeypatch):
     """One slice for each request of the leader, so that a preparation takes simulated time."""
     monkeypatch.setattr(preparation, "SMALL_ACTORS", 10)
     monkeypatch.setattr(preparer, "SLICE_ACTORS", 8)
-    is_due = preparer.Preparer._is_due.fget
-    paced = property(lambda self: is_due(self) and self._attempt.was_asked)
-    monkeypatch.setattr(preparer.Preparer, "_is_due", paced)
+    one_slice_per_request(monkeypatch)
 
 
 def roll_out(cluster):
@@ -102,7 +101,7 @@ def test_the_old_build_serves_until_a_majority_is_prepared():
         assert [member["preparation"] for member in members(cluster)["members"]] == [None] * 3
 
 
-def test_a_build_that_cannot_read_the_state_is_held_back_until_it_can():
+def test_a_build_that_cannot_read_the_state_waits_for_an_operator():
     first = build_of(FIRST)
     with Cluster(first) as cluster:
         for _ in range(49):
@@ -114,6 +113,11 @@ def test_a_build_that_cannot_read_the_state_is_held_back_until_it_can():
         assert not any(replica.machine.refused_build for replica in cluster), "no entry has tried"
 
         cluster.ask(3, first.Tally.add())
+        cluster.restart(cluster.leader(), second)
+        cluster.run(5)
+        assert is_active(cluster, first)
+
+        cluster.control(cluster.leader(), "upgrade", operation="now")
 
         cluster.run_until(lambda: is_active(cluster, second))
         cluster.converge()

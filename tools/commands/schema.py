@@ -16,12 +16,14 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from attrs import asdict
 from cyclopts import App as Commands
 from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.errors import DefinitionError
 from ...actors.machine.upgrade.frozen_schema import applied_migrations, findings_for, to_freeze
+from ...actors.machine.upgrade.way_back import Condition, rollback_conditions
 from ...actors.schema.compatibility import Incompatibility, decode_schema, is_named
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app
@@ -88,6 +90,9 @@ def freeze(
 def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     """Compare the app with the frozen schema; exit code 1 if the app would misread or drop stored data.
 
+    It also says what could prevent a rollback. It has no data, so it judges the types, and tries
+    upcasters on samples; `leftfold upgrade --check` judges the stored values.
+
     Parameters
     ----------
     app
@@ -108,8 +113,13 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     findings = findings_for(old, loaded)
     breaks = any(finding.breaks for finding in findings)
     is_frozen = to_freeze(old, loaded) == old
-    _report(findings, json, compatible=not breaks, frozen=is_frozen)
+    conditions = rollback_conditions(old, loaded.schema())
+    listed = [asdict(condition) for condition in conditions]
+    way_back = {} if breaks else {"rollback_conditions": listed}
+    _report(findings, json, compatible=not breaks, frozen=is_frozen, **way_back)
     if not json and not breaks:
+        if not is_frozen:
+            _print_way_back(conditions)
         rest = "" if is_frozen else f"; {file} is out of date: `leftfold schema freeze {app}`"
         print(f"App {loaded.name!r} can read all stored data{rest}.")
     return 1 if breaks else 0
@@ -140,18 +150,18 @@ def _numbered(app: App, frozen: Schema, file: Path) -> App:
         raise OperatorError(f"The app does not fit {file}: {error}.") from None
 
 
-def _report(problems: list[Incompatibility], json: bool, *, compatible: bool, frozen: bool) -> None:
+def _print_way_back(conditions: list[Condition]) -> None:
+    if not conditions:
+        print("Judged by the types, this release can be rolled back.")
+        return
+    print("Judged by the types, a rollback of this release depends on what is stored by then:")
+    for condition in conditions:
+        print(f"  {condition}")
+
+
+def _report(problems: list[Incompatibility], json: bool, **verdicts: object) -> None:
     if json:
-        findings = [
-            {
-                "kind": problem.kind,
-                "id": problem.id,
-                "breaks": problem.breaks,
-                "sentence": problem.sentence,
-            }
-            for problem in problems
-        ]
-        fields = {"compatible": compatible, "frozen": frozen, "findings": findings}
+        fields = verdicts | {"findings": [problem.to_dict() for problem in problems]}
         print(msgspec.json.encode(fields).decode())
         return
     for problem in sorted(problems, key=lambda problem: not problem.breaks):

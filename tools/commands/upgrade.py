@@ -64,6 +64,7 @@ def upgrade(
     back: bool = False,
     now: bool = False,
     drop_values: bool = False,
+    drop_actors: list[str] | None = None,
     check: str | None = None,
     last: Annotated[int, between(1, 1_000_000_000)] = 100_000,
     json: bool = False,
@@ -87,6 +88,9 @@ def upgrade(
     drop_values
         With --back or --now: go ahead although that build lacks fields or timer methods that are in
         use. Their values and timers are lost.
+    drop_actors
+        With --back: drop all actors of this class, which the previous build lacks, with their timers
+        and effects. Repeat it for several classes.
     check
         Replay the last commands of the log with this app, as module:attribute in the current
         directory, and show which replies, events, effects, timers and states would differ. Run it
@@ -101,6 +105,8 @@ def upgrade(
         raise OperatorError("Give one of --back, --now and --check.")
     if drop_values and not (back or now):
         raise OperatorError("--drop-values is an option of --back and --now.")
+    if drop_actors and not back:
+        raise OperatorError("--drop-actors is an option of --back.")
     if check is not None:
         replica = replica_in(find_cluster(directory).directory)
         history = open_history(replica)
@@ -118,10 +124,12 @@ def upgrade(
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
         operation = "back" if back else "now"
-        leader, members = _switch(addresses, leader, members, operation, drop_values)
+        leader, members = _switch(addresses, leader, members, operation, drop_values, drop_actors)
     report = _report(members, is_rolled_back=back)
     report["need_earlier_build"] = _need_earlier_build(leader, members)
-    report["refusal"] = ask(leader, CONTROL_STATUS).get("build_refusal") or None
+    status = ask(leader, CONTROL_STATUS)
+    report["refusal"] = status.get("build_refusal") or None
+    report["dropped"] = status.get("build_dropped") or None
     if json:
         print(json_module.dumps(report))
     else:
@@ -138,6 +146,7 @@ def _switch(
     before: dict[str, Any],
     operation: str,
     drop_values: bool,
+    drop_actors: list[str] | None = None,
 ) -> tuple[Address, dict[str, Any]]:
     """Activate another build, and return the leader and its member list afterwards."""
     leader, members = _prepare(addresses, leader, before, operation)
@@ -149,7 +158,10 @@ def _switch(
             "changed nothing. `leftfold upgrade` shows the builds."
         )
     if not (reason := members.get("refusal", "")):
-        index = ask(leader, CONTROL_UPGRADE, operation=operation, drop_values=drop_values)["index"]
+        consent: dict[str, Any] = {"drop_values": drop_values}
+        if drop_actors:
+            consent["drop_actors"] = drop_actors
+        index = ask(leader, CONTROL_UPGRADE, operation=operation, **consent)["index"]
         with waiting("converting the state, while clients wait"):
             _wait_until_applied(leader, index)
         _, members = find_leader(addresses)
@@ -157,15 +169,16 @@ def _switch(
         reason = reason or ask(leader, CONTROL_STATUS).get("build_refusal")
         reason = reason or "the replicas' output says why"  # A leader of an earlier release.
         if error_texts.would_drop_values(reason):
+            given = "".join(f" --drop-actors {name}" for name in drop_actors or ())
             raise OperatorError(
                 f"Build {before['build']} stays active, since the other one would lose data: "
                 f"{error_texts.values_dropped(reason)}. To lose it, run "
-                f"`leftfold upgrade --{operation} --drop-values`; `leftfold backup` saves it first."
+                f"`leftfold upgrade --{operation}{given} --drop-values`; `leftfold backup` saves it first."
             )
         advice = "`leftfold upgrade --check` with its code shows more."
         if operation == "back":  # The reason's remedies are for code that can still be edited.
             reason = error_texts.without_advice_to_edit(reason)
-            advice = "To undo the release, roll out new code that can read what is stored now."
+            advice = "Otherwise, undo the release with new code that can read what is stored now."
         raise OperatorError(
             f"Build {before['build']} stays active, since the other one cannot load the state: "
             f"{reason.removesuffix('.')}. {advice}"
@@ -257,8 +270,8 @@ def _report(members: dict[str, Any], *, is_rolled_back: bool = False) -> dict[st
     )
     if failure := members.get("preparation_failure"):
         step = (
-            f"The new build cannot read the state: {failure.removesuffix('.')}. It takes effect once "
-            "commands have corrected that; otherwise restart the voters with other code. "
+            f"The new build cannot read the state: {failure.removesuffix('.')}. Correct the data "
+            "and run `leftfold upgrade --now`, or restart the voters with other code. "
             "`leftfold upgrade --check` with its code shows what to change."
         )
     elif any(each["stage"] == "stopped" for each in preparing):
@@ -266,6 +279,11 @@ def _report(members: dict[str, Any], *, is_rolled_back: bool = False) -> dict[st
             "An upcaster or a hook of the new build hangs or crashes; the replicas' output has its "
             "stack. Restart the voters with other code. If it is only slow, `leftfold upgrade --now` "
             "converts the state while clients wait."
+        )
+    elif any(each["stage"] == "failed" for each in preparing):
+        step = (
+            "A replica has met data that the new build cannot read; its output says which. If no "
+            "majority gets ready, run `leftfold upgrade --now`."
         )
     elif preparing:
         step = (
@@ -324,6 +342,8 @@ def _print(report: dict[str, Any]) -> None:
         )
     else:
         print("No replica needs an earlier build or its libraries to start.")
+    if report.get("dropped"):
+        print(f"Dropped when this build took over: {report['dropped']}.")
     if report["refusal"]:
         print(f"The last build that was tried is not used: {report['refusal'].removesuffix('.')}.")
     print(report["next"])
@@ -343,13 +363,7 @@ def _print_check(result: UpgradeCheck) -> None:
             reason = reason.replace(finding["sentence"].removesuffix("."), "see above")
         console.print("error:", re.sub("(see above; )+see above", "see above", reason))
         return
-    if result.raises_a_version:
-        console.print("An actor's version rises, so `leftfold upgrade --back` cannot undo this.")
-    elif result.added_classes:
-        console.print(
-            "`leftfold upgrade --back` cannot undo this while there is an actor of "
-            f"{' or '.join(result.added_classes)}, which the active build lacks."
-        )
+    _print_way_back(console, result)
     _print_replay(console, result.replay)
     if not result.commands:
         console.print("The log holds no command that could be replayed.")
@@ -390,10 +404,30 @@ def _print_check(result: UpgradeCheck) -> None:
         )
 
 
+def _print_way_back(console: Console, result: UpgradeCheck) -> None:
+    if not result.is_known:
+        return
+    if result.rollback_refused:
+        console.print(
+            "warning: With the stored values, `leftfold upgrade --back` would be refused right "
+            f"after the upgrade: {result.rollback_refused.removesuffix('.')}."
+        )
+    elif result.rollback_conditions:
+        console.print("With the stored values, a rollback works right after the upgrade. Later:")
+    else:
+        console.print("The upgrade can be rolled back.")
+    for condition in result.rollback_conditions:
+        console.print(f"  {condition}")
+
+
 def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
     """Print what the upgrade does to stored data, given `UpgradeCheck.to_dict()`."""
     for finding in sorted(report["findings"], key=lambda finding: not finding["breaks"]):
         console.print(f"{'error' if finding['breaks'] else 'warning'}: {finding['sentence']}")
+    for problem in report["given_up"]:
+        console.print(
+            f"warning: Some stored messages could no longer be retried or read: {problem}."
+        )
     if count := report["upcast"]["different_actors"]:
         console.print(f"The upcasters change {counted(count, 'actor')}:")
         _print_changes(console, report["upcast"], "is now", "after the upgrade")

@@ -13,6 +13,7 @@ from attrs import define, field
 
 from ...actors import App
 from ...actors.codec.integers import encode
+from ...actors.machine.upgrade.way_back import Condition
 from ...actors.machine_state.state import State
 from .actor_digests import Actor
 from .decoding import Line
@@ -50,6 +51,10 @@ class Conversion:
     migrations: list[str] = field(factory=list[str])
     migrated: Survey = field(factory=Survey)
     migration_seconds: float = 0.0
+    given_up: list[str] = field(factory=list[str])
+    rollback_refused: str = ""
+    """Why a rollback in the very next entry was refused; empty if it went ahead."""
+    rollback_conditions: list[Condition] = field(factory=list[Condition])
 
 
 def encodings_of(state: State, types: Iterable[int]) -> Encodings:

@@ -25,6 +25,7 @@ import msgspec
 from attrs import define, field
 
 from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade.way_back import rollback_conditions
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.schema.routes import ActorType
@@ -124,10 +125,27 @@ def _activation(
     if pipe is not None:
         with open(pipe, "wb") as file:
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
+    old_schema = machine.app.schema()
+    old_build = machine.build
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
+    migrated = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
+    is_other_code = old_build is not None and not builds.local_record.is_called(old_build.name)
+    if builds.load is not None and is_other_code:
+        conversion.rollback_conditions = rollback_conditions(old_schema, machine.app.schema())
+        conversion.rollback_refused = _roll_back(machine)
     yield msgspec.json.encode(conversion) + b"\n"
     yield b""
-    yield from fold_worker.listed_actors(machine, conversion.migrated.chosen)
+    yield from migrated
+
+
+def _roll_back(machine: Machine) -> str:
+    """Try a rollback without any consent, and return why it is refused."""
+    state = never_freed(machine.state)
+    previous = BuildRecord.read(state.previous_build)
+    if previous is None or not previous.sources:
+        return "the log does not have the sources of the active build"
+    machine.apply_entry(state.index + 1, state.time_ns, EntryKind.UPGRADE, b"")
+    return machine.refused_build
 
 
 def _activate(machine: Machine, builds: Builds) -> Conversion:
@@ -145,6 +163,7 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
     if machine.refused_build:
         raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
     app, types = machine.app, _keyed_types(machine)
+    result.given_up = machine.given_up
     if began_s:
         result.migration_seconds = round(time.process_time() - began_s, 3)
         result.migrations = machine.migrated

@@ -47,6 +47,7 @@ from ...actors.machine.machine import Machine, Outputs
 from ...actors.machine.recording.change_log import OBSERVED_MAX
 from ...actors.machine.upgrade.build_change import ids_with, rules_of, take_over
 from ...actors.machine.upgrade.handover import Handover
+from ...actors.machine.upgrade.migration_history import MigrationHistory
 from ...actors.machine.upgrade.upgrade_checks import check_upcasters
 from ...actors.machine_state.jobs import Jobs
 from ...actors.machine_state.timers import Timers
@@ -314,7 +315,8 @@ def baseline(
         check_upcasters(machine.app, local or machine.app, may_refuse=True)
     except ActorsError as refused:
         raise OperatorError(f"{refused}.") from None
-    if builds.local_app.migrations_after(machine.state.ids):  # They may read any actor.
+    migrations = MigrationHistory(machine.app, local or builds.local_app, machine.state)
+    if migrations.pending:  # They may read any actor.
         machine, handover = _hand_over(machine, history, builds.local_app)
         machine.observe(changed=changed)
         machine = _migrate(machine, history, handover)

@@ -19,11 +19,11 @@ import attrs
 import msgspec
 from attrs import define, field
 
+from ...actors.machine.upgrade.way_back import Condition
 from ...actors.message import message_version
 from ...actors.protocol.rules import NEWEST
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...actors.schema.compatibility import Incompatibility, compare
-from ...actors.schema.field_compatibility import DROPPED
 from ...actors.system_messages import system_requests as requests
 from ...actors.system_messages import web_requests
 from ...runtime.builds.app_build import build_of
@@ -89,6 +89,12 @@ class UpgradeCheck:
     """What they make of the current state, after the upcasters. It passes too."""
     migration_seconds: float = 0.0
     """The CPU time that they took here, for which clients would wait."""
+    given_up: list[str] = field(factory=list[str])
+    """The dropped timers, ended jobs and the like that the new code could not use."""
+    rollback_refused: str = ""
+    """Why the stored values rule out a rollback right after the upgrade; empty if they do not."""
+    rollback_conditions: list[Condition] = field(factory=list[Condition])
+    """What could stand in the way of a later rollback, judged by the types."""
     refused: str = ""
     """Why the new code cannot continue from the current state; empty if it can."""
     replay: ReplayCheck = field(factory=ReplayCheck)
@@ -110,7 +116,7 @@ class UpgradeCheck:
             "new_build": self.new,
             "rules": self.rules,
             "new_rules": NEWEST,
-            "findings": [attrs.asdict(finding) for finding in self.findings],
+            "findings": [finding.to_dict() for finding in self.findings],
             "refused": self.refused or None,
             "from": self.first,
             "to": self.last,
@@ -124,6 +130,9 @@ class UpgradeCheck:
             "migrations": self.migrations,
             "migrated": self.migrated.to_dict(),
             "migration_seconds": self.migration_seconds,
+            "given_up": self.given_up,
+            "rollback_refused": self.rollback_refused or None,
+            "rollback_conditions": [attrs.asdict(each) for each in self.rollback_conditions],
             "replay": attrs.asdict(self.replay) | {"state": self.replay.state.to_dict()},
         }
 
@@ -201,7 +210,7 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             each
             for each in result.findings
             if not (each.kind == "message" and each.id in timers)
-            if not (each.kind == "actor" and DROPPED in each.sentence and not each.breaks)
+            if not (each.kind == "actor" and each.lost_field and not each.breaks)
         ]
 
 
@@ -231,6 +240,9 @@ def _add_conversion(
         conversion.migrations,
         conversion.migration_seconds,
     )
+    result.given_up = conversion.given_up
+    result.rollback_refused = conversion.rollback_refused
+    result.rollback_conditions = conversion.rollback_conditions
     lines: Iterator[bytes] = iter(())
     if any(chosen):
         before.ask_for(chosen)

@@ -1,14 +1,31 @@
 """Hands the state to another build of the App.
 
-activation.py        the steps of the entry that names a build
-build_change.py      converts the state; build_change.c has the common case
-cluster_versions.py  adapts the state to the new build's cluster version
-dropped_values.py    which fields a class loses, and who holds a value in them
-former_state.py      what a migration sees of the previous build
-frozen_schema.py     the verdicts of handover.py for `leftfold schema`, which has no state
-handover.py          refuses a build that would lose data without consent
-kept_types.py        which classes need not be encoded
-migration_code.py    recognizes a migration by its code, and finds the fields that it reads
-preparation.py       converts the actors in slices before the switch
-upgrade_checks.py    what another build would break although it can read the state
+The steps:
+
+activation.py         the steps of the entry that names a build
+build_change.py       converts the state; build_change.c has the common case
+kept_types.py         which classes need not be encoded
+cluster_versions.py   adapts the state to the new build's cluster version
+former_state.py       what a migration sees of the previous build
+preparation.py        converts the actors in slices before the switch
+
+The verdict:
+
+handover.py           refuses a build that would misread data, or lose it without consent
+inventory.py          every part of the state that holds an app's values
+meanings.py           whether one stored value means the same to another build
+stored_classes.py     the schemas and the defaults that it compares
+actor_check.py        applies that check to actors
+message_check.py      applies it to the rest of the inventory
+obstacles.py          the wording of a refusal
+migration_history.py  which migrations count as having run
+migration_code.py     what the code of a migration or an upcaster reads
+upgrade_checks.py     tries upcasters on samples, and warns of broken clients
+version_8.py          the verdicts of cluster version 8
+dropped_values.py     which fields a class loses, for that version and for `former`
+
+Predictions without a state:
+
+frozen_schema.py      the verdict, for `leftfold schema`
+way_back.py           what could prevent a rollback
 """

@@ -18,7 +18,7 @@ from ...errors import ActorsError
 from ...limits import MIGRATION_OUTPUTS_MAX, Limits
 from ...machine_state.state import State
 from ...machine_state.timers import Timers
-from ...protocol.build_record import BuildRecord, is_rollback, may_drop_values
+from ...protocol.build_record import BuildRecord, dropped_classes, is_rollback, may_drop_values
 from ...protocol.rules import FIRST, Rules
 from ...protocol.slot_layout import EntryKind
 from ...snapshot.jobs import check_jobs_can_continue
@@ -32,6 +32,7 @@ from .cluster_versions import Stage, Switch
 from .former_state import serving_former_state
 from .handover import ABORTED, Handover
 from .preparation import Preparation, Prepared, is_worthwhile
+from .version_8 import Version8Handover
 
 REFUSAL_MAX = 4_000
 """The maximum stored length of the reason why a build could not load the state."""
@@ -56,6 +57,7 @@ class Upgradable(Protocol):
     migrated: list[str]
     migration_error: BaseException | None
     dropped_values: list[str]
+    given_up: list[str]
     on_migrations: Callable[[dict[int, str]], None]
 
     @property
@@ -79,6 +81,8 @@ class Request:
     """The name of the build that is being rolled back; empty unless this is a rollback."""
     may_drop: bool
     """Whether an operator has consented to the loss of stored values."""
+    dropped_classes: tuple[str, ...] = ()
+    """The classes whose actors an operator wants a rollback to drop."""
 
     @property
     def rules(self) -> Rules:
@@ -101,7 +105,9 @@ def _request_in(machine: Upgradable, kind: int, body: bytes) -> Request | None:
     state = machine.state
     may_drop = may_drop_values(body)
     withdrawn = ""
+    classes: tuple[str, ...] = ()
     if kind == EntryKind.UPGRADE and is_rollback(body) and machine.build is not None:
+        classes = dropped_classes(body)
         body = state.previous_build
         withdrawn = machine.build.name
     record = BuildRecord.read(body)
@@ -113,7 +119,7 @@ def _request_in(machine: Upgradable, kind: int, body: bytes) -> Request | None:
         return None
     if kind == EntryKind.TERM_START and record.is_called(state.withdrawn_build):
         return None  # An election must not undo an operator's rollback.
-    return Request(record, body, withdrawn, may_drop)
+    return Request(record, body, withdrawn, may_drop, classes)
 
 
 def _abort(machine: Upgradable, record: BuildRecord | None) -> None:
@@ -173,7 +179,9 @@ class Activation:
 
         # 4. Make the changes that could not have been undone.
         if self.handover is not None:
+            self.handover.finish(machine.state)
             machine.dropped_values = self.handover.dropped
+            machine.given_up = self.handover.given_up
         cluster_versions.adapt(switch, Stage.AFTER_MIGRATIONS)
 
     def _clear_reports(self) -> None:
@@ -182,6 +190,7 @@ class Activation:
         machine.refused_build = ""
         machine.migrated = []
         machine.dropped_values = []
+        machine.given_up = []
 
     def _take_over(self, app: App) -> None:
         """Give the machine the new App, and the state as that App reads it. Raises ActorsError."""
@@ -195,26 +204,29 @@ class Activation:
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
         upgrade_checks.try_upcasters(self.old_app, numbered, request.rules)
-        self.handover = _handover(
-            machine, numbered, request.record, self.old_state, request.may_drop
-        )
+        handover = self.handover = _handover(machine, numbered, request, self.old_state)
         prepared = self._finish_preparation(app)
-        if self.handover is not None:
-            self.handover.judge(prepared.losses)
-            self.handover.set_timers_aside()
+        state = self.old_state
+        if handover is not None:
+            prepared.actors.update(handover.judge(prepared.findings))
+            handover.set_timers_aside()
+            state = handover.state_to_convert()
         self.takeover = build_change.take_over(
             self.old_app,
             app,
-            self.old_state,
+            state,
             machine.limits,
             machine.seed,
             request.build,
             self.old_indexes,
             prepared.actors,
+            compares_types=handover is None or handover.compares_types,
         )
         machine.app = app
         machine.state = self.takeover.state
-        if self.old_record is not None:  # The first build has no data to migrate.
+        if handover is not None:
+            self.migrations = handover.pending
+        elif self.old_record is not None:  # The first build has no data to migrate.
             self.migrations = app.migrations_after(self.old_state.ids)
 
     def _finish_preparation(self, app: App) -> Prepared:
@@ -257,6 +269,7 @@ class Activation:
             # A rollback cannot itself be rolled back.
             state.previous_build = b"" if request.withdrawn else switch.old_build
             state.withdrawn_build = request.withdrawn
+            state.fingerprints = {}
         state.build = request.build
         return switch
 
@@ -321,22 +334,24 @@ def _run_migrations(
     return failure
 
 
-def _handover(
-    machine: Upgradable, new: App, record: BuildRecord, state: State, may_drop: bool
-) -> Handover | None:
+def _handover(machine: Upgradable, new: App, request: Request, state: State) -> Handover | None:
     """Create the judge of whether this build may take over. Older rules have none."""
-    is_judged = machine.active_rules.values_kept or Rules(record.rules).values_kept
-    if machine.build is None or not is_judged:
+    record = request.record
+    newer_rules = Rules(max(machine.active_rules.version, record.rules))
+    if machine.build is None or not newer_rules.values_kept:
         return None
     previous = BuildRecord.read(state.previous_build)
     goes_back = previous is not None and (record == previous or record.is_called(previous.name))
-    return Handover(machine.app, new, state, goes_back, may_drop)
+    judge = Handover if newer_rules.stored_values_checked else Version8Handover
+    return judge(
+        machine.app, new, state, goes_back, request.may_drop, request.dropped_classes, request.rules
+    )
 
 
 def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Preparation | None:
     """Begin to prepare for an entry with this build record. Returns None if that is not needed.
 
-    With `may_drop`, lost values are counted but are no failure; the entry still decides about them.
+    With `may_drop`, lost values and classes are no failure; the entry still decides about them.
     """
     record = BuildRecord.read(build)
     state = machine.state
@@ -347,8 +362,10 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
         if app.written is machine.app.written or not is_worthwhile(machine.app, state, build):
             return None
         new = app.numbered(build_change.ids_with(app, machine.app, state))
+        classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
+        request = Request(record, build, "", may_drop, classes)
         # Timers are judged at the switch, since that may take a look at each of them.
-        handover = _handover(machine, new, record, evolve(state, timers=Timers()), may_drop)
+        handover = _handover(machine, new, request, evolve(state, timers=Timers()))
         return Preparation(
             machine.app, new, state, build, machine.limits, machine.indexes, handover, machine.load
         )

@@ -95,18 +95,26 @@ def take_over(
     build: bytes,
     old_indexes: Indexes | None,
     prepared: Mapping[int, Actors],
+    *,
+    compares_types: bool = True,
 ) -> Takeover:
     """Like `convert`. Given the old build's indexes, it also returns the new build's and tracks the
-    containers, unless the rules or a quarantine prevent that. The old indexes are then used up."""
+    containers, unless the rules or a quarantine prevent that. The old indexes are then used up.
+
+    Without `compares_types`, the caller has made sure that each stored value keeps its meaning.
+    """
     ids = ids_with(new, old, state)
     new = new.numbered(ids)
     build = build or state.build
     rules = rules_of(build)
-    state = check_fits(old, new, state)
+    if compares_types:
+        state = check_fits(old, new, state)
+    else:
+        state = _without_unused_host(old, new, state)
     if state.quarantined or not rules.transactions:
         old_indexes = None
     moved = _without_encoding(old, new, state, build, old_indexes, prepared)
-    converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved)
+    converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved, compares_types)
     filled = {id: actors.indexes for id, actors in moved.items()}
     new_indexes = _indexed(new, converted, rules, filled, checks=True)
     if old_indexes is None:
@@ -127,12 +135,13 @@ def _without_encoding(
 ) -> dict[int, Actors]:
     """The actors that were prepared, or that only have to take their new classes, by type."""
     values_are_exact = is_exact(state, build) and not state.quarantined
+    checks_defaults = rules_of(build).stored_values_checked
     moved: dict[int, Actors] = {}
     for id, instances in state.actors.items():
         if not instances:
             continue
         before = old.actor_types[id]
-        plans = plans_for(old, new, id, is_exact=values_are_exact)
+        plans = plans_for(old, new, id, is_exact=values_are_exact, checks_defaults=checks_defaults)
         kept: dict[str, _native.Index] = {}
         if old_indexes and plans:
             kept = still_valid(old_indexes[id], before, new.actor_types[id], state, rules_of(build))
@@ -154,6 +163,7 @@ def _through_snapshot(
     build: bytes,
     ids: dict[str, int],
     moved: Mapping[int, Actors],
+    compares_types: bool,
 ) -> State:
     """Write and read all but the moved actors, and the parts that no build reads differently."""
     timers = state.timers
@@ -175,7 +185,9 @@ def _through_snapshot(
     chunk_bytes = limits.snapshot_chunk_bytes
     heir = heir_of(new, state, build)
     chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False, heir=heir)
-    _, converted = reader.read(new, limits, seed, chunks, is_upgrade=True)
+    _, converted = reader.read(
+        new, limits, seed, chunks, is_upgrade=True, compares_types=compares_types
+    )
     adoption.adopt_upgraded(new, converted)
     for name in (*SHARED_PARTS, "actors_count", "writer_python"):
         setattr(converted, name, getattr(state, name))

@@ -148,6 +148,16 @@ def _untrack_containers(switch: Switch) -> None:
     adoption.release_all(switch.app, switch.state)
 
 
+def _repair_types(switch: Switch) -> None:
+    # An earlier upgrade may have left a default of another type, such as the 0 of a Decimal.
+    if switch.old_rules.transactions:
+        adoption.adopt_all(switch.app, switch.state)
+
+
+def _forget_fingerprints(switch: Switch) -> None:
+    switch.state.fingerprints = {}
+
+
 def _forget_admissions(switch: Switch) -> None:
     switch.state.wills.forget_admissions()
 
@@ -173,10 +183,12 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("transactions", When.ENDS, _untrack_containers),
         ("jobs_accounted", When.IS_ON, _orphan_jobs_of_missing_actors),
         ("jobs_accounted", When.ENDS, _store_jobs_as_in_version_8),
+        ("stored_values_checked", When.BEGINS, _repair_types),
     ],
     Stage.AFTER_MIGRATIONS: [
         ("wills_admitted", When.ENDS, _forget_admissions),
         ("dropped_orphans_refused", When.BEGINS | When.ENDS, _adapt_dropped_orphans),
+        ("stored_values_checked", When.IS_OFF, _forget_fingerprints),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

@@ -1,5 +1,5 @@
 """Finds the fields that a class loses between two builds, at any depth, and the objects that hold
-something in them.
+something in them. It serves `former`, and the verdicts of cluster version 8.
 
 Which fields are lost follows from the two schemas. Only then is any object looked at, each on its own,
 so the counts of several batches add up. A value that equals the old build's default is no loss.
@@ -133,7 +133,7 @@ class Losses:
 
     def _default(self, cls: type, name: str) -> object:
         if (cls, name) not in self._defaults:
-            self._defaults[cls, name] = _default_of(cls, name)
+            self._defaults[cls, name] = default_of(cls, name)
         return self._defaults[cls, name]
 
 
@@ -173,7 +173,8 @@ def _is_of(value: object, name: str) -> bool:
     return is_named or isinstance(value, dict)
 
 
-def _default_of(cls: Any, name: str) -> object:
+def default_of(cls: Any, name: str) -> object:
+    """The default of a field; NO_DEFAULT if it has none, or if that cannot be computed here."""
     factory: Any = None
     if attrs.has(cls):
         default: Any = attrs.fields_dict(cls)[name].default

@@ -1,7 +1,8 @@
 """The verdicts of handover.py, as far as they follow from a saved schema and the new code.
 
-A schema says nothing about the data, so every field and every timer counts as being in use. A saved
-one has the key "migrations" besides those of schema/schema.py: an `AppliedMigration` by name.
+A schema says nothing about the data, so every field and every timer counts as being in use, and
+upcasters are tried on samples. A saved one has the key "migrations" besides those of
+schema/schema.py: an `AppliedMigration` by name.
 """
 
 from collections.abc import Iterator
@@ -13,10 +14,14 @@ from ...app import App
 from ...machine_state.state import AppliedMigration
 from ...message import message_versions
 from ...schema.compatibility import Incompatibility, compare, kept
-from ...schema.field_compatibility import DROPPED, Schema
-from .dropped_values import Losses
-from .migration_code import described, repeated_migration, unmet_dependency, unread
-from .upgrade_checks import invented_fields
+from ...schema.field_compatibility import Schema
+from ...versions import Versions
+from .inventory import TIMERS, effect_classes
+from .meanings import Harm, Meanings, Problem
+from .migration_code import described, intent_of, is_read, repeated_migration, unmet_dependency
+from .obstacles import remedy_for
+from .stored_classes import StoredClass, StoredClasses
+from .upgrade_checks import invented_fields, upcast_samples
 
 
 def to_freeze(old: Schema | None, app: App) -> Schema:
@@ -32,8 +37,11 @@ def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     ids = old.get("ids", {})
     applied = applied_migrations(old)
     starting = {name: described(app, app.migrations[name]) for name in app.migrations_after(ids)}
-    findings = [_weighed(each, old, new, applied, starting) for each in compare(old, new)]
+    findings = [_weighed(each, old, applied, starting) for each in compare(old, new)]
     findings += invented_fields(old, app)
+    broken = {(each.kind, each.id) for each in findings if each.breaks}
+    harms = _harms(old, new, app, [*applied.values(), *starting.values()])
+    findings += (each for each in harms if (each.kind, each.id) not in broken)
     for name, migration in starting.items():
         if problem := repeated_migration(app, name, migration, applied):
             findings.append(Incompatibility("message", app.ids[name], True, problem))
@@ -49,42 +57,69 @@ def applied_migrations(schema: Schema) -> dict[str, AppliedMigration]:
 def _weighed(
     finding: Incompatibility,
     old: Schema,
-    new: Schema,
     applied: dict[str, AppliedMigration],
     starting: dict[str, AppliedMigration],
 ) -> Incompatibility:
     """A dropped field is an error unless a migration sees to it, and so is a timer's method."""
-    was, now = (schema[f"{finding.kind}s"].get(str(finding.id)) for schema in (old, new))
+    was = old[f"{finding.kind}s"].get(str(finding.id))
     taken: Schema = was.get("taken", {}) if was else {}
-    drops = DROPPED in finding.sentence
+    drops = bool(finding.lost_field)
     if taken.get("kind") == "on_timer" and (drops or finding.breaks):
         is_migrated = any(taken["actor"] in each.actor_types for each in starting.values())
         return evolve(finding, breaks=not is_migrated)
     if finding.kind == "actor":
-        fields = Losses(old, new, was, now).fields if was and now else []
-        lost = [field for field in fields if f".{field.name} is gone" in finding.sentence]
         migrations = [*applied.values(), *starting.values()]
-        if not lost:
+        if not drops:
             return finding
-        if unread(finding.id, lost, migrations):
+        if not is_read(finding.id, finding.lost_field.rpartition(".")[2], migrations):
             sentence = f"{finding.sentence} To move it, read it with `former` in a migration."
             return evolve(finding, breaks=True, sentence=sentence)
-        gone = finding.sentence.partition(" is gone")[0]
-        sentence = f"{gone} is gone; only what a migration takes from it is kept."
+        sentence = f"{was['name']}: {finding.lost_field} is gone; only what a migration takes from it is kept."
         return evolve(finding, breaks=False, sentence=sentence)
-    is_effect = any(finding.id in actor.get("results", ()) for actor in old["actors"].values())
+    is_effect = finding.id in effect_classes(old)
     return evolve(finding, breaks=True) if drops and is_effect else finding
 
 
+def _classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
+    """Yield the kind, the id and the versions of each actor and message class."""
+    for id, actor in sorted(app.actor_types.items()):
+        yield "actor", id, actor.versions
+    for id, cls in sorted(app.messages.items()):
+        yield "message", id, message_versions(cls)
+
+
 def _unmet_dependencies(old: Schema, app: App) -> Iterator[Incompatibility]:
-    classes = {
-        "actor": {id: actor.versions for id, actor in app.actor_types.items()},
-        "message": {id: message_versions(cls) for id, cls in app.messages.items()},
-    }
-    for kind, by_id in classes.items():
-        for id, versions in sorted(by_id.items()):
-            was = old[f"{kind}s"].get(str(id))
-            if was and (
-                problem := unmet_dependency(app, versions, was["version"], old.get("ids", {}))
-            ):
-                yield Incompatibility(kind, id, True, problem)
+    for kind, id, versions in _classes_of(app):
+        was = old[f"{kind}s"].get(str(id))
+        if was and (problem := unmet_dependency(app, versions, was["version"], old.get("ids", {}))):
+            yield Incompatibility(kind, id, True, problem)
+
+
+def _harms(
+    old: Schema, new: Schema, app: App, migrations: list[AppliedMigration]
+) -> Iterator[Incompatibility]:
+    """What meanings.py finds, beyond the comparison of types."""
+    must_not_lose = TIMERS.classes(old) | effect_classes(old)
+    for kind, id, versions in _classes_of(app):
+        was = StoredClasses(old).find(f"{kind}s", id)
+        now = StoredClasses(new).find(f"{kind}s", id)
+        if was is None or now is None or versions.refusal(was.body["version"]):
+            continue
+        for problem in sorted(_problems_of(was, now, versions)):
+            if problem.is_removal and kind == "actor" and is_read(id, problem.name, migrations):
+                continue
+            breaks = not problem.is_removal or kind == "actor" or id in must_not_lose
+            remedy = remedy_for(problem, now.name, was.body["version"], versions.current)
+            yield Incompatibility(kind, id, breaks, f"{was.name}: {problem}; {remedy}.")
+
+
+def _problems_of(was: StoredClass, now: StoredClass, versions: Versions) -> set[Problem]:
+    version = was.body["version"]
+    is_upcast = versions.current > version
+    may_rename = not was.is_message and not is_upcast
+    meanings = Meanings(was, now, intent_of(versions, version), may_rename=may_rename)
+    if not is_upcast:
+        return {risk for risk in meanings.risks if risk.harm is Harm.MISREAD}
+    samples = upcast_samples(was.schema, was.body, versions)
+    problems = {problem for sample in samples for problem in meanings.problems(*sample)}
+    return {problem for problem in problems if problem.harm is not Harm.UNREADABLE}

@@ -1,19 +1,22 @@
-"""Decides whether a build may take over the state: a stored value disappears only where the author's
-code or the operator has said so.
+"""Decides whether a build may take over the state. No stored value changes its meaning, and one
+disappears only where the author's code or the operator has said so.
 
-A build is refused if it drops a field in which an actor, a pending timer or effect, or a job
-holds something other than the default. An upcaster is consent, and so is a migration that reads the field;
-for a rollback, only the operator's flag is. A build is also refused if an upcaster relies on a
-migration that has not run, or if a migration that has run returns under another name.
+It goes through the actors and the inventory (inventory.py), and applies one check to all their values
+(meanings.py). The author consents to the loss of a field in an upcaster, or with a migration that reads
+it. For a rollback, only the operator can consent.
+
+A new build must also be able to read every value that the old *types* allow, so that it does not pass
+in staging and fail in production. A rollback cannot be edited, and is judged by the values alone.
 
 The verdict depends on the two builds and on the state at the activating entry, and on nothing else, so
-all replicas agree. A build that drops nothing is judged without a look at any actor or timer.
+all replicas agree. Values are looked at only if their class has changed in a way that could harm them.
 """
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager
 from functools import cached_property
+from typing import Any
 
 import msgspec
 from attrs import Factory, define, evolve, frozen
@@ -22,20 +25,24 @@ from ...app import App
 from ...context import CancelTimer, Lifetime, Output
 from ...errors import BuildRefused
 from ...machine_state.pending_effects import EFFECT, decode_effect
-from ...machine_state.state import AppliedMigration, State
+from ...machine_state.state import State
 from ...machine_state.timers import Parked, Schedule, Timer
-from ...message import is_boxed, message_versions
-from ...protocol.error_texts import DROPS
+from ...protocol.rules import NEWEST, Rules
 from ...schema.field_compatibility import FieldComparison, Schema
-from ...schema.routes import reply_types
 from ...snapshot import reader, writer
-from .build_change import guesses_renames
-from .dropped_values import Losses, Lost
-from .migration_code import applied_by, described, repeated_migration, unmet_dependency, unread
+from .actor_check import ActorCheck, Check, Findings, Instances, converting
+from .build_change import Actors, as_written, guesses_renames
+from .dropped_values import Losses
+from .inventory import PARTS, TIMERS, Part, Stake, timers_with
+from .meanings import Harm, Meanings, Problem
+from .message_check import Harmed, MessageCheck
+from .migration_code import intent_of, is_read
+from .migration_history import MigrationHistory
+from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
+from .stored_classes import StoredClasses
 from .upgrade_checks import invented_fields
 
 ABORTED = "an operator has aborted its activation"
-ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"
 
 
 @frozen
@@ -47,17 +54,13 @@ class PendingTimer:
     schedule: Schedule | None
 
 
-@frozen
-class Loss:
-    """Stored values that a build drops."""
-
-    problem: str
-    remedy: str
-
-
 @define(eq=False, slots=False)
 class Handover:
-    """One change from the App `old` to `new`. Both have the ids of the log."""
+    """One change from the App `old` to `new`. Both have the ids of the log.
+
+    An activation calls `judge`, `set_timers_aside`, `judge_timers` if migrations have run, and then
+    `finish`. After a refusal at any point, it calls `restore_timers`.
+    """
 
     old: App
     new: App
@@ -65,60 +68,85 @@ class Handover:
     """The state as the old build has left it."""
     is_rollback: bool = False
     may_drop: bool = False
-    """Whether an operator has consented to any loss."""
+    """Whether an operator has consented to the loss of values."""
+    dropped_classes: Collection[str] = ()
+    """The names of the classes whose actors an operator wants a rollback to drop."""
+    rules: Rules = Rules(NEWEST)  # noqa: RUF009 (it is frozen)
+    """The rules of the new build."""
     dropped: list[str] = Factory(list[str])
-    """What is lost by that consent."""
+    """What is lost by the operator's consent."""
+    given_up: list[str] = Factory(list[str])
+    """What can no longer be retried or read, and needs no consent."""
     aside: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
-    """The timers that the new build cannot read, by id, while they are not in the state."""
+    """The timers that the new build cannot take, by id, while they are not in the state."""
+    _to_give_up: list[tuple[Part, Any]] = Factory(list[tuple[Part, Any]])
 
-    @cached_property
-    def pending(self) -> list[str]:
-        """The migrations that are to run."""
-        return self.new.migrations_after(self.state.ids)
+    # The steps
 
-    @cached_property
-    def applied(self) -> dict[str, AppliedMigration]:
-        """The migrations that have run, by name."""
-        return applied_by(self.old, self.state)
+    def judge(self, prepared: Mapping[int, Findings]) -> dict[int, Actors]:
+        """Raises BuildRefused or SnapshotRefused. `prepared` has the findings for the actor types
+        that a preparation has examined. Returns the actors that were converted on the way."""
+        self._drop_classes()
+        self.judge_code()
+        converted: dict[int, Actors] = {}
+        for id, check in self.checks.items():
+            if id in prepared:
+                check.findings = prepared[id]
+            elif self.state.actors.get(id):
+                with self.converting():
+                    passed = check.examine(self._stored_actors(id))
+                if check.converts:
+                    converted[id] = Actors(passed, {}, untracked=passed)
+        obstacles = [*self._actor_obstacles(), *self._message_obstacles()]
+        if not self.pending:
+            obstacles += self._timer_obstacles(())
+        self.dropped += self._overcome(obstacles)
+        return converted
 
-    @cached_property
-    def losses(self) -> dict[int, Losses]:
-        """By actor type, the fields that are lost although no upcaster runs."""
-        return self._losses("actors", self.old.actor_types)
-
-    @cached_property
-    def unreadable(self) -> set[int]:
-        """The ids of the timer messages whose method is gone, or takes other types."""
-        return {
-            id
-            for id, route in self.old.timers.items()
-            if id not in self.new.timers
-            or self.new.timers[id].actor.id != route.actor.id
-            or self._breaks("messages", id)
-        }
-
-    def judge(self, counts: Mapping[int, Counter[Lost]] | None = None) -> None:
-        """Raises BuildRefused. If migrations are pending, `judge_timers` has to follow them.
-
-        `counts` is the result of `Losses.count` for each type in `losses`, if the caller has it.
-        """
+    def judge_code(self) -> None:
+        """The part of `judge` that looks at no actor."""
         if fault := next(filter(None, self._faults()), None):
             raise BuildRefused(fault)
-        timers = () if self.pending else self._timer_losses(())
-        self._refuse(
-            [*self._actor_losses(counts), *self._effect_losses(), *self._job_losses(), *timers]
-        )
+
+    def judge_actors(self) -> None:
+        """The part of `judge` that follows from the findings of `checks`, once they are complete."""
+        self._overcome(list(self._actor_obstacles()))
 
     def judge_timers(self, outputs: Iterable[Output]) -> None:
         """Raises BuildRefused for the timers that the migrations with these outputs have left."""
-        self._refuse(list(self._timer_losses(outputs)))
+        self.dropped += self._overcome(list(self._timer_obstacles(outputs)))
 
     def set_timers_aside(self) -> None:
         """Take the unreadable timers out of the state, before it is converted."""
-        timers = self.state.timers
-        for timer in self._timers_with(self.unreadable):
-            self.aside[timer.id] = self.with_details(timer)
-            timers.take(timer.id)
+        self._set_aside(self._unreadable_timers())
+
+    def state_to_convert(self) -> State:
+        """The state without the actors of the dropped classes."""
+        state = self.state
+        gone = self._dropped_types
+        return evolve(
+            state,
+            actors={id: each for id, each in state.actors.items() if id not in gone},
+            actors_count=state.actors_count - sum(len(state.actors.get(id, ())) for id in gone),
+            quarantined={who: why for who, why in state.quarantined.items() if who[0] not in gone},
+        )
+
+    def finish(self, state: State) -> None:
+        """Make the changes to the new state that could not have been undone."""
+        for part, thing in self._to_give_up:
+            if part.give_up is not None:
+                part.give_up(state, thing)
+        if self._dropped_types:
+            for name in [name for name, _ in state.creations if name[0] in self._dropped_types]:
+                state.creations.remove(name)
+        for id, check in self.checks.items():
+            is_upcast = self.new.actor_types[id].version > self.old.actor_types[id].version
+            is_unchanged = len(check.findings.hashes) == len(self.state.actors.get(id, ()))
+            # Replicas may hold different values for a quarantined actor.
+            if is_upcast and is_unchanged and not self.state.quarantined:
+                state.fingerprints[id] = check.findings.fingerprint
+        if self.rules.values_kept:
+            self.migrations.record(state, set(self._dropped_by_rollback()))
 
     def restore_timers(self) -> None:
         """Undo `set_timers_aside`, since the build is refused."""
@@ -142,54 +170,81 @@ class Handover:
     def timers_with(self, messages: Collection[int]) -> list[Timer]:
         """The old build's timers with these messages, including those that were set aside."""
         aside = (pending.timer for pending in self.aside.values())
-        return [*self._timers_with(messages), *(t for t in aside if t.message_id in messages)]
+        return [*timers_with(self.state, messages), *(t for t in aside if t.message_id in messages)]
 
-    def _timers_with(self, messages: Collection[int]) -> list[Timer]:
-        timers = self.state.timers.by_id
-        if not any(id in messages for id, _ in timers.kinds()):
-            return []
-        return [timer for timer in timers.values() if timer.message_id in messages]
+    def converting(self) -> AbstractContextManager[None]:
+        """The setting in which the new build's upcasters and decoders run."""
+        return converting(self.old_classes.schema, self.rules, sorts_sets=self._sorts_sets)
 
-    @cached_property
-    def _starting(self) -> dict[str, AppliedMigration]:
-        return {name: described(self.new, self.new.migrations[name]) for name in self.pending}
+    # The two builds
 
-    def _faults(self) -> Iterator[str]:
-        """Mistakes in the new code, to which no operator can consent. Some strings are empty."""
-        old = self.old
-        new = self.new
-        ids = self.state.ids
-        yield from (invention.sentence for invention in invented_fields(self._schemas[0], new))
-        yield from self._unawaited_effects()
-        for name, migration in self._starting.items():
-            yield repeated_migration(new, name, migration, self.applied)
-        for id, actor in old.actor_types.items():
-            if id in new.actor_types and self.state.actors.get(id):
-                yield unmet_dependency(new, new.actor_types[id].versions, actor.version, ids)
-        for id in sorted(old.messages.keys() & new.versions.keys()):
-            versions = message_versions(new.messages[id])
-            yield unmet_dependency(new, versions, old.versions.get(id, 0), ids)
-
-    def _unawaited_effects(self) -> Iterator[str]:
-        gone = self.old.results.keys() - self.new.results.keys()
-        timers = self._timers_with({EFFECT} if gone else ())
-        counts = Counter(
-            (timer.actor_type, decode_effect(timer.body).message_id) for timer in timers
-        )
-        for waiting in sorted(gone & counts.keys()):
-            route = self.old.results[waiting]
-            effects = _counted(counts[waiting], "pending effect")
-            yield (
-                f"{route.actor.name} has {effects} of the class {route.message.__qualname__}, and no "
-                "method for it: keep the class and the method until `leftfold effects` lists none"
-            )
-
-    # Losses
+    @property
+    def compares_types(self) -> bool:
+        """Whether the new build must read all that the old types allow, and not only what is stored."""
+        return not self.is_rollback
 
     @cached_property
+    def old_classes(self) -> StoredClasses:
+        """The classes of the old build."""
+        return StoredClasses(msgspec.json.decode(self.old.schema_json()), self.old)
+
+    @cached_property
+    def new_classes(self) -> StoredClasses:
+        """The classes of the new build."""
+        return StoredClasses(msgspec.json.decode(self.new.schema_json()), self.new)
+
+    @cached_property
+    def migrations(self) -> MigrationHistory:
+        """Which migrations have run."""
+        return MigrationHistory(self.old, self.new, self.state)
+
+    @property
+    def pending(self) -> list[str]:
+        """The migrations that are to run."""
+        return self.migrations.pending
+
+    @cached_property
+    def checks(self) -> dict[int, Check]:
+        """The checks of the actor types whose values could be harmed, by id."""
+        checks: dict[int, Check] = {}
+        for id in sorted(self.old.actor_types.keys() & self.new.actor_types.keys()):
+            before = self.old.actor_types[id]
+            after = self.new.actor_types[id]
+            if self.compares_types and after.versions.refusal(before.version):
+                continue  # The conversion refuses the build.
+            was = self.old_classes.find("actors", id)
+            now = self.new_classes.find("actors", id)
+            assert was is not None and now is not None
+            intent = intent_of(after.versions, before.version)
+            meanings = Meanings(was, now, intent, may_rename=after.version <= before.version)
+            check = ActorCheck(before, after, self.new, meanings)
+            if meanings.risks or check.converts:
+                checks[id] = check
+        return checks
+
+    @cached_property
+    def losses(self) -> dict[int, Losses]:
+        """By actor type, the fields that are lost although no upcaster runs."""
+        return self._losses("actors", self.old.actor_types)
+
+    @cached_property
+    def unreadable(self) -> set[int]:
+        """The ids of the timer messages whose method is gone, or takes other types."""
+        return {
+            id
+            for id, route in self.old.timers.items()
+            if id not in self.new.timers
+            or self.new.timers[id].actor.id != route.actor.id
+            or (self.compares_types and self._breaks("messages", id))
+        }
+
+    @cached_property
+    def _sorts_sets(self) -> bool:
+        return self.old.sorts_sets(self.rules)
+
+    @property
     def _schemas(self) -> tuple[Schema, Schema]:
-        old, new = (msgspec.json.decode(app.schema_json()) for app in (self.old, self.new))
-        return old, new
+        return self.old_classes.schema, self.new_classes.schema
 
     def _same_version(self, table: str, id: int) -> tuple[Schema, Schema] | None:
         """A class in both schemas, unless it is gone or has another version."""
@@ -208,85 +263,195 @@ class Handover:
         found = {id: Losses(*self._schemas, *pair) for id, pair in pairs.items()}
         return {id: each for id, each in found.items() if each and not self._breaks(table, id)}
 
-    def _actor_losses(self, counts: Mapping[int, Counter[Lost]] | None) -> Iterator[Loss]:
-        migrations = [] if self.is_rollback else [*self.applied.values(), *self._starting.values()]
-        for id, losses in self.losses.items():
-            actor = self.old.actor_types[id]
-            fields = unread(id, losses.fields, migrations)
-            if not fields:
-                continue
-            instances = self.state.actors.get(id) or {}
-            held = losses.count(instances.values()) if counts is None else counts[id]
-            remedy = (
-                f"keep the field, read it in a @migration, or give {self.new.actor_types[id].name} "
-                f"version={actor.version + 1} and an @upcast(from_version={actor.version})"
+    # Faults, to which no operator can consent
+
+    def _faults(self) -> Iterator[str]:
+        """Yield the reasons to refuse the build. Some strings are empty."""
+        if not self.compares_types:
+            yield from map(self._why_class_cannot_return, sorted(self.old.actor_types))
+        yield from (each.sentence for each in invented_fields(self.old_classes.schema, self.new))
+        yield from self._unawaited_effects()
+        yield from self.migrations.faults()
+
+    def _why_class_cannot_return(self, id: int) -> str:
+        actor = self.old.actor_types[id]
+        heir = self.new.actor_types.get(id)
+        instances = self.state.actors.get(id)
+        if not instances or actor.is_keyless or id in self._dropped_types:
+            return ""
+        if heir is None:
+            return (
+                f"it lacks the class {actor.name}, which has {counted(len(instances), 'actor')}: to "
+                f"drop them, run `leftfold upgrade --back --drop-actors {actor.name}`"
             )
-            for lost in filter(held.get, fields):
-                yield Loss(_holding(lost, held[lost], f"{actor.name} actor"), remedy)
+        if heir.key is not actor.key:
+            return f"the keys of {actor.name} have another type in it"
+        if heir.version < actor.version and id not in self.state.fingerprints:
+            return self._version_has_risen(id)
+        return ""
 
-    def _timer_losses(self, outputs: Iterable[Output]) -> Iterator[Loss]:
-        losses = self._losses("messages", self.old.timers.keys() - self.unreadable)
-        left = _not_cancelled(self.timers_with({*losses, *self.unreadable}), outputs)
-        for id in sorted({timer.message_id for timer in left}):
-            route = self.old.timers[id]
-            bodies = [t.body for t in left if t.message_id == id]
-            name = route.method.name
-            taking = f'call take_timers(actor, "{name.rpartition(".")[2]}") in a @migration'
-            if id in self.unreadable:
-                change = "takes other arguments" if id in self.new.timers else "is gone"
-                problem = f"{name} {change}, and has {_counted(len(bodies), 'pending timer')}"
-                yield Loss(problem, f"keep the method, give its new name `was=`, or {taking}")
-                continue
-            held = losses[id].count(map(route.decode, bodies))
-            for lost in sorted(held):
-                remedy = f"keep it until they have fired, or {taking}"
-                yield Loss(_holding(lost, held[lost], "pending timer"), remedy)
-
-    def _effect_losses(self) -> Iterator[Loss]:
-        """An effect holds its message, and its result while that waits for delivery."""
-        old = self.old
-        timers = self.state.timers
-        messages = {route.message for route in old.results.values()}
-        classes = messages | {reply for message in messages for reply in reply_types(message)}
-        losses = self._losses(
-            "messages", (id for id, cls in old.messages.items() if cls in classes)
+    def _version_has_risen(self, id: int) -> str:
+        actor = self.old.actor_types[id]
+        return (
+            f"{actor.name} has version {self.new.actor_types[id].version} in it, and an upcaster or "
+            f"a command has written actors of version {actor.version}"
         )
-        held = Counter[tuple[int, Lost]]()
-        dropped = (each.timer for each in timers.dropped.values())
-        for timer in (*self._timers_with({EFFECT}), *dropped) if losses else ():
-            effect = decode_effect(timer.body)
-            for part in (effect, effect.outcome):
-                if part is None or (id := part.message_id) not in losses:
-                    continue
-                with suppress(msgspec.MsgspecError):  # The outcome of a returned post is the post.
-                    value = old.decode(id, part.body, part.version)
-                    value = old.messages[id](value) if is_boxed(old.messages[id]) else value
-                    held.update((id, lost) for lost in losses[id].count([value]))
-        for (id, lost), count in sorted(held.items()):
-            remedy = "keep it until `leftfold effects` lists none"
-            if "boxed" not in (was := self._schemas[0]["messages"][str(id)]):
-                remedy += f", or give {was['name']} version={was['version'] + 1} and an @upcast"
-            yield Loss(_holding(lost, count, "pending effect"), remedy)
 
-    def _job_losses(self) -> Iterator[Loss]:
-        """If the method of a running job is gone, the conversion refuses the build."""
-        jobs = self.state.jobs.running.values()
-        calls = [call for job in jobs for call in (*job.commands, job.then) if call is not None]
-        for id, losses in self._losses("messages", {call.message_id for call in calls}).items():
-            held = losses.count(self.old.decode(id, c.body) for c in calls if c.message_id == id)
-            for lost in sorted(held):
-                remedy = "keep it until `leftfold jobs` shows that they have ended"
-                yield Loss(_holding(lost, held[lost], "running job"), remedy)
+    def _unawaited_effects(self) -> Iterator[str]:
+        gone = self.old.results.keys() - self.new.results.keys()
+        timers = timers_with(self.state, {EFFECT} if gone else ())
+        counts = Counter(
+            (timer.actor_type, decode_effect(timer.body).message_id) for timer in timers
+        )
+        for waiting in sorted(gone & counts.keys()):
+            route = self.old.results[waiting]
+            effects = counted(counts[waiting], "pending effect")
+            yield (
+                f"{route.actor.name} has {effects} of the class {route.message.__qualname__}, and no "
+                "method for it: keep the class and the method until `leftfold effects` lists none"
+            )
 
-    def _refuse(self, losses: list[Loss]) -> None:
-        problems = [loss.problem for loss in losses]
-        if self.may_drop:
-            self.dropped += problems
-        elif losses:
+    # Actors
+
+    @cached_property
+    def _dropped_types(self) -> dict[int, str]:
+        """The names of the dropped classes that the new build really lacks, by id."""
+        return {
+            id: actor.name
+            for id, actor in sorted(self.old.actor_types.items())
+            if actor.name in self.dropped_classes and id not in self.new.actor_types
+        }
+
+    def _drop_classes(self) -> None:
+        """Set aside the timers and effects of the actors that are dropped, which end with them."""
+        for name in self.dropped_classes:
+            if name not in self._dropped_types.values():
+                raise BuildRefused(
+                    f"--drop-actors takes a class that only the active build has, and {name} is none"
+                )
+        timers = self.state.timers.by_id
+        for id, name in self._dropped_types.items():
+            self.dropped.append(counted(len(self.state.actors.get(id, ())), f"{name} actor"))
+            if any(actor_type == id for _, actor_type in timers.kinds()):
+                self._set_aside([timer for timer in timers.values() if timer.actor_type == id])
+
+    def _stored_actors(self, actor_type: int) -> Instances:
+        actor = self.old.actor_types[actor_type]
+        return as_written(actor, self.state.actors[actor_type], self.state)
+
+    def _actor_obstacles(self) -> Iterator[Obstacle]:
+        for id, check in self.checks.items():
+            findings = check.findings
+            is_lowered = self.new.actor_types[id].version < self.old.actor_types[id].version
+            is_written = findings.fingerprint != self.state.fingerprints.get(id)
+            if is_lowered and findings.hashes and is_written:
+                raise BuildRefused(self._version_has_risen(id))
+            for problem in sorted(findings.holders):
+                if not self._has_consent(id, problem):
+                    yield self._actor_obstacle(id, problem, findings.holders[problem])
+
+    def _has_consent(self, id: int, problem: Problem) -> bool:
+        """Whether a migration vouches for this loss."""
+        if self.is_rollback or not problem.is_removal:
+            return False
+        return is_read(id, problem.name, self.migrations.vouching())
+
+    def _actor_obstacle(self, id: int, problem: Problem, holders: Instances) -> Obstacle:
+        actor = self.old.actor_types[id]
+        heir = self.new.actor_types[id]
+        sentence = holding(problem, len(holders), f"{actor.name} actor")
+        remedy = remedy_for(problem, heir.name, actor.version, heir.version)
+        if problem.is_loss:
+            return Obstacle(sentence, self.migrations.awaited_job(id, problem.name) or remedy)
+        if self.is_rollback:
+            remedy = "change these actors with commands or `leftfold set`, and try again"
+        return Obstacle(f"{sentence} ({some_keys(actor, holders)})", remedy, can_be_dropped=False)
+
+    def _dropped_by_rollback(self) -> Iterator[tuple[int, str]]:
+        """Yield what `MigrationHistory.record` takes."""
+        if not self.is_rollback:
+            return
+        yield from ((id, "") for id in self._dropped_types if self.state.actors.get(id))
+        for id, check in self.checks.items():
+            for problem in check.findings.holders:
+                yield id, problem.name
+                if problem.owner != self.old.actor_types[id].name:
+                    yield id, problem.owner  # Its constructor may have been given the value.
+        for id in {timer.message_id for timer, _ in self._harmed_timers}:
+            route = self.old.timers[id]
+            yield route.actor.id, route.method.name.rpartition(".")[2]
+            yield route.actor.id, route.message.__name__
+
+    # Messages
+
+    @cached_property
+    def _message_check(self) -> MessageCheck:
+        return MessageCheck(self.old, self.new, self.old_classes, self.new_classes)
+
+    def _harmed(self, part: Part) -> list[Harmed]:
+        if self.old.schema_json() == self.new.schema_json():
+            return []
+        with self.converting():
+            harms = part.harms_of_rollback if self.is_rollback else part.harms
+            return list(self._message_check.harmed(self.state, part, harms))
+
+    def _message_obstacles(self) -> Iterator[Obstacle]:
+        for part in PARTS:
+            if part is TIMERS:
+                continue
+            harmed = self._harmed(part)
+            self._to_give_up += ((part, thing) for thing, _ in harmed)
+            obstacles = self._obstacles_in(part, harmed)
+            if part.stake is Stake.SPARE:
+                self.given_up += (each.problem for each in obstacles)
+            else:
+                yield from obstacles
+
+    def _obstacles_in(self, part: Part, harmed: Iterable[Harmed]) -> Iterator[Obstacle]:
+        counts = Counter(problem for _, problems in harmed for problem in problems)
+        remedy = f"wait until no such {part.noun} is left" if self.is_rollback else part.remedy
+        for problem, count in sorted(counts.items()):
+            can_be_dropped = problem.is_loss or part.stake is not Stake.UNDER_WAY
+            hint = self._message_check.remedies.get(problem)
+            advice = remedy if self.is_rollback or hint is None else hint
+            yield Obstacle(holding(problem, count, part.noun), advice, can_be_dropped)
+
+    @cached_property
+    def _harmed_timers(self) -> list[Harmed]:
+        """It is computed before they are set aside."""
+        harmed = {timer.id: (timer, problems) for timer, problems in self._harmed(TIMERS)}
+        for timer in timers_with(self.state, self.unreadable & self.new.timers.keys()):
+            name = self.old.timers[timer.message_id].method.name
+            harmed[timer.id] = timer, {Problem(name, "", "takes other arguments", Harm.UNREADABLE)}
+        return [*harmed.values()]
+
+    def _unreadable_timers(self) -> list[Timer]:
+        return [
+            timer
+            for timer, problems in self._harmed_timers
+            if not all(problem.is_loss for problem in problems)
+        ]
+
+    def _timer_obstacles(self, outputs: Iterable[Output]) -> Iterator[Obstacle]:
+        timers = [timer for timer, _ in self._harmed_timers]
+        left = {timer.id for timer in not_cancelled(timers, outputs)}
+        harmed = [(timer, problems) for timer, problems in self._harmed_timers if timer.id in left]
+        return self._obstacles_in(TIMERS, harmed)
+
+    def _set_aside(self, timers: list[Timer]) -> None:
+        for timer in timers:
+            self.aside[timer.id] = self.with_details(timer)
+            self.state.timers.take(timer.id)
+
+    # The verdict
+
+    def _overcome(self, obstacles: list[Obstacle]) -> list[str]:
+        """Return what the operator's consent drops. Raises if any obstacle remains."""
+        if all(self.may_drop and each.can_be_dropped for each in obstacles):
+            return [each.problem for each in obstacles]
+        if self.compares_types:
             self._check_readable()
-            remedies = [ROLLBACK_REMEDY] if self.is_rollback else [loss.remedy for loss in losses]
-            remedy = "; ".join(dict.fromkeys(remedies))
-            raise BuildRefused(f"{DROPS}: {'; '.join(problems)}. {remedy[0].upper()}{remedy[1:]}")
+        raise refusal_for(obstacles, is_rollback=self.is_rollback)
 
     def _check_readable(self) -> None:
         """Raises SnapshotRefused where no consent would help, so that none is asked for."""
@@ -297,7 +462,8 @@ class Handover:
         reader.check_fits(self.new, stored, guesses_renames=guesses_renames(self.state))
 
 
-def _not_cancelled(timers: list[Timer], outputs: Iterable[Output]) -> list[Timer]:
+def not_cancelled(timers: list[Timer], outputs: Iterable[Output]) -> list[Timer]:
+    """The timers that are left after the migrations with these outputs."""
     cancelled = set[tuple[object, int, bytes]]()
     deleted = set[tuple[int, bytes]]()
     for output in outputs if timers else ():
@@ -311,12 +477,3 @@ def _not_cancelled(timers: list[Timer], outputs: Iterable[Output]) -> list[Timer
         if (timer.id, timer.actor_type, timer.key) not in cancelled
         and (timer.actor_type, timer.key) not in deleted
     ]
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'s' * (count != 1)}"
-
-
-def _holding(lost: Lost, count: int, noun: str) -> str:
-    verb = "holds" if count == 1 else "hold"
-    return f"{lost.owner}.{lost.name} is gone, and {_counted(count, noun)} {verb} a value in it"

@@ -48,15 +48,20 @@ Plan = tuple[type, object, object, tuple[Field, ...]] | dict[int, Enum]
 members by the `id` of the old ones."""
 
 
-def plans_for(old: App, new: App, actor_type: int, *, is_exact: bool) -> dict[type, Plan] | None:
+def plans_for(
+    old: App, new: App, actor_type: int, *, is_exact: bool, checks_defaults: bool = True
+) -> dict[type, Plan] | None:
     """How to convert the actors of one type, by old class; None if they have to be encoded.
 
     `is_exact`: both cluster versions guarantee that each value is what a snapshot would give back.
     Otherwise only fields of plain types are kept.
+
+    `checks_defaults` is false up to cluster version 8, which gives old actors the default of a new
+    field even if that is not of the field's type.
     """
     before = old.actor_types[actor_type]
     after = new.actor_types[actor_type]
-    if (fields := shared_fields(before, after)) is not None:
+    if (fields := shared_fields(before, after, checks_defaults)) is not None:
         return {before.cls: (after.cls, before.cls, after.cls, fields)}
     types = _Comparison()
     if not (is_exact and _may_share(before, after) and types.keeps(before.cls, after.cls)):
@@ -94,7 +99,9 @@ def reads_all_effects(old: App, new: App) -> bool:
     )
 
 
-def shared_fields(old: ActorType, new: ActorType) -> tuple[Field, ...] | None:
+def shared_fields(
+    old: ActorType, new: ActorType, checks_defaults: bool = True
+) -> tuple[Field, ...] | None:
     """The fields of the new class if all the old one's are plain and unchanged, else None."""
     if not _may_share(old, new):
         return None
@@ -108,12 +115,21 @@ def shared_fields(old: ActorType, new: ActorType) -> tuple[Field, ...] | None:
             if before.get(name) != after.get(name) or not _is_plain(after.get(name)):
                 return None
             fields.append((name, True))
+        elif checks_defaults and not _is_exact_default(field.default, after[name]):
+            return None
         elif type(field.default) in PLAIN:
             fields.append((name, True, field.default))
         else:
             return None
     is_lossless = kept <= attrs.fields_dict(new.cls).keys()
     return tuple(fields) if is_lossless and len(fields) <= FIELDS_MAX else None
+
+
+def _is_exact_default(default: object, hint: Any) -> bool:
+    """Whether a default is plain and needs no conversion, unlike the 0 of a Decimal."""
+    union = _bare(hint) if is_tagged_union(hint) else hint
+    choices = get_args(union) if _origin(union) is Union else (hint,)
+    return type(default) in PLAIN and type(default) in choices
 
 
 def _may_share(old: ActorType, new: ActorType) -> bool:
@@ -179,11 +195,9 @@ class _Comparison:
         fields = list[Field]()
         for name, default in defaults.items():
             hint = after[name]
-            union = _bare(hint) if is_tagged_union(hint) else hint
-            choices = get_args(union) if _origin(union) is Union else (hint,)
             if name in kept and self.keeps(before[name], hint):
                 fields.append((name, _has_no_class(hint)))
-            elif name not in kept and type(default) in PLAIN and type(default) in choices:
+            elif name not in kept and _is_exact_default(default, hint):
                 fields.append((name, True, default))
             else:
                 return False

@@ -1,4 +1,5 @@
-"""What a migration's code says: its identity apart from its name, and the fields that it reads.
+"""What a migration's code says: its identity apart from its name, and the fields that it reads. The
+fields that an upcaster looks at are found in a similar way.
 
 Both are replicated state, so they are the same on every Python: the first comes from the syntax tree,
 and the second from the names of the attributes that the code loads.
@@ -9,10 +10,11 @@ import dis
 from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from types import CodeType, FunctionType, ModuleType
-from typing import Any
+from typing import Any, cast
 
 from ... import _native
 from ...app import App
+from ...lazy_imports import names_in
 from ...machine_state.state import AppliedMigration, State
 from ...message import message_names
 from ...migration import MigrationMark
@@ -21,16 +23,16 @@ from ...plain.mentions import is_library, packages_of, reached_from, values_name
 from ...protocol.syntax import significant, words
 from ...schema.routes import Route
 from ...versions import Versions
-from .dropped_values import Lost
+from .meanings import Intent
 
 LOADS = ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
 
 
 def described(app: App, route: Route) -> AppliedMigration:
     """What the log remembers of one of this App's migrations."""
-    classes, attributes = _reads(app, route.method.function)
+    classes, attributes, _ = _reads(app, route.method.function)
     actors = [id for id, actor in app.actor_types.items() if classes & {*actor.cls.__mro__}]
-    code = _identity(_mark_of(route).source)
+    code = _identity(mark_of(route).source)
     return AppliedMigration(code, tuple(sorted(actors)), tuple(sorted(attributes)))
 
 
@@ -46,7 +48,7 @@ def repeated_migration(
 ) -> str:
     """Why a new migration must not run: it is an applied one under another name. Else empty."""
     earlier = [other for other in sorted(applied) if applied[other].code == migration.code]
-    if not earlier or not migration.code or _mark_of(app.migrations[name]).again:
+    if not earlier or not migration.code or mark_of(app.migrations[name]).again:
         return ""
     return (
         f"the migration {name} has the same code as {earlier[0]}, which has already run: if it was "
@@ -57,10 +59,7 @@ def repeated_migration(
 
 def unmet_dependency(app: App, versions: Versions, version: int, ids: Mapping[str, int]) -> str:
     """Why a log with this table of ids must not upcast a class from this version. Else empty."""
-    for step, (upcaster, function) in versions.steps.items():
-        needed: str | None = getattr(function, "__after__", None)
-        if needed is None or step < version:
-            continue
+    for upcaster, needed in dependencies(versions, version):
         route = app.migrations.get(needed)
         if ids.keys().isdisjoint(message_names(route.message) if route else [needed]):
             return (
@@ -70,15 +69,60 @@ def unmet_dependency(app: App, versions: Versions, version: int, ids: Mapping[st
     return ""
 
 
-def unread(actor_type: int, fields: list[Lost], migrations: list[AppliedMigration]) -> list[Lost]:
-    """Those of an actor type's lost fields that none of these migrations reads."""
-    read = {
-        name for each in migrations if actor_type in each.actor_types for name in each.attributes
-    }
-    return [lost for lost in fields if lost.name not in read]
+def dependencies(versions: Versions, version: int) -> Iterator[tuple[str, str]]:
+    """Yield each upcaster from this version on that has `after=`, with that migration's name."""
+    for step, (upcaster, function) in versions.steps.items():
+        needed: str | None = getattr(function, "__after__", None)
+        if needed is not None and step >= version:
+            yield upcaster, needed
 
 
-def _mark_of(route: Route) -> MigrationMark:
+def is_read(actor_type: int, field: str, migrations: list[AppliedMigration]) -> bool:
+    """Whether one of these migrations reads a field of this actor type, or of a class inside it."""
+    return any(actor_type in each.actor_types and field in each.attributes for each in migrations)
+
+
+def names_used_by(app: App, migration: Route) -> set[str]:
+    """Every attribute, global name and string in a migration's code, and in what that calls."""
+    _, _, codes = _reads(app, migration.method.function, enters_commands=True)
+    return {name for code in codes for name in (*names_in(code), *strings_in(code))}
+
+
+def intent_of(versions: Versions, version: int) -> Intent:
+    """What the upcasters from this version on say about fields.
+
+    An upcaster has looked at a field if its code, or a function or constant that it uses, spells
+    out the field's name. Unlike watching it run, that does not depend on the data.
+    """
+    upcasters: list[Any] = [lift for step, (_, lift) in versions.steps.items() if step >= version]
+    packages = packages_of(upcasters)
+    droppable = {name for each in upcasters for name in each.__drops__}
+    waiting = list(upcasters)
+    seen = set(upcasters)
+    while waiting:
+        function = waiting.pop()
+        droppable.update(strings_in(function.__code__))
+        for value in values_named_by(function):
+            if not isinstance(value, FunctionType):
+                droppable.update(strings_in(value))
+            elif value not in seen and _is_authors(value, packages):
+                seen.add(value)
+                waiting.append(value)
+    reinterpreted = frozenset(name for each in upcasters for name in each.__reinterprets__)
+    return Intent(frozenset(droppable), reinterpreted)
+
+
+def strings_in(constant: object) -> Iterator[str]:
+    """Yield the strings in a code object or in an immutable constant."""
+    if isinstance(constant, str):
+        yield constant
+    elif isinstance(constant, CodeType | tuple | frozenset):
+        for part in getattr(cast(Any, constant), "co_consts", cast(Any, constant)):
+            yield from strings_in(part)
+
+
+def mark_of(route: Route) -> MigrationMark:
+    """The options of a migration."""
     return vars(route.message)["__migration__"]
 
 
@@ -95,20 +139,25 @@ def _identity(source: str) -> str:
     return blake2b(text.encode(), digest_size=8).hexdigest() if body else ""
 
 
-def _reads(app: App, migration: Any) -> tuple[set[type], set[str]]:
+def _reads(
+    app: App, migration: Any, *, enters_commands: bool = False
+) -> tuple[set[type], set[str], set[CodeType]]:
     """The actor classes that a migration names, and the attributes that it loads: itself, in the
-    functions that it names, and in the methods that it calls on those classes."""
+    functions that it names, and in the methods that it calls on those classes. Last comes the code of
+    all these."""
     actors = {base for actor in app.actor_types.values() for base in actor.cls.__mro__}
     packages = packages_of([migration, *(actor.cls for actor in app.actor_types.values())])
     packages -= packages_of([Actor])  # leftfold's own code differs between releases.
     classes = set[type]()
     attributes = set[str]()
     seen = set[object]()
+    codes = set[CodeType]()
     waiting: list[object] = [migration]
     while waiting:
         for function in reached_from(waiting):
             if not isinstance(function, FunctionType) or not _is_authors(function, packages):
                 continue
+            codes.add(function.__code__)
             attributes.update(_loaded(function.__code__))
             named = (value for value in values_named_by(function) if isinstance(value, type))
             classes.update(cls for cls in named if cls in actors and not is_library(cls, packages))
@@ -122,7 +171,9 @@ def _reads(app: App, migration: Any) -> tuple[set[type], set[str]]:
         kinds = _native.Method, FunctionType, property, staticmethod, classmethod
         waiting = [*{method for method in methods if isinstance(method, kinds)} - seen]
         seen.update(waiting)
-    return classes, attributes
+        if enters_commands:  # Such as that of a job, which may never get to run.
+            waiting += [each.function for each in waiting if isinstance(each, _native.Method)]
+    return classes, attributes, codes
 
 
 def _is_authors(function: FunctionType, packages: set[str]) -> bool:

@@ -10,11 +10,9 @@ left for the switch, where its unchanged fields are moved and not copied.
 """
 
 import decimal
-from collections import Counter
 from collections.abc import Callable, Generator, Iterable
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from itertools import accumulate, islice
-from typing import Any
 
 import attrs
 import msgspec
@@ -23,22 +21,19 @@ from attrs import Factory, define, frozen
 from ... import _native
 from ...app import App
 from ...errors import ActorsError
-from ...fields.hooks import decoding_other_build
 from ...indexes import indexes
 from ...limits import Limits
 from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
-from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.failure import describe_error
 from ...protocol.rules import Rules
 from ...schema.routes import ActorType
 from ...snapshot import reader, writer
-from ...snapshot.depth import more_depth
 from ...table import Table
 from .. import adoption
 from . import build_change, upgrade_checks
+from .actor_check import Check, Findings, Instances, converting
 from .build_change import Actors, Indexes
-from .dropped_values import Losses, Lost
 from .handover import Handover
 from .kept_types import Plan, plans_for
 
@@ -49,10 +44,12 @@ HUGE_VALUES = 50_000
 SMALL_ACTORS = 1_000
 """Fewer actors than this, with fewer than HUGE_VALUES in all, are converted faster than a slice is
 arranged."""
+STEP_MAX = 256
+"""The most actors between two looks at the clock. A step through the writer has a high fixed cost."""
+UPCAST_STEP_MAX = 8
+"""The same if upcasters run, which may be far slower for the next actors than for the last ones."""
 SWITCH_SLICE = 4_096
 """The switch converts this many actors at a time, which bounds the memory for their encodings."""
-
-Instances = Table[bytes, Any]
 
 
 def is_worthwhile(app: App, state: State, build: bytes) -> bool:
@@ -76,8 +73,8 @@ class Prepared:
 
     actors: dict[int, Actors] = Factory(dict[int, Actors])
     """The converted actors, by type."""
-    losses: dict[int, Counter[Lost]] | None = None
-    """The values that the actors lose, by type; None unless all types were converted."""
+    findings: dict[int, Findings] = Factory(dict[int, Findings])
+    """What the handover's checks have found in those actors, by type."""
 
 
 @define(eq=False)
@@ -88,7 +85,7 @@ class Copy:
 
     - Apart from those in `deleted`, `instances` has the first keys of `source`, in the same order.
     - `huge` has exactly the keys whose actor is a placeholder.
-    - `lost` is the sum of `_holders`, whose keys are all in `instances`.
+    - The findings of `checker` are only about keys in `instances`.
     """
 
     new: ActorType
@@ -101,7 +98,8 @@ class Copy:
     recode: Callable[[Instances], Instances]
     indexes: dict[str, _native.Index]
     """The indexes that cannot be taken over from the old build."""
-    losses: Losses | None
+    checker: Check | None
+    """Examines each actor before it is converted, if its class has changed in a risky way."""
     instances: Instances = Factory(Instances)
     """The converted actors. A huge one has the placeholder 0, which keeps its place in the order."""
     changed: Table[bytes, None] = Factory(Table[bytes, None])
@@ -109,26 +107,44 @@ class Copy:
     deleted: Table[bytes, None] = Factory(Table[bytes, None])
     """The actors that commits have deleted. Their keys may be in use again."""
     huge: set[bytes] = Factory(set[bytes])
+    """The actors that are left for the switch: huge ones, and those that the checker has refused."""
     suspects: set[bytes] = Factory(set[bytes])
     """The actors that have had the unique value of another."""
-    lost: Counter[Lost] = Factory(Counter[Lost])
-    """How many actors hold a value in each field that the new build drops."""
-    _holders: Table[bytes, Any] = Factory(Table[bytes, Any])
-    """The fields that each actor has added to `lost`."""
+    _step: int = 1
+    """How many actors to convert before the next look at the clock. It adapts to their cost."""
 
     def check(self) -> None:
         """Assert the invariants. This looks at every actor, so only tests call it."""
         copied = [key for key in self.instances if key not in self.deleted]
         assert copied == list(islice(self.source, len(copied)))
         assert self.huge == {key for key, actor in self.instances.items() if type(actor) is int}
-        assert all(key in self.instances for key in self._holders)
-        assert self.lost == Counter(lost for held in self._holders.values() for lost in held)
+        if self.checker is not None:
+            tables = self.checker.findings.tables
+            assert all(key in self.instances for table in tables for key in table)
 
     @property
     def backlog(self) -> int:
         """About how many actors are left to do; 0 only if none is."""
         uncopied = abs(len(self.source) - len(self.instances))
         return uncopied + len(self.changed) + len(self.deleted)
+
+    def advance_in_steps(self, budget: int, is_late: Callable[[], bool]) -> int:
+        """Like `advance`, but look at the clock between steps. The first step is always taken, so
+        that no type starves behind a slow one."""
+        while budget > 0 and self.backlog:
+            step = min(self._step, budget)
+            budget -= step - self.advance(step)
+            if is_late():
+                self._step = max(1, self._step // 2)
+                break
+            self._step = min(2 * self._step, self._step_max)
+        return budget
+
+    @property
+    def _step_max(self) -> int:
+        if self.checker is not None and self.checker.converts:
+            return UPCAST_STEP_MAX
+        return STEP_MAX
 
     def advance(self, budget: int) -> int:
         """Do about this many actors. Returns what is left of that budget."""
@@ -143,7 +159,7 @@ class Copy:
 
     def _delete(self, keys: list[bytes]) -> int:
         self._unindex(keys)
-        self._count_losses(keys, Instances())
+        self._forget_findings(keys)
         for key in keys:
             for table in (self.instances, self.changed, self.deleted):
                 table.pop(key, None)
@@ -166,12 +182,17 @@ class Copy:
             if cost >= budget:
                 break
         if chosen:
+            self._forget_findings(chosen)  # An actor may have become huge.
             converted = self._converted(ordinary, moves=False)
             self.shape.track(converted, True)
             self._put(chosen, converted)
         return cost
 
     def _converted(self, batch: Instances, *, moves: bool) -> Instances:
+        if self.checker is not None:
+            batch = self.checker.examine(batch)
+            if self.checker.converts:
+                return batch
         if self.plans is not None:
             return _native.convert_instances(batch, self.plans, moves)
         return self.recode(batch) if batch else batch
@@ -179,7 +200,6 @@ class Copy:
     def _put(self, keys: list[bytes], converted: Instances) -> None:
         """Store converted actors. If an index refuses a value, they stay marked for another try."""
         self._unindex(keys)
-        self._count_losses(keys, converted)
         self.instances.extend(keys, (converted.get(key, 0) for key in keys))
         self.huge.difference_update(keys)
         if len(converted) < len(keys):
@@ -193,14 +213,9 @@ class Copy:
             for key in keys:
                 self.changed.pop(key, None)
 
-    def _count_losses(self, keys: list[bytes], converted: Instances) -> None:
-        if self.losses is None:
-            return
-        for key in keys:
-            self.lost.subtract(self._holders.pop(key, ()))
-            if key in converted and (held := tuple(self.losses.count([self.source[key]]))):
-                self._holders[key] = held
-                self.lost.update(held)
+    def _forget_findings(self, keys: list[bytes]) -> None:
+        if self.checker is not None:
+            self.checker.findings.forget(keys)
 
     def _some(self, keys: Iterable[bytes]) -> Instances:
         return Table((key, self.instances[key]) for key in keys if key in self.instances)
@@ -258,11 +273,12 @@ class Preparation:
     def __attrs_post_init__(self) -> None:
         old = self.old
         new = self.new
+        checks_defaults = self._rules.stored_values_checked
         nothing = writer.empty(self.limits)
         for id in sorted(old.actor_types.keys() & new.actor_types.keys()):
             before = old.actor_types[id]
             after = new.actor_types[id]
-            plans = plans_for(old, new, id, is_exact=True)
+            plans = plans_for(old, new, id, is_exact=True, checks_defaults=checks_defaults)
             kept = {} if plans is None else self.old_indexes[id]
             kept = build_change.still_valid(kept, before, after, self.state, self._rules)
             empty = indexes.build(after, nothing, self._rules)
@@ -274,7 +290,7 @@ class Preparation:
                 plans,
                 lambda batch, id=id: self._recoded(id, batch),
                 {name: index for name, index in empty.items() if name not in kept},
-                self.handover and self.handover.losses.get(id),
+                self.handover and self.handover.checks.get(id),
             )
 
     def check(self) -> None:
@@ -306,30 +322,29 @@ class Preparation:
             and _settings(decimal.getcontext()) == _settings(self._decimal_context)
         )
 
-    def advance(self, budget: int) -> None:
-        """Do a slice of about this many actors, between two entries."""
+    def advance(self, budget: int, is_late: Callable[[], bool]) -> None:
+        """Do a slice between two entries: about this many actors, or fewer if time runs out."""
         self.failure = ""
         try:
             with self._new_build(), self._converting():
-                self._advance(budget)
+                self._advance(budget, is_late)
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (the new build's classes may raise anything)
             self.failure = str(error) if isinstance(error, ActorsError) else describe_error(error)
 
-    def _advance(self, budget: int) -> None:
+    def _advance(self, budget: int, is_late: Callable[[], bool]) -> None:
         if not self._is_checked:
             self._check_code()
             self._is_checked = True
         # A type with few actors must not wait behind one whose backlog never ends.
         for copy in sorted(self.copies.values(), key=lambda copy: copy.backlog):
-            if budget > 0:
-                budget = copy.advance(budget)
+            budget = copy.advance_in_steps(budget, is_late)
         for id, copy in self.copies.items():
             if not copy.backlog and (duplicates := copy.duplicates()):
                 indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
-        if self.handover is not None and not self.backlog and any(self._losses.values()):
-            self.handover.judge(self._losses)
+        if self.handover is not None and not self.backlog:
+            self.handover.judge_actors()
 
     def _check_code(self) -> None:
         """Raise what the switch would raise before it looks at any actor."""
@@ -340,18 +355,15 @@ class Preparation:
             # A migration may take over the timers that the new build cannot read, and an operator
             # may drop them. The handover's state has no timers.
             state = handover.state
-        build_change.check_fits(self.old, self.new, state)
+        if handover is None or handover.compares_types:
+            build_change.check_fits(self.old, self.new, state)
         if handover is not None:
-            handover.judge(self._losses)
-
-    @property
-    def _losses(self) -> dict[int, Counter[Lost]]:
-        return {id: +copy.lost for id, copy in self.copies.items()}
+            handover.judge_code()
 
     def finish(self) -> Prepared:
         """Convert what is left, at the switch and with the new build loaded. A type that has a
         problem is left out, so that `build_change` gives the verdict."""
-        finished: dict[int, Actors] = {}
+        prepared = Prepared()
         for id, copy in self.copies.items():
             try:
                 with self._converting():
@@ -361,10 +373,10 @@ class Preparation:
             except Exception:  # noqa: BLE001, S112 (the new build's classes may raise anything)
                 continue
             if not copy.duplicates():
-                finished[id] = copy.result()
-        if len(finished) < len(self.copies):
-            return Prepared(finished)
-        return Prepared(finished, self._losses)
+                prepared.actors[id] = copy.result()
+                if copy.checker is not None:
+                    prepared.findings[id] = copy.checker.findings
+        return prepared
 
     def _with_only(self, id: int, instances: Instances) -> State:
         return attrs.evolve(self.state, actors={id: instances}, build=self.build)
@@ -392,17 +404,11 @@ class Preparation:
         finally:
             self.load(active)
 
-    @contextmanager
-    def _converting(self) -> Generator[None]:
-        """Set up for one slice what the writer and the reader set up for a whole snapshot."""
-        running = attrs.evolve(RUNNING_ENTRY)
-        RUNNING_ENTRY.rules = self._rules
-        RUNNING_ENTRY.sorts_sets = self.old.sorts_sets(self._rules)
-        try:
-            with more_depth(), decoding_other_build(msgspec.json.decode(self.old.schema_json())):
-                yield
-        finally:
-            RUNNING_ENTRY.become(running)
+    def _converting(self) -> AbstractContextManager[None]:
+        if self.handover is not None:
+            return self.handover.converting()
+        schema = msgspec.json.decode(self.old.schema_json())
+        return converting(schema, self._rules, sorts_sets=self.old.sorts_sets(self._rules))
 
 
 def _settings(context: decimal.Context) -> tuple[object, ...]:

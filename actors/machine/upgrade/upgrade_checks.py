@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from decimal import Decimal, localcontext
-from types import CodeType
 from typing import Any, NoReturn, cast
 
 from ...app import App
@@ -23,6 +22,7 @@ from ...schema.compatibility import Incompatibility, compare
 from ...schema.field_compatibility import Schema, alternatives, names_of
 from ...schema.schema import split_type
 from ...versions import Versions
+from .migration_code import strings_in
 
 DECIMAL = "7531"
 """Every Decimal in a sample. Multiplying it, or adding two, repeats this text."""
@@ -60,22 +60,29 @@ class _DecimalText(str):
 def try_upcasters(old: App, new: App, rules: Rules) -> None:
     """`check_upcasters` for a build that is to be activated under these rules."""
     with localcontext() if rules.upcasters_isolated else nullcontext():
-        check_upcasters(old, new, may_refuse=rules.upcasters_tried)
+        check_upcasters(
+            old, new, may_refuse=rules.upcasters_tried, is_isolated=rules.upcasters_isolated
+        )
 
 
-def check_upcasters(old: App, new: App, *, may_refuse: bool) -> None:
-    """Warn of an upcaster that would corrupt its data, or with `may_refuse` raise UpcastFailed."""
+def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool = True) -> None:
+    """Warn of an upcaster that would corrupt its data, or with `may_refuse` raise UpcastFailed.
+    Unless it `is_isolated`, each run may leave a trace, so none is saved."""
     schema = old.schema()
     remedy = 'Name the type of that field, as in @upcast(..., types={"euros": Decimal})'
     for _, _, was, now in _versioned(schema, new):
-        if step := _repeating_step(schema, was, now):
+        variants = [*range(VARIANTS)]
+        if is_isolated:
+            distinct = _distinct_variants(schema, was, VARIANTS)
+            variants = [variant for text, variant in distinct.items() if DECIMAL in text]
+        if step := _repeating_step(schema, was, now, variants):
             problem = (
                 f"{step[0]} multiplies or adds the text of a Decimal, so 2 * 10 would become 1010"
             )
             if may_refuse:
                 raise UpcastFailed(f"{problem}. {remedy}")
             warn("W205", problem, remedy, at=step[1])
-        elif step := _comparing_step(schema, was, now):
+        elif step := _comparing_step(schema, was, now, variants):
             problem = f"{step[0]} compares the text of a Decimal, so 9 would be greater than 10"
             warn("W205", problem, remedy, at=step[1])
 
@@ -95,8 +102,10 @@ def invented_fields(old: Schema, new: App) -> Iterator[Incompatibility]:
 
 def _invention(old: Schema, was: Schema, new: Schema, record: Schema, now: Versions) -> str:
     steps = range(was["version"], now.current)
-    written = {text for step in steps for text in _strings(cast(Any, now.steps[step][1]).__code__)}
-    for variant in range(VARIANTS):
+    written = {
+        text for step in steps for text in strings_in(cast(Any, now.steps[step][1]).__code__)
+    }
+    for variant in _distinct_variants(old, was, VARIANTS).values():
         fields = _record(old, was, variant, 0)
         stored = {*fields}
         nested = {f["name"] for c in old["classes"].values() for f in c["fields"]}
@@ -107,14 +116,6 @@ def _invention(old: Schema, was: Schema, new: Schema, record: Schema, now: Versi
                 if name in written and name not in (stored if owner == record["name"] else nested):
                     return now.invention(was["version"], name, owner, names)
     return ""
-
-
-def _strings(constant: object) -> Iterator[str]:
-    if isinstance(constant, str):
-        yield constant
-    elif isinstance(constant, CodeType | tuple | frozenset):
-        for part in getattr(cast(Any, constant), "co_consts", cast(Any, constant)):
-            yield from _strings(part)
 
 
 def _unknown_keys(
@@ -152,6 +153,18 @@ def _objects(schema: Schema, type_: Any, value: Any) -> Iterator[tuple[str, dict
             yield from _objects(schema, *part)
 
 
+def upcast_samples(old: Schema, was: Schema, now: Versions) -> Iterator[tuple[Any, Any]]:
+    """Yield made-up objects of an old class, each with what the upcasters make of it."""
+    variants = max([VARIANTS, *map(len, old["enums"].values())])  # Each member gets its turn.
+    for variant in _distinct_variants(old, was, variants).values():
+        try:
+            with localcontext():
+                upcast = now.lift(was["version"], _record(old, was, variant, 0))
+        except UpcastFailed:  # It need not cope with a sample.
+            continue
+        yield _record(old, was, variant, 0), upcast
+
+
 def warn_of_broken_methods(old: App, new: App) -> None:
     """Call it when `new` has become active."""
     for change in compare(old.schema(), new.schema()):
@@ -179,8 +192,10 @@ def _versioned(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versio
                 yield table, id, was, now
 
 
-def _repeating_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, object] | None:
-    for variant in range(VARIANTS):
+def _repeating_step(
+    schema: Schema, was: Schema, now: Versions, variants: list[int]
+) -> tuple[str, object] | None:
+    for variant in variants:
         fields = _record(schema, was, variant, 0)
         with suppress(UpcastFailed):  # It need not cope with a sample.
             for step in range(was["version"], now.current):
@@ -190,8 +205,10 @@ def _repeating_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, ob
     return None
 
 
-def _comparing_step(schema: Schema, was: Schema, now: Versions) -> tuple[str, object] | None:
-    for variant in range(VARIANTS):
+def _comparing_step(
+    schema: Schema, was: Schema, now: Versions, variants: list[int]
+) -> tuple[str, object] | None:
+    for variant in variants:
         fields = _record(schema, was, variant, 0)
         for step in range(was["version"], now.current):
             typed = getattr(now.steps[step][1], "__converts__", ())
@@ -213,6 +230,11 @@ def _watched(value: Any, depth: int = 0) -> Any:
     if value.__class__ is list and depth < 2 * DEPTH_MAX:
         return [_watched(item, depth + 1) for item in value]
     return _DecimalText(value) if value.__class__ is str and value == DECIMAL else value
+
+
+def _distinct_variants(schema: Schema, record: Schema, count: int) -> dict[str, int]:
+    """The variants whose samples differ, by the sample's text. An upcaster may be slow."""
+    return {repr(_record(schema, record, variant, 0)): variant for variant in range(count)}
 
 
 def _record(schema: Schema, record: Schema, variant: int, depth: int) -> dict[str, Any]:

@@ -158,7 +158,7 @@ def test_restarting_with_a_rolled_back_build_reports_how_to_activate_it(started)
 def test_a_very_long_reason_does_not_crash_the_replica(started, monkeypatch) -> None:
     """An application's error message may contain the whole state."""
 
-    def refuse(*_):
+    def refuse(*_, **options):
         raise ActorsError("long " * 50_000)
 
     rings = started(record("first"))

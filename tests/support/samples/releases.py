@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum
+from typing import Annotated, Literal
 from leftfold import *
 ACTIONS = {}
 """

@@ -485,7 +485,7 @@ def test_a_migration_starts_a_job_that_continues_through_upgrades():
     fold.upgrade(users(2)[1])
     fold.run_jobs(2)
 
-    with pytest.raises(UpgradeRefused, match="is running, and this build lacks its command"):
+    with pytest.raises(UpgradeRefused, match="fill_in is gone, and has 1 running job"):
         fold.upgrade(users(4)[1])
     User, third = users(3)
     fold.upgrade(third)

@@ -4,58 +4,20 @@ from datetime import timedelta
 from decimal import Decimal
 
 import pytest
+from samples.accounts import account, act, errors, migration, started, try_again, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import DefinitionError, Folded, former, upcast
+from leftfold import DefinitionError, former, upcast
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.machine.upgrade.dropped_values import Losses
 from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
-from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
+from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import UpgradeRefused
 
 # ruff: noqa: F811 (tests take that fixture)
 pytestmark = pytest.mark.filterwarnings("ignore:W206")
-
-
-def account(fields="", body="", options=""):
-    return f"""
-class Account(Actor[str]{options}):
-    cents: int = 0
-    {fields}
-
-    @command
-    def run(self, code: str) -> None:
-        ACTIONS[code](self)
-{body}
-"""
-
-
-def started(old, *, rules=8, **actions):
-    """A log in which each action has run on the account of its name."""
-    fold = Folded(old.app, rules=rules, strict=False)
-    for key, action in actions.items():
-        act(fold, old, key, action)
-    return fold
-
-
-def act(fold, module, key, action):
-    module.ACTIONS[action] = lambda self: exec(compiled, vars(module), {"self": self})  # noqa: S102
-    compiled = compile(action, "action", "exec")
-    fold.at(module.Account, key).run(action)
-
-
-def errors(old, new):
-    """What `leftfold schema check` says."""
-    frozen = to_freeze(None, old.app)
-    findings = findings_for(frozen, new.app.numbered(frozen["ids"]))
-    return " ".join(finding.sentence for finding in findings if finding.breaks)
-
-
-def try_again(fold, *, drop_values=False):
-    body = next(entry.body for entry in reversed(fold.log) if entry.kind == EntryKind.UPGRADE)
-    fold.apply(EntryKind.UPGRADE, dropping_values(body) if drop_values else body)
 
 
 SAVINGS = "savings: int = 5"
@@ -140,24 +102,25 @@ def test_a_build_that_drops_nothing_looks_at_no_actor(release, monkeypatch):
     fold.upgrade(release(account(SAVINGS)).app)
 
 
-def upcaster(code, version=0, options=""):
-    return f"""
-    @upcast(from_version={version}{options})
-    @staticmethod
-    def from_{version}(fields: Fields) -> Fields:
-        {code}
-        return fields
-"""
-
-
-def migration(name, code, options=""):
-    return f"\n@migration{options}\ndef {name}() -> None:\n    for each in Account.all():\n        {code}\n"
-
-
-def test_an_upcaster_is_consent_even_if_it_leaves_the_field(release):
-    old, new = release(account(SAVINGS)), release(account("", upcaster("pass"), ", version=1"))
-    started(old, a="self.savings = 7").upgrade(new.app)
-    assert not errors(old, new)
+@pytest.mark.parametrize(
+    ("code", "options", "is_consent"),
+    [
+        ("pass", "", False),
+        ("pass", ", drops=['savings']", True),
+        ("fields['cents'] += fields['savings']", "", True),
+        ("return {'cents': fields['cents']}", "", True),
+    ],
+)
+def test_an_upcaster_is_consent_if_it_sees_to_the_field(release, code, options, is_consent):
+    old = release(account(SAVINGS))
+    new = release(account("", upcaster(code, 0, options), ", version=1"))
+    fold = started(old, a="self.savings = 7")
+    if is_consent:
+        fold.upgrade(new.app)
+    else:
+        with pytest.raises(UpgradeRefused, match=r'drops=\["savings"\]'):
+            fold.upgrade(new.app)
+    assert bool(errors(old, new)) != is_consent
 
 
 @pytest.mark.parametrize(
@@ -466,8 +429,8 @@ def test_no_consent_is_asked_for_where_it_would_not_help(release):
     fold = started(release(account()), a="self.cents = 1")
     new = release(account("", upcaster("pass") + timer(), ", version=1"))
     fold.upgrade(new.app)
-    act(fold, new, "a", remind())
-    with pytest.raises(UpgradeRefused, match="actors of type Account: Account has version 0 here"):
+    act(fold, new, "a", f"self.cents = 2; {remind()}")
+    with pytest.raises(UpgradeRefused, match="Account has version 0 in it"):
         fold.roll_back()
 
 

@@ -1,0 +1,111 @@
+"""The classes of one build as meanings.py compares them: their schemas, and their defaults.
+
+A schema says only whether a field has a default. Its value comes from the App, if there is one. For
+a saved schema, no value counts as a default.
+"""
+
+from contextlib import suppress
+from decimal import Decimal
+from functools import cached_property
+from typing import Any
+
+import msgspec.inspect
+from attrs import Factory, define
+
+from ...app import App
+from ...codec.integers import decode_any, encode
+from ...schema.field_compatibility import Schema, alternatives
+from ...schema.schema import Description, split_type
+from .dropped_values import NO_DEFAULT, default_of
+
+
+@define(eq=False, slots=False)
+class StoredClasses:
+    """All classes of one build."""
+
+    schema: Schema
+    app: App | None = None
+
+    def find(self, table: str, id: int | str) -> "StoredClass | None":
+        """The class with this id in the schema's table "actors" or "messages"."""
+        return StoredClass(self, table, str(id)) if str(id) in self.schema[table] else None
+
+    def class_of(self, table: str, key: str) -> type | None:
+        """The real class behind an entry of the schema; None without an App."""
+        if self.app is None:
+            return None
+        if table == "actors":
+            return self.app.actor_types[int(key)].cls
+        if table == "messages":
+            return self.app.messages[int(key)]
+        return self._nested[key]
+
+    @cached_property
+    def _nested(self) -> dict[str, type]:
+        # The order is that of `schema_of`, so classes of the same name get the same numbers.
+        assert self.app is not None
+        messages = [cls for _, cls in sorted(self.app.messages.items())]
+        actors = [actor.cls for _, actor in sorted(self.app.actor_types.items())]
+        description = Description()
+        for info in msgspec.inspect.multi_type_info([*messages, *actors]):
+            description.body(info)
+        return description.by_name
+
+
+@define(eq=False)
+class StoredClass:
+    """An actor class, a message class, or a class inside one of them."""
+
+    build: StoredClasses
+    table: str
+    key: str
+    _defaults: dict[str, Any] = Factory(dict[str, Any])
+
+    @property
+    def schema(self) -> Schema:
+        """The schema of the whole build."""
+        return self.build.schema
+
+    @property
+    def body(self) -> Schema:
+        """The schema's entry for this class."""
+        return self.schema[self.table][self.key]
+
+    @property
+    def name(self) -> str:
+        """The name that the class has in the code."""
+        return self.body.get("name") or self.key.partition("~")[0]
+
+    @property
+    def is_message(self) -> bool:
+        """Whether its objects are written with the oldest names of their fields."""
+        return self.table == "messages"
+
+    def nested(self, name: str) -> "StoredClass":
+        """A class that one of its types names."""
+        return StoredClass(self.build, "classes", name)
+
+    def is_default(self, field: str, value: object) -> bool:
+        """Whether a plain value is the default of this field."""
+        if field not in self._defaults:
+            self._defaults[field] = self._plain_default(field)
+        default = self._defaults[field]
+        if isinstance(default, Decimal) and isinstance(value, str):  # 0.00 is 0.
+            return value == str(default) or (
+                Decimal(value).is_finite() and Decimal(value) == default
+            )
+        if default is NO_DEFAULT:
+            return False
+        return value == default or encode(value) == encode(default)  # NaN does not equal itself.
+
+    def _plain_default(self, field: str) -> object:
+        cls = self.build.class_of(self.table, self.key)
+        default = NO_DEFAULT if cls is None else default_of(cls, field)
+        (declared,) = (each["type"] for each in self.body["fields"] if each["name"] == field)
+        kinds = [split_type(member)[0] for member in alternatives(self.schema, declared)]
+        if "Decimal" in kinds and isinstance(default, int | Decimal):
+            return Decimal(default)
+        with suppress(TypeError, ValueError, OverflowError, RecursionError):
+            (plain,) = decode_any(encode([default]))  # In a list, a member of a union gets its tag.
+            return plain
+        return NO_DEFAULT
