@@ -43,7 +43,7 @@ CLOCK_S = 1.0
 IN_FLIGHT_MAX = 128
 """No further page starts a round while this many runs are unanswered."""
 RUNS_PER_S_MAX = 10_000
-CALLERS_MAX = 256
+CALLERS_MAX = 1_024
 """The callers of one run, whose guards have to fit into the time budget of one query."""
 WRAPPER_BYTES = 112
 """What TrackQuery adds to a query, at most."""

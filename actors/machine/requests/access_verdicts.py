@@ -5,11 +5,12 @@ answer to a query, so it is not replicated state.
 """
 # pyright: reportPrivateUsage=false
 
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
-from ...access import OWNER, Guard, class_guard
+from ...access import OWNER, Guard, class_guard, is_among
 from ...access.private_events import has_audience_method
 from ...app import App
 from ...protocol.slot_layout import Status
@@ -41,6 +42,27 @@ def verdict(
     else:
         is_allowed = guard is None or guard.allow != OWNER or caller == owner
     return Status.OK if is_allowed else Status.FORBIDDEN, 0, b""
+
+
+def named_callers(executor: Executor, id: int, key: bytes, callers: list[str]) -> set[str]:
+    """Run the `allow` function of a message once, as the first caller, and return the callers that it
+    names. The set is empty if that cannot be done, so the others are not necessarily refused."""
+    target = executor.guarded[id]
+    guard = target.route.guard
+    named: set[str] = set()
+    has_actor = not key if target.actor.is_keyless else key in target.instances
+    if guard is None or not guard.is_function or not has_actor:
+        return named
+
+    def collect(instance: object = None) -> None:
+        with suppress(Exception):  # The check of each caller reports it.
+            names = guard.names(instance)
+            if isinstance(names, list | tuple):
+                names = set(names)
+            named.update([caller for caller in callers if caller and is_among(caller, names)])
+
+    _lists(executor, Guard(collect, guard.takes_actor), target.actor, key, callers[0])
+    return named
 
 
 def _audience_guard(executor: Executor, actor: ActorType, key: bytes) -> Guard:

@@ -22,7 +22,7 @@ from ...system_messages.system_requests import SYSTEM
 from ...system_messages.web_requests import IndexRange, Outcome, Tracked, TrackQuery, actor_hash
 from ..execution import Answer, Executor
 from ..recording.change_log import OBSERVED_MAX
-from .access_verdicts import verdict
+from .access_verdicts import named_callers, verdict
 
 READS_MAX = 2_048
 """A query that reads more actors and ranges depends on their whole types, since the web server keeps
@@ -44,13 +44,14 @@ class TrackedQueries:
         """Answer a query for all of its callers."""
         callers = [request.caller, *request.other_callers]
         with self._recording(request) as noted:
+            named = self._named_at_once(request, callers, noted)
             refusals = {
                 caller: self._outcome(request, refusal)
                 for caller in callers
-                if (refusal := self._refusal(request, caller))
+                if caller not in named and (refusal := self._refusal(request, caller))
             }
             admitted = [caller for caller in callers if caller not in refusals]
-            noted.has_read_caller = False  # A guard may read it, since it runs for each caller.
+            noted.has_read_caller = False  # A guard may read it, and then runs for each caller.
             if admitted:
                 outcome = self._outcome(request, self._run_body(request, admitted[0]))
             else:
@@ -98,12 +99,24 @@ class TrackedQueries:
         elif route is not None:
             self._reads.add((route.actor.id, request.key))
 
+    def _named_at_once(self, request: TrackQuery, callers: list[str], noted: Any) -> set[str]:
+        """Return the callers whom one run of the guard admits, unless it depends on who calls."""
+        id = request.message_id
+        if len(callers) == 1 or not self._is_guarded(id):
+            return set()
+        noted.has_read_caller = False
+        named = named_callers(self.executor, id, request.key, callers)
+        return set() if noted.has_read_caller else named
+
+    def _is_guarded(self, id: int) -> bool:
+        return id in self.app.queries and id in self.executor.guarded
+
     def _refusal(self, request: TrackQuery, caller: str) -> Answer | None:
         id = request.message_id
         if id == SYSTEM:
             answer = verdict(self.app, self.executor, request.body, caller, self._reads)
             return None if answer[0] == Status.OK else answer
-        if id in self.app.queries and id in self.executor.guarded:
+        if self._is_guarded(id):
             return self.executor.check_query_access(id, request.key, caller)
         return None
 

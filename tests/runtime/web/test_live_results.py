@@ -12,6 +12,7 @@ from leftfold.actors.machine.requests import tracked_queries
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.web import live_queries
 
+USERS = ("eve", "", "ann", "bob")
 LOOKUPS = {
     "newest": lambda: Note.find(room="a", order_by="-rank", limit=2),
     "oldest": lambda: Note.find(room="a", order_by="rank", limit=2),
@@ -58,6 +59,15 @@ class Team(Actor[str], allow=lambda team: {team.context.caller} - set(team.banne
     @query
     def look(self, name: str) -> str:
         return repr([(getattr(each, "key", 0), each) for each in LOOKUPS[name]()])
+
+    @query(allow=lambda team: [name for name in USERS if name not in team.banned])
+    def listed(self) -> int:
+        return 1
+
+    @query(allow=lambda team: [] if team.context.caller in team.banned else USERS)
+    def misleading(self) -> int:
+        """For a caller whom it admits, its guard also names those whom it refuses."""
+        return 1
 
     @query
     def greeting(self) -> str:
@@ -110,10 +120,9 @@ def test_only_a_change_within_the_range_reruns_a_lookup(pages, name, key, change
     assert pages.shown == pages.truth()
 
 
-def test_callers_share_a_run_and_each_passes_the_guard(pages):
-    names = [
-        pages.watch(user, "t", Team.look("newest"), user) for user in ("eve", "", "ann", "bob")
-    ]
+@pytest.mark.parametrize("asked", [Team.look("newest"), Team.listed(), Team.misleading()])
+def test_callers_share_a_run_and_each_passes_the_guard(pages, asked):
+    names = [pages.watch(user, "t", asked, user) for user in USERS]
 
     def admitted():
         assert (pages.settle(), pages.shown) == (1, pages.truth())
