@@ -16,7 +16,7 @@ from .routes import (
     refusal_type,
     reply_type,
 )
-from .searches import SEARCH, compound_indexes, has_key_index, result_type, searches
+from .searches import LOOKUP, SEARCH, compound_indexes, has_key_index, result_type, searches
 from .values import source
 
 HEADER = f"""\
@@ -66,6 +66,11 @@ def search(cls, conditions, order, limit):
         values = [getattr(page[0], name.lstrip("-")) for name in order]
         after = (*values, page[0].key) if order else page[0].key
     return cls.count(**conditions), [found.key for found in find(limit=limit)], paged
+
+
+def lookups_of(cls, conditions, order, limit):
+    find = lambda: cls.find(order_by=order or None, limit=limit, **conditions)
+    return [lambda: [found.key for found in find()], lambda: cls.count(**conditions)]
 
 
 def expect_cancelled(result, attempts):
@@ -206,6 +211,9 @@ class _Actor:
         if actor.is_plain:
             body = f"return [{', '.join(search.source(actor) for search in self.searches)}]"
             self._method("query", SEARCH, body, returns=result_type(actor).annotation())
+            lookups = " + ".join(search.source(actor, "lookups_of") for search in self.searches)
+            body = f"lookups = {lookups}\nreturn repr(lookups[number % len(lookups)]())"
+            self._method("query", LOOKUP, body, [("number", "int")], returns="str")
         if any(ROUTES[call.route].later == "attempt" for call in self.calls):
             body = "context.cancel_effect(effect_key)"
             self._method("command", CANCEL, body, _annotated(cancel_type(actor)))

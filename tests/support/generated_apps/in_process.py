@@ -15,9 +15,13 @@ from leftfold.tools.simulation.replay_worker import AppName, Log, save
 
 from .cases import CONFIDANT
 from .findings import expect
+from .live_answers import LiveAnswers
 from .routes import ROUTES, reply_of
 from .values import source
 from .worlds import World
+
+LIVE_SEEDS_STEP = 3
+"""Only every third seed checks live answers, since that asks each query after each step."""
 
 
 class Tolerant(Scenario):
@@ -40,6 +44,7 @@ class InProcess(World):
         warnings.filterwarnings("ignore", "W210")  # It also knows whom a job has missed.
         self.load_next_version()
         self.scenario, self.far = Tolerant(self.modules[0].app), None
+        self.live_answers = LiveAnswers(self)
 
     def ask(self, *request):
         return self.scenario.ask(*request, caller=CONFIDANT)
@@ -110,6 +115,8 @@ class InProcess(World):
             actor = self.scenario.actor(self.evaluate(type_.name), self.python_key(type_, key))
             expect("state", source(actor), source(model.record(number, values)[1]))
         self.check_searches(self.python_query(self.scenario.query))
+        if self.case.seed % LIVE_SEEDS_STEP == 1:
+            self.live_answers.check()
         counts = [(job.done, job.rejected, job.failed) for job in self.scenario.jobs]
         expect("counts of the jobs", counts, [job[1:] for job in model.jobs])
         expect("dropped results", len(self.scenario.dropped), len(model.dropped))
@@ -124,6 +131,7 @@ class InProcess(World):
         scenario.upgrade(self.modules[-1].app)
         self.check_prepared(chunks, scenario.log[first:])
         self.far = None
+        self.live_answers = LiveAnswers(self)
         self.advance()
 
     def check_prepared(self, chunks, entries):

@@ -12,6 +12,8 @@ from .values import Member, source
 
 SEARCH = "searched"
 """The query that runs them all."""
+LOOKUP = "looked_up"
+"""The query that runs the `find` or the `count` of one, and so depends on nothing else."""
 SEARCHES, INDEXES_MAX = 6, 2
 RANGES = {"__gt": operator.gt, "__gte": operator.ge, "__lt": operator.lt, "__lte": operator.le}
 
@@ -28,12 +30,12 @@ class Search:
     key_bounds: tuple = ()
     """Of (suffix, key)."""
 
-    def source(self, actor):
+    def source(self, actor, function="search"):
         names = [field.name for field in actor.all_fields]
         conditions = {names[at] + suffix: value for at, suffix, value in self.conditions}
         conditions |= {f"key{suffix}": actor.python_key(key) for suffix, key in self.key_bounds}
         order = tuple("-" * descends + names[at] for at, descends in self.order)
-        return f"search({actor.name}, {source(conditions)}, {order}, {self.limit})"
+        return f"{function}({actor.name}, {source(conditions)}, {order}, {self.limit})"
 
     def result(self, actor, rows):
         """The count, the keys up to the limit, and the keys of all pages. `rows` has the values of

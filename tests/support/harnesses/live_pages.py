@@ -1,4 +1,4 @@
-"""The web server's live queries on a `Folded`, with pages that check every delivery."""
+"""The web server's live queries on a `Folded`, with pages that record every delivery."""
 
 from leftfold.actors.message import message_version
 from leftfold.actors.schema.routes import encode_body
@@ -44,7 +44,7 @@ class LivePages:
         """Returns the name under which `shown` has its answer."""
         app = self.fold.app
         id, body = app.encode(query)
-        encoded = b"" if key is None else app.queries[id].actor.encode_key(key)
+        encoded = app.queries[id].actor.encode_key(key)
         name = page, len(self.requests)
         self.requests[name] = Request(id, app.versions.get(id, 0), encoded, body, caller)
         assert self.live.watch(*name, self.requests[name])
