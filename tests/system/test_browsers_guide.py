@@ -28,7 +28,7 @@ def test_the_page_bids_on_a_lamp(chromium: Browser, tmp_path: Path) -> None:
             page.run("bid.click()")
         page.wait("price.value === '200' && news.textContent === 'a guest bid 200'")
 
-        optimistic, paginated, *_ = examples("js")
+        optimistic, _, paginated, *_ = examples("js")
         page.run(
             f"""(async () => {{
               const lamp = (await import("/leftfold.js")).connect().Lot("lamp");
@@ -78,3 +78,32 @@ def test_a_user_logs_in_with_a_token_and_withdraws_by_leaving(
 
         pages["bob"].wait("window.price === 100")
         chromium.close(pages["bob"])
+
+
+@pytest.mark.campaign
+def test_the_chat_grows_and_shows_what_is_pending(chromium: Browser, tmp_path: Path) -> None:
+    _, pending, _, growing, *_ = examples("js")
+    save_files(tmp_path)
+    (tmp_path / "pages/chat.html").write_text(
+        f"""<!doctype html><pre id="list"></pre><button id="more"></button><p id="sending"></p>
+        <script type="module">
+          import {{ connect }} from "/leftfold.js";
+          {pending} {growing}
+          window.say = count => {{ while (count--) general.ask("say", {{ text: "hi" }}); }};
+          window.lines = () => list.textContent.split("\\n").length;
+          window.warns = () => !dispatchEvent(new Event("beforeunload", {{ cancelable: true }}));
+        </script>"""
+    )
+    with lamps(tmp_path, app="chat:app") as server:
+        page = chromium.open(f"{server.url}/chat.html")
+        assert page.run("say(30); Promise.resolve().then().then(() => warns() && !sending.hidden)")
+        page.wait("sending.hidden && !warns()")
+        page.reload()
+        page.wait("lines() === 20 && !more.hidden")
+        page.run("say(15)")
+        page.wait("lines() === 35")
+        page.run("more.click()")
+        page.wait("lines() === 45 && more.hidden")
+
+        assert page.errors == []
+        chromium.close(page)

@@ -27,9 +27,8 @@ def save_files(directory: Path) -> None:
 
 
 @contextlib.contextmanager
-def lamps(directory: Path, *options: str) -> Iterator[RunningWebServer]:
-    """Run a replica and a web server for the guide's app, whose files are in `directory`."""
-    app = "lamps:app"
+def lamps(directory: Path, *options: str, app: str = "lamps:app") -> Iterator[RunningWebServer]:
+    """Run a replica and a web server for an app of the guide, whose files are in `directory`."""
     with (
         replica(directory / "data", app, app_directory=str(directory)) as running,
         web_server(
