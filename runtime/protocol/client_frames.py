@@ -41,6 +41,8 @@ READS_PARTS = 0x4000
 READS_ROSTER = 0x2000
 """The client wants the Roster, now and whenever it changes."""
 ANY_CLUSTER = bytes(16)
+LAST_REQUEST_MAX = 1 << 62
+"""No session gets this far, and a client's signed 64-bit numbers can still count on from it."""
 FRAME_BYTES_MAX = 16 * 1024 * 1024
 """The longest frame that a client accepts. The gateway's own limit is in its WELCOME."""
 
@@ -136,8 +138,11 @@ class Reply:
 
     @property
     def last_request(self) -> int:
-        """In a reply to OPEN: the session's last request that was applied."""
-        return LAST_REQUEST.unpack(self.body)[0] if self.body else 0
+        """In a reply to OPEN: the session's last request that was applied. Raises ProtocolError."""
+        number = int.from_bytes(self.body, "little")
+        if len(self.body) not in (0, LAST_REQUEST.size) or number > LAST_REQUEST_MAX:
+            raise ProtocolError("a reply to OPEN that cannot be decoded")
+        return number
 
 
 @define

@@ -198,8 +198,8 @@ static void write_info(struct gateway *gateway, const struct connection *connect
                            "rdb_last_bgsave_status:ok\r\n\r\n",
                    !status->leads && !*status->host);
     long long numbers[3] = {0};
-    char *next = (char *)(uintptr_t)(first + 1);
-    for (int at = 0; first && at < 3; at++)
+    char *next = (char *)(uintptr_t)first; /* strtoll skips this line break. */
+    for (int at = 0; second && at < 3; at++)
         numbers[at] = strtoll(next, &next, 10);
     if (wants(words, "STATS"))
         text_print(&lines,

@@ -33,7 +33,8 @@ ADDRESS_OPTIONS = [
     "detect_leaks=0",  # Python does not free everything at exit. Leaks have their own tests.
     "allocator_may_return_null=1",  # Tests provoke MemoryError.
     "malloc_context_size=0",  # A stack for each allocation would make Python much slower.
-    "quarantine_size_mb=32",
+    "quarantine_size_mb=32",  # How much freed memory is watched; the default is slower too.
+    "handle_sigbus=0",  # A full disk raises it, and shm/mapped_file.c has its own handler.
 ]
 NO_CLANG = "This needs clang and its sanitizers: apt install clang libclang-rt-dev llvm"
 

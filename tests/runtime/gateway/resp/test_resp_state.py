@@ -233,3 +233,11 @@ def test_a_key_expires_for_readers_while_the_log_is_idle() -> None:
         lambda: clients.ask(client, requests("GET k")) == [b"$-1\r\n"], "the key has expired"
     )
     assert clients.ask(client, requests("TTL k", "KEYS *")) == [b":-2\r\n", b"*0\r\n"]
+
+
+def test_info_counts_nothing_before_the_cache_has_its_actor() -> None:
+    clients = SocketlessRespClients(cache)
+
+    [info] = clients.ask(clients.connect(), requests("INFO stats"))
+
+    assert b"keyspace_hits:0\r\nkeyspace_misses:0\r\n" in info
