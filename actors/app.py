@@ -154,6 +154,7 @@ class App:
         # Each nonzero message version, by wire id.
         self.versions: dict[int, int] = {}
         self._decoders: dict[int, Decode] = {}
+        self._ids_by_class: dict[type, int] = {}
         self._types: dict[type, ActorType] = {}
         self._routes: dict[type, Route] = {}
         self._schema_json: bytes | None = None
@@ -206,9 +207,7 @@ class App:
 
     def id_of(self, cls: type) -> int | None:
         """The wire id of a message class; None if it does not belong to this App."""
-        names = message_names(cls)
-        id = self.ids.get(names[0]) if names else message_id(cls)
-        return id if self.messages.get(id or 0) is cls else None
+        return self._ids_by_class.get(cls)
 
     @cached_property
     def shapes(self) -> Shapes:
@@ -301,7 +300,8 @@ class App:
             post = decode_post(outcome.body)
             key = decode_key(KEY_TYPES[post.command.key_type], post.command.key)
             return message, Returned(post.to, key, post.failure or "")
-        if outcome.message_id not in (self.id_of(cls) or 0 for cls in reply_types(route.message)):
+        promised = [self._ids_by_class.get(cls, 0) for cls in reply_types(route.message)]
+        if outcome.message_id not in promised:
             raise TypeError(f"{route.message.__name__} promises no message {outcome.message_id}")
         return message, self.decode(outcome.message_id, outcome.body, outcome.version)
 
@@ -390,7 +390,8 @@ class App:
         self.actor_types[id] = actor
         self._types[cls] = actor
         for method in declared.methods:
-            if method.kind != "query":  # It may call functions that the module defines later.
+            # It may call functions that the module defines later. `numbered` need not check again.
+            if method.kind != "query" and self._written is None:
                 check_method(cls, method.function, method.name)
             if method.kind in RESULT_KINDS:
                 self._add_result(actor, method)
@@ -443,6 +444,7 @@ class App:
         if id not in self._decoders:
             if cls not in self._contents.messages:  # `__init__` has checked those.
                 check_types(cls, is_last_try=True)
+            self._ids_by_class[cls] = id
             self._decoders[id] = decoder(cls)
             version = message_versions(cls).current
             if version:

@@ -34,7 +34,7 @@ from .criteria import (
 from .index_paths import Exhausted, Path, Range, exact_prefix, path_of
 from .indexes import KEY, DeclaredIndex, kept
 from .keys import STARTS_WITH, KeyOrder, order_of, rank_of_parts
-from .sortable import END
+from .sortable import END, prefix_end
 
 SCAN_MAX = 100_000
 """The most actors that one lookup may examine. Changing it needs a new rule."""
@@ -250,7 +250,29 @@ class Lookup:
                     return (
                         self.indexes[name].keys(start, start + END, last != order_by, limit) or None
                     )
+        elif order_by is None or type(order_by) in (tuple, list):
+            return self._keys_by_several(filters, order_by or (), limit)
         return None
+
+    def _keys_by_several(
+        self, filters: dict[str, Any], order_by: Sequence[Any], limit: int
+    ) -> list[bytes] | None:
+        """The same for a compound index of just these fields, if they share one direction."""
+        if not set(map(type, order_by)) <= {str}:
+            return None
+        names = (*filters, *[term.removeprefix("-") for term in order_by])
+        name = ", ".join(names)
+        declared = self._declared.get(name)
+        directions = {term.startswith("-") for term in order_by}
+        if declared is None or declared.names != names or len(names) < 2 or len(directions) > 1:
+            return None
+        if not self.actor.domains.keys().isdisjoint(filters):
+            self._conditions(filters)  # It checks the values.
+        start = exact_prefix(declared, filters.values())
+        if start is None:
+            return None
+        end = prefix_end(start) if start else END
+        return self.indexes[name].keys(start, end, True in directions, limit)
 
     def _planned(self, search: Search, paths: list[Path] | None = None) -> list[Any]:
         """Read an index that has the order, or else sort the smallest set of candidates. `paths`
@@ -258,6 +280,8 @@ class Lookup:
         for test in search.conditions:
             if test.operator == AMONG and test.value.listed is not None:
                 return self._by_listed_keys(test.value.listed, search)
+        if paths is None and (tailored := self._tailored_path(search)):
+            return self._in_order(tailored, search, self.scan_max)
         ordered = list[Path]()
         narrowed = list[Path]()
         for path in paths or self._paths(search.conditions, search.order):
@@ -284,6 +308,20 @@ class Lookup:
         if smallest and size > self.scan_max:
             raise Exhausted
         return self._by_sorting(smallest, search)
+
+    def _tailored_path(self, search: Search) -> Path | None:
+        """The path that the plan would choose, if an index has just the fields of the search. Looking
+        there first saves making a path through each beginning of a compound index."""
+        fields = {*[test.field for test in search.conditions], *search.order.fields}
+        for name, declared in reversed(self._declared.items()):
+            if len(declared.names) == len(fields) > 1 and fields.issuperset(declared.names):
+                try:
+                    path = self._path(name, search.conditions)
+                except (TypeError, ValueError, ContextMisuse):
+                    return None  # The plan decides which wrong value it reports.
+                if path.is_exact and self._is_total(path, search):
+                    return path
+        return None
 
     def _unplanned(self, search: Search) -> list[Any]:
         """Up to cluster version 6: the same results, but other lookups reach the limit."""

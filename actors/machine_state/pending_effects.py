@@ -32,6 +32,8 @@ class Phase(StrEnum):
 
 
 READY = Phase.READY
+RUNNING = Phase.RUNNING
+FINISHED = Phase.FINISHED
 """Reading a member from its enum is slow."""
 
 
@@ -110,9 +112,8 @@ class EffectIndex:
                 hosts[host] = Table()
             hosts[host][effect.key] = None
 
-    def remove(self, body: bytes) -> None:
-        """Record that the timer with this body was removed."""
-        effect = decode_effect(body)
+    def remove(self, effect: PendingEffect) -> None:
+        """Record that the timer with this effect was removed."""
         self.by_key.pop(effect.key, None)
         self._remove_ready(effect)
 

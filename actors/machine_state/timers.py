@@ -178,11 +178,12 @@ class Timers:
         assert timer.id not in self.by_id and timer.id < self.next_id
         self.restore(timer)
 
-    def replace(self, timer: Timer) -> None:
-        """Give the timer of an effect another deadline and body. It keeps its position."""
-        assert self.by_id[timer.id].message_id == EFFECT
+    def replace(self, timer: Timer, effect: PendingEffect | None = None) -> None:
+        """Give the timer of an effect another deadline and body. It keeps its position. `effect` is
+        that body, if the caller has it decoded."""
+        assert timer.message_id == EFFECT and timer.id in self.by_id
         self.parked.pop(timer.id, None)
-        self.restore(timer)
+        self.restore(timer, effect)
 
     def park(self, timer: Timer, failure: str) -> None:
         """Keep a timer that was taken out, and let it wait for `unpark`."""
@@ -300,15 +301,15 @@ class Timers:
         """Release the timers that were waiting for their actors."""
         self.by_id.wake()
 
-    def take(self, id: int) -> Timer | None:
-        """Remove and return a timer; None if it was already cancelled."""
+    def take(self, id: int, effect: PendingEffect | None = None) -> Timer | None:
+        """Remove and return a timer; None if it was already cancelled. `effect` is as in `replace`."""
         timer = self.by_id.take(id)
         if self.parked:
             self.parked.pop(id, None)
         if self.schedules:
             self.schedules.pop(id, None)
         if timer is not None and timer.message_id == EFFECT:
-            self.effects.remove(timer.body)
+            self.effects.remove(effect or decode_effect(timer.body))
         return timer
 
     @property

@@ -49,8 +49,8 @@ class Contents:
         nearby += (value for value in namespace.values() if _is_migration(value))
         if functions := list(dict.fromkeys((*functions, *nearby))):
             self._add_functions(functions)
-        self.messages = list(
-            dict.fromkeys(message for _, declared in self.actors for message in _messages(declared))
+        self.messages = dict.fromkeys(
+            message for _, declared in self.actors for message in _messages(declared)
         )
         self.claims = [
             *(

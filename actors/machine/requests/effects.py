@@ -21,9 +21,18 @@ from ...effect import Cancelled, GaveUp, options_of
 from ...errors import Rejected
 from ...limit_warnings import RESULT_REMEDY, near_limit
 from ...limits import OUTSIDE_BYTES_MAX, SECOND_NS
-from ...machine_state.pending_effects import CANCELLED_NS, PendingEffect, Phase, decode_effect
+from ...machine_state.pending_effects import (
+    CANCELLED_NS,
+    FINISHED,
+    READY,
+    RUNNING,
+    PendingEffect,
+    Phase,
+    decode_effect,
+)
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
+from ...message import is_boxed
 from ...protocol.failure import describe_error, shortened
 from ...schema.routes import encode_body
 from ...snapshot.writer import named
@@ -113,18 +122,22 @@ class Effects:
         if pending is None:
             return requests.Lease(None)
         timer, effect = pending
-        if effect.phase is not Phase.READY:
+        if effect.phase is not READY:
             return requests.Lease(None)
         if effect.give_up_ns <= now_ns:  # Its timer is late, or waits for a quarantined actor.
             self._keep(timer, evolve(effect, phase=Phase.PAUSED), effect.give_up_ns)
             return requests.Lease(None)
-        effect = evolve(effect, phase=Phase.RUNNING, attempts=effect.attempts + 1)
-        effect = evolve(effect, last_error=TRIED_ALONE) if request.is_alone else effect
+        effect.phase = RUNNING
+        effect.attempts += 1
+        if request.is_alone:
+            effect.last_error = TRIED_ALONE
         lease_s = options_of(self.app.messages[effect.message_id]).lease_s
         self._keep(timer, effect, now_ns + round(lease_s * SECOND_NS))
         # Encoded as the active build writes it: a worker refuses fields that its class lacks.
-        id, body = self.app.encode(self.app.decode_effect(timer.actor_type, effect)[0])
-        return requests.Lease(evolve(effect, body=body, version=self.app.versions.get(id, 0)))
+        message, _ = self.app.decode_effect(timer.actor_type, effect)
+        effect.body = encode_body(message)
+        effect.version = self.app.versions.get(effect.message_id, 0)
+        return requests.Lease(effect)
 
     def finish(self, request: requests.FinishEffect) -> Done:
         """Give the actor the result."""
@@ -133,10 +146,11 @@ class Effects:
             return Done(False)
         timer, effect = pending
         outcome = request.outcome
-        effect = evolve(effect, phase=Phase.FINISHED, outcome=outcome)
+        effect.phase = FINISHED
+        effect.outcome = outcome
         try:
             message, result = self.app.decode_effect(timer.actor_type, effect)
-            if result is not None:
+            if result is not None and not is_boxed(self.app.messages[outcome.message_id]):
                 self.app.decode_whole(outcome.message_id, outcome.body, outcome.version)
         except MemoryError:
             raise
@@ -221,7 +235,8 @@ class Effects:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
 
     def _find(self, key: str) -> tuple[Timer, PendingEffect] | None:
-        """The effect with this key, unless it has its result."""
+        """The effect with this key, unless it has its result. It is a copy, which the caller may
+        change."""
         timers = self.state.timers
         id = timers.effects.by_key.get(key)
         if id is None:
@@ -229,7 +244,7 @@ class Effects:
         timer = timers.by_id[id]
         effect = decode_effect(timer.body)
         self.executor.note_actor(self.app.results[timer.actor_type, effect.message_id], timer.key)
-        return None if effect.phase is Phase.FINISHED else (timer, effect)
+        return None if effect.phase is FINISHED else (timer, effect)
 
     def _pause(self, timer: Timer, effect: PendingEffect, error: str, pause_ns: int = 0) -> None:
         retry = options_of(self.app.messages[effect.message_id]).retry
@@ -242,10 +257,12 @@ class Effects:
             self._keep(timer, effect, timer.deadline_ns)
 
     def _keep(self, timer: Timer, effect: PendingEffect, deadline_ns: int) -> None:
-        self.state.timers.replace(evolve(timer, deadline_ns=deadline_ns, body=encode_body(effect)))
+        body = encode_body(effect)
+        changed = Timer(timer.id, deadline_ns, timer.actor_type, timer.key, timer.message_id, body)
+        self.state.timers.replace(changed, effect)
 
     def _deliver(self, timer: Timer, effect: PendingEffect, message: Any, result: Any) -> None:
-        self.state.timers.take(timer.id)
+        self.state.timers.take(timer.id, effect)
         if is_orphaned(self.state, timer.actor_type, timer.key, effect):
             self.executor.note_orphan(timer.actor_type, timer.key, message, result)
             self.state.timers.park(timer, ORPHANED)
