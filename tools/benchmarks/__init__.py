@@ -23,6 +23,7 @@ console.py      the console's three clicks        simulation.py   commands a sec
 live_queries.py a click's latency, with idle live queries and on another release
 fix.py          orders over FIX, against QuickFIX
 everyday.py     Decimals, timers, effects, lookups and new actors, next to a deposit
+options.py      each option of a class, a method and a call, next to a plain transfer
 pages.py        a page of a lookup among a million actors
 jobs.py         a job that pays a million bets, against one loop
 threads.py      threads that share a blocking client

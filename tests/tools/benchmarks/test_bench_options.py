@@ -1,0 +1,41 @@
+"""No option leaves its fast path in silence. Calls are counted, since time depends on the machine."""
+
+import pytest
+
+from leftfold.tools.benchmarks import options
+
+CALLS_MAX = {
+    "context.caller": 1,
+    "context.now": 1,
+    "a list of records": 2,
+    "a constrained argument": 2,
+    "a constrained field": 10,
+    "__post_init__": 32,
+    "an event for a function's callers": 20,
+    "context.rng": 5,
+    "an effect and its result": 90,
+    "a rejection": 1,
+    "a rejection with fields": 32,
+    "a refused caller": 14,
+    "an indexed Decimal": 14,
+    "find by one field": 5,
+    "find by five fields": 45,
+    "find in a range": 160,
+}
+"""How many of leftfold's Python functions a command may call. All other cases call none."""
+
+
+@pytest.mark.parametrize("name", options.CASES)
+def test_an_option_calls_no_more_python_than_it_needs(name):
+    calls = int(options.Trial(options.CASES[name]).cost(40, options.python_calls))
+    if name.startswith("query"):
+        calls -= 1  # `Machine.query`, which a replica calls only for what C leaves to it.
+
+    assert 0 <= calls <= CALLS_MAX.get(name, 0)
+
+
+@pytest.mark.long
+def test_every_case_is_shown(capsys):
+    options.main(["--commands", "10", "--runs", "1"])
+
+    assert capsys.readouterr().out.count("\n") > len(options.CASES)

@@ -1,0 +1,243 @@
+"""What each option of a class, a method and a call costs, next to a plain transfer.
+
+    python -m leftfold.tools.benchmarks.options [--commands N] [--runs N] [--json]
+
+The state machine runs in this process, and the figures are its CPU time. The cases take turns, and the
+fastest run of each counts. It also counts the calls of leftfold's own Python functions, which show
+whether a case stays in C, however busy the machine is.
+"""
+
+import sys
+import time
+from collections.abc import Callable
+from decimal import Decimal
+from types import FrameType
+from typing import Annotated, Any
+from uuid import UUID
+
+from attrs import define, field, frozen
+from rich.table import Table
+
+from ...actors.message import message_version
+from ...actors.post import EncodedCommand, by_name
+from ...actors.protocol.slot_layout import (
+    CALLER_FOLLOWS,
+    REPLY,
+    EntryKind,
+    SlotType,
+    Status,
+    pack_command,
+    padded,
+)
+from ...actors.schema.routes import NO_KEY, encode_body
+from ...actors.system_messages.operator_requests import AskAs, QueryAs
+from ...actors.system_messages.system_requests import (
+    SYSTEM,
+    FinishEffect,
+    LeaseEffect,
+    ReadyEffects,
+)
+from ...actors.testing import Folded, slots_of
+from ..terminal.console import stdout_console
+from .load import options_app
+from .measure.report import Flag, machine, program
+
+SESSION = b"options".ljust(16)
+Meter = Callable[[Callable[[], object]], float]
+"""Calls a function, and returns what that has cost."""
+
+
+@frozen
+class Case:
+    """A message, and who sends it to whom."""
+
+    message: Any
+    key: Any = "ann"
+    caller: str = "ann"
+    names_caller: bool = False
+    """Whether the call has `caller=`, rather than the session."""
+    status: Status = Status.OK
+
+
+def _cases(app: Any) -> dict[str, Case]:
+    account = app.Account
+    cent = Decimal("0.01")
+    card = UUID(int=7)
+    return {
+        "plain": Case(account.plain("bob", 1)),
+        'allow="owner"': Case(account.by_owner("bob", 1)),
+        'allow="users"': Case(account.by_user("bob", 1)),
+        "allow=function": Case(account.by_member("bob", 1)),
+        'caller=, allow="owner"': Case(account.by_owner("bob", 1), names_caller=True),
+        "caller=, allow=function": Case(account.by_member("bob", 1), names_caller=True),
+        "caller=, a UUID key": Case(app.Card.pay("bob", 1), card, str(card), names_caller=True),
+        "caller=, a tuple key": Case(app.Seat.pay("bob", 1), ("row", 1), names_caller=True),
+        "context.caller": Case(account.with_caller("bob", 1)),
+        "web, frees and leaves": Case(account.marked("bob", 1)),
+        "a function": Case(app.pay("ann", "bob", 1), NO_KEY),
+        "a Decimal": Case(account.with_decimal("bob", cent)),
+        "context.now": Case(account.with_time("bob", 1)),
+        "a list of records": Case(account.with_records("bob", [app.Line("tea", 1)])),
+        "a constrained argument": Case(account.with_bounded_argument("bob", 1)),
+        "a constrained field": Case(account.with_bounded_field("bob", 1)),
+        "__post_init__": Case(account.with_hook("bob", 1)),
+        "an event": Case(account.with_event("bob", 1)),
+        "an event for the owner": Case(app.Wallet.pay(8, 1), 7, "7"),
+        "an event for a function's callers": Case(app.Club.pay("bob", 1)),
+        "a timer": Case(account.with_timer("bob", 1)),
+        "context.rng": Case(account.with_random_number("bob", 1)),
+        "an effect and its result": Case(account.with_effect("bob", 1)),
+        "a rejection": Case(account.rejected("bob", 1), status=Status.REJECTED),
+        "a rejection with fields": Case(
+            account.rejected_with_fields("bob", 1), status=Status.REJECTED
+        ),
+        "a refused caller": Case(account.by_owner("bob", 1), caller="eve", status=Status.FORBIDDEN),
+        "an indexed int": Case(app.Order.pay("bob", 1)),
+        "an indexed Decimal": Case(app.Order.pay_decimal("bob", cent)),
+        "find by one field": Case(app.Order.find_by_trader()),
+        "find by five fields": Case(app.Order.find_best()),
+        "find in a range": Case(app.Order.find_in_range()),
+        "query": Case(account.balance()),
+        'query, allow="owner"': Case(account.own_balance()),
+        'query, caller=, allow="owner"': Case(account.own_balance(), names_caller=True),
+        "query, caller=, allow=function": Case(account.shared_balance(), names_caller=True),
+    }
+
+
+APP: Any = options_app  # Type checkers take its `leftfold` for another package.
+CASES = _cases(APP)
+
+
+@define(eq=False)
+class Trial:
+    """A machine, and a session that sends one case to it."""
+
+    case: Case
+    _fold: Folded = field(factory=lambda: Folded(APP.app, strict=False), init=False)
+    _requests: int = field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._fold.ask("ann", APP.Account.plain("bob", 1))
+        caller = b"" if self.case.names_caller else self.case.caller.encode()
+        opening = pack_command(0, SESSION, 0, 0, caller, b"", type_=SlotType.OPEN)
+        self._fold.apply(EntryKind.COMMANDS, padded(opening))
+        self.cost(2, cpu_us)  # The first commands create actors, and fill caches.
+
+    def cost(self, count: int, meter: Meter) -> float:
+        """Send the message so many times, and return the average cost."""
+        slots = [self._slot_of_case() for _ in range(count)]
+        if self._fold.app.is_query(self.case.message.__class__):
+            return self._query(slots, meter) / count
+        return (self._apply(slots, meter) + self._finish_effects(meter)) / count
+
+    def _finish_effects(self, meter: Meter) -> float:
+        """Make the requests of a worker."""
+        app = self._fold.app
+        keys = list(self._fold.machine.state.timers.effects.by_key)
+        if not keys:
+            return 0
+        poll = ReadyEffects([app.id_of(APP.Notify) or 0], len(keys), [], with_suspects=True)
+        outcome = app.encode_result(APP.Notify(1), True)
+        requests = [*map(LeaseEffect, keys), *(FinishEffect(key, outcome) for key in keys)]
+        polling = self._query([self._system_slot(poll, is_query=True)], meter)
+        return polling + self._apply([*map(self._system_slot, requests)], meter)
+
+    def _slot_of_case(self) -> bytes:
+        case = self.case
+        app = self._fold.app
+        cls = case.message.__class__
+        actor: Any = app.route_for(cls).actor
+        key = actor.encode_key(case.key)
+        id, body = app.encode(case.message)
+        if not case.names_caller:
+            return self._slot(id, 0, key, body, app.is_query(cls))
+        command = by_name(EncodedCommand(actor.key.__name__, key, id, 0, body), cls)
+        wrapper = QueryAs if app.is_query(cls) else AskAs
+        return self._system_slot(wrapper(case.caller, command), app.is_query(cls))
+
+    def _system_slot(self, request: object, is_query: bool = False) -> bytes:
+        return self._slot(
+            SYSTEM, message_version(type(request)), NO_KEY, encode_body(request), is_query
+        )
+
+    def _slot(self, id: int, version: int, key: bytes, body: bytes, is_query: bool) -> bytes:
+        if is_query:
+            caller = self.case.caller.encode()
+            head = id, SESSION, 1, CALLER_FOLLOWS + len(caller)
+            return padded(pack_command(*head, key, body + caller, version, SlotType.QUERY))
+        self._requests += 1
+        return padded(pack_command(id, SESSION, self._requests, 1, key, body, version))
+
+    def _apply(self, slots: list[bytes], meter: Meter) -> float:
+        fold = self._fold
+        entry = fold.machine.state.index + 1, fold.time_ns, EntryKind.COMMANDS, b"".join(slots)
+        outputs: list[bytes] = []
+        cost = meter(lambda: outputs.append(fold.machine.apply_entry(*entry)))
+        self._check(slots_of(outputs[0])[-1])
+        return cost
+
+    def _query(self, slots: list[bytes], meter: Meter) -> float:
+        query = self._fold.machine.query
+        self._check(query(slots[0], 0))
+        return meter(lambda: [query(slot, 0) for slot in slots])
+
+    def _check(self, reply: bytes) -> None:
+        *_, status, _ = REPLY.unpack_from(reply)
+        assert status == self.case.status, reply[REPLY.size :]
+
+
+def cpu_us(function: Callable[[], object]) -> float:
+    """The CPU time that a function takes."""
+    began_ns = time.thread_time_ns()
+    function()
+    return (time.thread_time_ns() - began_ns) / 1e3
+
+
+def python_calls(function: Callable[[], object]) -> float:
+    """How often a function calls Python functions of leftfold's state machine or clients."""
+    count = 0
+
+    def note(frame: FrameType, event: str, _: object) -> None:
+        nonlocal count
+        module = frame.f_globals.get("__name__", "")
+        if event == "call" and module.startswith(("leftfold.actors", "leftfold.runtime")):
+            count += 1
+
+    sys.setprofile(note)
+    try:
+        function()
+    finally:
+        sys.setprofile(None)
+    return count
+
+
+def run(
+    commands: Annotated[int, Flag("in each run of a case")] = 200, runs: int = 30
+) -> dict[str, Any]:
+    """The CPU time and the Python calls of each case."""
+    trials = {name: Trial(case) for name, case in CASES.items()}
+    times_us: dict[str, list[float]] = {name: [] for name in trials}
+    for _ in range(runs):
+        for name, trial in trials.items():
+            times_us[name].append(trial.cost(commands, cpu_us))
+    cases = {
+        name: {"cpu_us": min(times_us[name]), "calls": int(trial.cost(commands, python_calls))}
+        for name, trial in trials.items()
+    }
+    return {"machine": machine(), "cases": cases}
+
+
+def show(results: dict[str, Any]) -> None:
+    """Print the table."""
+    plain_us = results["cases"]["plain"]["cpu_us"]
+    table = Table("", "CPU µs", "x plain", "Python calls", box=None)
+    for name, case in results["cases"].items():
+        ratio = case["cpu_us"] / plain_us
+        table.add_row(name, f"{case['cpu_us']:.2f}", f"{ratio:.1f}", str(case["calls"]))
+    stdout_console().print(table)
+
+
+main = program(run, show)
+
+if __name__ == "__main__":
+    main()
