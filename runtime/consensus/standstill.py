@@ -28,7 +28,7 @@ DOUBT = (
 
 @define(eq=False)
 class Standstill:
-    """See the module docstring. `poll` is called several times a second."""
+    """Notices a cluster that makes no progress. `poll` is called several times a second."""
 
     raft: Raft
     report: Callable[[dict[str, Any]], None]

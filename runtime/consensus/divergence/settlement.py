@@ -50,7 +50,7 @@ NO_ACTOR_FOUND = (
 
 @define(eq=False)
 class Settlement:
-    """See the module docstring. Only a leader calls `poll`."""
+    """Finds the actor on which replicas disagree. Only a leader calls `poll`."""
 
     raft: Raft
     apply: Producer
