@@ -22,6 +22,14 @@ from ...protocol.rules import Rules
 from ...schema.routes import decode_key
 
 
+def analyze_declarations(app: App) -> None:
+    """Find what `warn_about_declarations` will report about the classes, so that it only has to look
+    that up."""
+    for cls in (*(actor.cls for actor in app.actor_types.values()), *app.messages.values()):
+        _findings(cls)
+        checker(cls)
+
+
 def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
     """It reads the actors of a class only if that has constraints."""
     if Listener.current is None or not rules.transactions:
