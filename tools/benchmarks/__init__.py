@@ -29,6 +29,7 @@ jobs.py         a job that pays a million bets, against one loop
 threads.py      threads that share a blocking client
 clicks.py       from a click to the other players, against Colyseus and Socket.IO
 grown.py        pauses with half a million accounts: releases, timers, deletions and snapshots
+millions.py     ten million actors on one replica
 
 load/      clients that send encoded commands, in a closed loop or an open one
 rivals/    the systems that leftfold is compared with

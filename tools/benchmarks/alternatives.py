@@ -3,6 +3,8 @@
     python -m leftfold.tools.benchmarks.alternatives [--accounts N] [--seconds S] [--runs N]
     [--only NAME ...] [--dir DIR] [--json]
 
+A transfer names its caller, is refused unless that is the payer, and moves a decimal amount.
+
 Each system runs on one node and syncs a transfer before it replies. They run in rotation, and after
 each run the sum of all accounts must be unchanged. rivals/ describes how each one is set up. Those that
 are not installed are named, with the way to install them.
@@ -12,6 +14,8 @@ import asyncio
 import sys
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 from statistics import median
 from typing import Annotated, Any
@@ -24,6 +28,7 @@ from ..terminal.console import stdout_console
 from .bank import bank_replica
 from .load import plain_bank_app
 from .load.bank_client import (
+    CENT,
     OPENING_CENTS,
     Results,
     account_names,
@@ -38,6 +43,8 @@ from .rivals.bank_interface import Bank
 
 TASKS = (1, 64, 1000)
 PIPELINE = 10_000
+PAYEES = 20
+"""In a pipeline each payer makes this many transfers in a row, since `ask_many` takes one caller."""
 WARM_UP_S = 0.3
 SETTLE_S = 120
 RIVALS = {"postgresql": postgresql_bank, "restate": restate_bank, "dbos": dbos_bank}
@@ -47,22 +54,33 @@ SYSTEMS = ("leftfold", *RIVALS)
 @asynccontextmanager
 async def _leftfold(names: list[str], directory: Path | None) -> AsyncGenerator[Bank]:
     app: Any = plain_bank_app  # Type checkers take its `leftfold` for another package.
-    deposit, transfer, get_balance = app.Deposit, app.Transfer, app.GetBalance
+    opening = app.Wallet.deposit(OPENING_CENTS * CENT)
+    balance = app.Wallet.balance()
+    transfer = app.Wallet.transfer
     with bank_replica(directory) as replica:
         async with Client("127.0.0.1", replica.port, deadline_s=SETTLE_S) as client:
-            succeeded(await client.ask_many((name, deposit(OPENING_CENTS)) for name in names))
+            succeeded(await client.ask_many((name, opening) for name in names))
 
             async def total() -> int:
-                cents = 0
+                amount = 0
                 for at in range(0, len(names), 1000):
-                    queries = (client.query(name, get_balance()) for name in names[at : at + 1000])
-                    cents += sum(await asyncio.gather(*queries))
-                return cents
+                    queries = (
+                        client.query(name, balance, caller=name) for name in names[at : at + 1000]
+                    )
+                    amount += sum(await asyncio.gather(*queries))
+                return int(amount / CENT)
 
             async def pipeline(pairs: list[tuple[str, str]]) -> None:
-                succeeded(await client.ask_many((key, transfer(to, 1)) for key, to in pairs))
+                batches = (
+                    client.ask_many([(payer, transfer(to, CENT)) for _, to in own], caller=payer)
+                    for payer, own in groupby(pairs, itemgetter(0))
+                )
+                for replies in await asyncio.gather(*batches):
+                    succeeded(replies)
 
-            yield Bank(lambda key, to: client.ask(key, transfer(to, 1)), total, pipeline)
+            yield Bank(
+                lambda key, to: client.ask(key, transfer(to, CENT), caller=key), total, pipeline
+            )
 
 
 async def _measure_system(
@@ -80,7 +98,8 @@ async def _measure_system(
 
     async def send() -> int:
         assert bank.pipeline is not None
-        pairs = [(pick(), pick()) for _ in range(min(PIPELINE, len(names)))]
+        payers = [pick() for _ in range(0, min(PIPELINE, len(names)), PAYEES)]
+        pairs = [(payer, pick()) for payer in payers for _ in range(PAYEES)]
         await bank.pipeline(pairs)
         return len(pairs)
 

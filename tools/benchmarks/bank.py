@@ -8,6 +8,9 @@ message and decodes each reply (load/bank_client.py). `--baseline` names a direc
 release, such as an unpacked wheel: its replica and client run the same loads, alternating with ours.
 With `--forget-after`, the baseline is this release without that option; with `--both-styles`, it is
 this release with message classes. The Zipf loads have the shape of SpacetimeDB's transfer benchmark.
+
+The first three loads name a caller, pass an owner's guard and move a Decimal. All other transfers are
+bare: they have no caller and no guard, and move an integer.
 """
 
 import json
@@ -33,9 +36,12 @@ from ..terminal.progress_bar import progress
 from .measure.report import Directory, Flag, check_baseline, machine, program
 
 LOADS = {
-    "transfer 1": "transfers, 1 task",
-    "transfer 64": "transfers, 64 tasks",
-    "transfer 1000": "transfers, 1,000 tasks",
+    "owner 1": "transfers, 1 task",
+    "owner 64": "transfers, 64 tasks",
+    "owner 1000": "transfers, 1,000 tasks",
+    "transfer 1": "bare, 1 task",
+    "transfer 64": "bare, 64 tasks",
+    "transfer 1000": "bare, 1,000 tasks",
     "order 1000": "orders, 1,000 tasks",
     "zipf 0": "64 clients x 40, uniform",
     "zipf 1.5": "64 clients x 40, Zipf 1.5",

@@ -23,8 +23,9 @@ def test_it_runs_every_load(
     bank.show(report)
 
     assert report["loads"].keys() == bank.LOADS.keys()
-    orders = report["loads"].pop("order 1000")
-    assert (orders["this"][0] is not None) == plain == ("other" in orders)
+    for load in "order 1000", "owner 1", "owner 64", "owner 1000":
+        row = report["loads"].pop(load)
+        assert (row["this"][0] is not None) == plain == ("other" in row)
     assert all(runs[0]["per_s"] > 0 for row in report["loads"].values() for runs in row.values())
     assert report["loads"]["transfer 1000"]["this"][0]["calls"] >= 1000
     assert report["loads"]["events asyncio"]["this"][0]["calls"] == 500

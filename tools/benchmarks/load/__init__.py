@@ -5,6 +5,8 @@ frames_load.py   transfers in leftfold's frames     resp_load.py   INCR in Redis
 closed_loop.py   each connection sends its next command when the last was answered
 open_loop.py     commands are due at a given rate, regardless of replies
 click_players.js players in Node.js                 click_room.py  the app that they play
+options_app.py   a transfer with each option
+millions_app.py  accounts with two indexes and a timer
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
 plain_bank_app.py  the same app with plain methods
 plain_ledger_app.py  the app that frames_load.py sends transfers to

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from decimal import Decimal
 from importlib import import_module
+from inspect import signature
 from itertools import cycle, islice
 from random import choices, random
 from typing import Any
@@ -22,6 +23,7 @@ from typing import Any
 from leftfold import BlockingClient, Client, Rejected
 
 OPENING_CENTS = 10**9
+CENT = Decimal("0.01")
 BATCH = 10_000
 EVENTS = 40_000
 """Read in one run; fewer than a replica retains."""
@@ -117,6 +119,21 @@ async def _many_clients(
         return await _closed_loops([*map(call_of, clients)] * IN_FLIGHT, seconds)
 
 
+async def _owners(
+    port: int, bank: Any, pick: Callable[[], str], tasks: int, seconds: float
+) -> Results | None:
+    if not hasattr(bank, "Wallet") or "caller" not in signature(Client.ask).parameters:
+        return None
+    transfer = bank.Wallet.transfer
+    async with Client(port=port) as client:
+
+        def call() -> Awaitable[Any]:
+            payer = pick()
+            return client.ask(payer, transfer(pick(), CENT), caller=payer)
+
+        return await closed_loop(call, tasks, seconds)
+
+
 async def measure(
     load: str, blocking: BlockingClient, names: list[str], seconds: float
 ) -> Results | None:
@@ -128,6 +145,8 @@ async def measure(
     def transfers(count: int = min(BATCH, 10 * len(names))) -> Any:
         return ((pick(), transfer(pick(), 1)) for _ in range(count))
 
+    if kind == "owner":
+        return await _owners(blocking.port, bank, pick, int(variant), seconds)
     if kind == "zipf":
         skewed = zipf_picker(names, float(variant))
         return await _many_clients(blocking.port, transfer, skewed, seconds)
@@ -182,9 +201,13 @@ async def measure(
 
 def main(port: str, accounts: str, seconds: str) -> None:
     """Open the accounts, print an empty object, and then run the loads."""
-    names, deposit = account_names(int(accounts)), import_module("bank").Deposit
+    names = account_names(int(accounts))
+    bank = import_module("bank")
     with BlockingClient("127.0.0.1", int(port), deadline_s=600) as blocking:
-        succeeded(blocking.ask_many((name, deposit(OPENING_CENTS)) for name in names))
+        succeeded(blocking.ask_many((name, bank.Deposit(OPENING_CENTS)) for name in names))
+        if hasattr(bank, "Wallet"):
+            opening = bank.Wallet.deposit(OPENING_CENTS * CENT)
+            succeeded(blocking.ask_many((name, opening) for name in names))
         print("{}", flush=True)
         for load in sys.stdin:
             results = asyncio.run(measure(load, blocking, names, float(seconds)))

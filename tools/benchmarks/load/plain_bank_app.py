@@ -1,5 +1,5 @@
-"""The bank of `bank_app.py` with plain actors, a variant whose balance has an ordered index, and a
-trader who places orders."""
+"""The bank of `bank_app.py` with plain actors, a variant with owners and decimals, one whose balance
+has an ordered index, and a trader who places orders."""
 
 from dataclasses import dataclass
 from decimal import Decimal
@@ -48,6 +48,35 @@ class Account(Actor[str]):
     @query
     def balance(self) -> int:
         return self.cents
+
+
+@event
+class Paid:
+    target: str
+    amount: Decimal
+
+
+class Wallet(Actor[str], allow="owner"):
+    """An account as an app with users has it. Only its owner may use it, and gets its events."""
+
+    amount: Decimal = Decimal(0)
+
+    @command(allow="anyone")
+    def deposit(self, amount: Decimal) -> None:
+        self.amount += amount
+
+    @command
+    def transfer(self, target: str, amount: Decimal) -> Decimal:
+        if amount > self.amount:
+            raise Rejected("insufficient funds")
+        self.amount -= amount
+        Wallet.at(target).deposit(amount)
+        self.context.emit(Paid(target, amount))
+        return self.amount
+
+    @query
+    def balance(self) -> Decimal:
+        return self.amount
 
 
 class Ranked(Actor[str]):
@@ -126,7 +155,7 @@ class Trader(Actor[str]):
         return order
 
 
-app = App(actors=[Account, Ranked, Holder, Trader])
+app = App(actors=[Account, Ranked, Holder, Trader, Wallet])
 
 # The names under which bank_client.py builds the messages.
 Deposit, Transfer, GetBalance = Account.deposit, Account.transfer, Account.balance

@@ -23,9 +23,9 @@ class Bank:
     """A running system whose accounts are open."""
 
     transfer: Callable[[str, str], Awaitable[Any]]
-    """Moves one cent from the first account to the second."""
+    """Moves one cent from the first account to the second, with the first one's owner as the caller."""
     total: Callable[[], Awaitable[int]]
-    """The sum of all accounts."""
+    """The sum of all accounts, in cents."""
     pipeline: Callable[[list[tuple[str, str]]], Awaitable[None]] | None = None
     """Sends many transfers without waiting for each reply."""
     credits_later: bool = False

@@ -14,6 +14,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 
+from ..load.bank_client import CENT
 from . import postgresql_bank
 from .bank_interface import Bank
 from .postgresql_bank import CONNECTIONS, database, total_of
@@ -28,7 +29,9 @@ def missing() -> str | None:
 async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Bank]:
     """The bank, with these accounts."""
     dbos = import_module("dbos")
-    statement = import_module("sqlalchemy").text("SELECT transfer(:payer, :payee, 1)")
+    statement = import_module("sqlalchemy").text(
+        "SELECT transfer(:caller, :payer, :payee, :amount)"
+    )
     async with database(names, directory) as (url, connection):
         config = {"name": "bank", "system_database_url": url, "log_level": "ERROR"}
         dbos.DBOS(config=config | {"enable_otlp": False})
@@ -38,7 +41,8 @@ async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Ba
 
         @accounts.transaction(isolation_level="READ COMMITTED")
         def move(payer: str, payee: str) -> None:
-            accounts.sql_session().execute(statement, {"payer": payer, "payee": payee})
+            values = {"caller": payer, "payer": payer, "payee": payee, "amount": CENT}
+            accounts.sql_session().execute(statement, values)
 
         @dbos.DBOS.workflow()
         def transfer(payer: str, payee: str) -> None:

@@ -23,23 +23,26 @@ from typing import Any
 
 from ....runtime.errors import OperatorError
 from ...replicas.local_cluster import free_ports
-from ..load.bank_client import OPENING_CENTS
+from ..load.bank_client import CENT, OPENING_CENTS
 from .bank_interface import Bank, server
 
 CONNECTIONS = 16
 SCHEMA = """
-CREATE TABLE accounts (name text PRIMARY KEY, cents bigint NOT NULL CHECK (cents >= 0))
+CREATE TABLE accounts (name text PRIMARY KEY, balance numeric NOT NULL CHECK (balance >= 0))
     WITH (fillfactor = 90);
-CREATE FUNCTION transfer(payer text, payee text, amount bigint) RETURNS void AS $$
+CREATE FUNCTION transfer(caller text, payer text, payee text, amount numeric) RETURNS void AS $$
 DECLARE
     -- Every transfer locks its two rows in the same order, so none can deadlock.
-    first_gains bigint := CASE WHEN payee < payer THEN amount ELSE -amount END;
+    first_gains numeric := CASE WHEN payee < payer THEN amount ELSE -amount END;
 BEGIN
-    UPDATE accounts SET cents = cents + first_gains WHERE name = least(payer, payee);
-    UPDATE accounts SET cents = cents - first_gains WHERE name = greatest(payer, payee);
+    IF caller <> payer THEN
+        RAISE insufficient_privilege;
+    END IF;
+    UPDATE accounts SET balance = balance + first_gains WHERE name = least(payer, payee);
+    UPDATE accounts SET balance = balance - first_gains WHERE name = greatest(payer, payee);
 END $$ LANGUAGE plpgsql;
 """
-TRANSFER = "SELECT transfer(%s, %s, 1)"
+TRANSFER = "SELECT transfer(%s, %s, %s, %s)"
 
 # Changing the user clears the parent-death signal, so it has to come first.
 START_AS_USER = (
@@ -97,15 +100,15 @@ async def database(names: list[str], directory: Path | None) -> AsyncGenerator[t
             ) as connection:
                 await connection.execute(SCHEMA)
                 opening = "INSERT INTO accounts SELECT unnest(%s::text[]), %s"
-                await connection.execute(opening, (names, OPENING_CENTS))
+                await connection.execute(opening, (names, OPENING_CENTS * CENT))
                 await connection.execute("VACUUM ANALYZE accounts")
                 yield url, connection
 
 
 async def total_of(connection: Any) -> int:
-    """The sum of all accounts."""
-    cursor = await connection.execute("SELECT sum(cents) FROM accounts")
-    return int((await cursor.fetchone())[0])
+    """The sum of all accounts, in cents."""
+    cursor = await connection.execute("SELECT sum(balance) FROM accounts")
+    return int((await cursor.fetchone())[0] / CENT)
 
 
 @asynccontextmanager
@@ -123,11 +126,12 @@ async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Ba
             async with available:
                 connection = idle.pop()
                 try:
-                    await connection.execute(TRANSFER, (payer, payee), prepare=True)
+                    await connection.execute(TRANSFER, (payer, payer, payee, CENT), prepare=True)
                 finally:
                     idle.append(connection)
 
         async def pipeline(pairs: list[tuple[str, str]]) -> None:
-            await first.cursor().executemany(TRANSFER, pairs)
+            rows = [(payer, payer, payee, CENT) for payer, payee in pairs]
+            await first.cursor().executemany(TRANSFER, rows)
 
         yield Bank(transfer, lambda: total_of(first), pipeline)

@@ -2,7 +2,8 @@
 
 The Python SDK's handlers run under Granian, and the server has 4 partitions; on 2 cores that is
 faster than Hypercorn and the default of 24. The credit is a durable one-way call, so the reply
-precedes it. An account is opened by its first transfer. No idempotency keys are sent.
+precedes it. An account is opened by its first transfer. No idempotency keys are sent. JSON has no
+decimals, so an amount travels as a string, and is stored in cents.
 """
 
 import json
@@ -12,6 +13,7 @@ import sys
 import tempfile
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
+from decimal import Decimal
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -19,7 +21,7 @@ from typing import Any
 
 from ...replicas.child_process import tied_to_parent
 from ...replicas.local_cluster import free_ports
-from ..load.bank_client import OPENING_CENTS
+from ..load.bank_client import CENT, OPENING_CENTS
 from .bank_interface import Bank, server
 
 PARTITIONS = 4
@@ -50,9 +52,12 @@ def handlers() -> Any:
     async def credit(context: Any, cents: int) -> None:
         await add(context, cents)
 
-    async def transfer(context: Any, payee: str) -> None:
-        await add(context, -1)
-        context.object_send(credit_handler, key=payee, arg=1)
+    async def transfer(context: Any, order: dict[str, str]) -> None:
+        if order["caller"] != context.key():
+            raise restate.TerminalError("only the owner may pay")
+        cents = int(Decimal(order["amount"]) / CENT)
+        await add(context, -cents)
+        context.object_send(credit_handler, key=order["payee"], arg=cents)
 
     credit_handler = account.handler()(credit)
     account.handler()(transfer)
@@ -103,7 +108,8 @@ async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Ba
                         return await response.read()
 
                 async def transfer(payer: str, payee: str) -> None:
-                    await post(ingress, f"Account/{payer}/transfer", payee)
+                    order = {"caller": payer, "payee": payee, "amount": str(CENT)}
+                    await post(ingress, f"Account/{payer}/transfer", order)
 
                 async def total() -> int:
                     (row,) = json.loads(await post(admin, "query", {"query": STORED}))["rows"]
