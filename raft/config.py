@@ -46,6 +46,10 @@ class Config:
     unapplied_entries_max: int = 4096
     unapplied_bytes_max: int = 16 << 20
     reads_max: int = 4096
+    # A receiver may hold more chunks than a transfer begins with (Progress.bulk_window_bytes).
+    chunks_undurable_bytes_max: int = 0
+    # The longest round trip. Pre-votes and bulk transfers allow for it before they suspect a loss.
+    round_trip_ticks: int = 0
 
     def __attrs_post_init__(self) -> None:
         limits = (

@@ -19,6 +19,7 @@ Section numbers are those of the Raft paper, extended version; "thesis" is Ongar
     snapshot_refused(index)   that snapshot is corrupt
     change(change)            the operator requests a membership change
     transfer(target)          the operator requests a leadership transfer
+    retune(config)            the shell has measured the network
 
 Inputs only change memory. The resulting work is returned by `ready()`, which the shell (the program
 around this core) calls after each batch of inputs; see ready.py for the contract. Work is batched
@@ -89,6 +90,8 @@ from .snapshot_transfer import Incoming, Stored, checksum
 
 OWN_DISK_TIMEOUTS = 4
 """How many election timeouts a committed entry may wait for the leader's own disk."""
+BULK_GRACE_ROUND_TRIPS = 3
+"""How long the bulk flow may go unacknowledged: its round trip, its queue, and as much to spare."""
 SUCCESSOR_TICKS = 2
 """How far apart followers campaign once they suspect their leader. Their ticks are not in phase."""
 QUICK_ROUNDS = 3
@@ -335,6 +338,14 @@ class Raft:
         configurations it sees may be outdated."""
         return self._catching_up
 
+    @property
+    def snapshot_progress(self) -> tuple[int, int]:
+        """The bytes that have arrived of the leader's snapshot, and its size; zeros if none is due."""
+        incoming = self._incoming
+        if incoming is None or incoming.snapshot.index <= self.commit:
+            return 0, 0
+        return incoming.received, incoming.snapshot.size
+
     def membership_at(self, index: int) -> Membership:
         """The configuration that was active at `index`, which a snapshot there records."""
         assert self.log.first - 1 <= index <= self.log.last, index
@@ -389,6 +400,20 @@ class Raft:
             self._election_elapsed = self.config.election_ticks
             self._election_timeout = self._election_elapsed + 1 + rank * SUCCESSOR_TICKS
             self._quick_rounds = QUICK_ROUNDS
+
+    def retune(self, config: Config) -> None:
+        """Adopt other timeouts and windows. Only timing changes."""
+        if config == self.config:
+            return
+        ticks_before = self.config.election_ticks
+        self.config = config
+        self._has_work = True
+        if not self._quick_rounds:
+            self._election_timeout = self._election_timeout * config.election_ticks // ticks_before
+        elif self.leader_id:
+            # It suspects its leader: keep that so, and keep its turn to campaign.
+            self._election_elapsed += config.election_ticks - ticks_before
+            self._election_timeout += config.election_ticks - ticks_before
 
     def caught_up(self) -> None:
         """This replica's disk has everything that its leader had at some time since this start."""
@@ -1067,7 +1092,7 @@ class Raft:
         self._reset_timers()
         if self._quick_rounds:
             self._quick_rounds -= 1
-            quick_ticks = self._random.randrange(*QUICK_ROUND_TICKS)
+            quick_ticks = self._random.randrange(*QUICK_ROUND_TICKS) + self.config.round_trip_ticks
             self._election_timeout = min(self._election_timeout, quick_ticks)
         self._votes = {}
         if self._observer is not None:
@@ -1165,7 +1190,7 @@ class Raft:
         reply = RequestVoteReply(self.id, message.source, reply_term, granted, message.pre_vote)
         if granted and message.pre_vote:
             self._pre_votes_granted[message.source] = message.term
-            if self._quick_rounds and (self.role is FOLLOWER or message.source < self.id):
+            if self._gives_way_to(message.source):
                 # Give way, or the two would split the vote.
                 self._quick_rounds = 0
                 self._become_follower(self.term, 0)
@@ -1175,6 +1200,13 @@ class Raft:
             if self._observer is not None:
                 self._observe(EventKind.ROLE)
         self._send(reply, promises=granted and not message.pre_vote)
+
+    def _gives_way_to(self, candidate: int) -> bool:
+        """Pre-votes are likely to cross after a leader's link has closed, and always on long links."""
+        if self._quick_rounds:
+            return self.role is FOLLOWER or candidate < self.id
+        is_far = self.config.round_trip_ticks > 0
+        return is_far and self.role is PRE_CANDIDATE and candidate < self.id
 
     def _on_request_vote_reply(self, message: RequestVoteReply) -> None:
         expected_role = PRE_CANDIDATE if message.pre_vote else CANDIDATE
@@ -1443,7 +1475,8 @@ class Raft:
             self._reply_install(message.source, snapshot.index, 0, refused=True)
             return False
         waiting = self._undurable_chunk_bytes
-        if waiting and waiting + len(chunk) > self.config.chunks_in_flight_bytes_max:
+        room = max(self.config.chunks_in_flight_bytes_max, self.config.chunks_undurable_bytes_max)
+        if waiting and waiting + len(chunk) > room:
             return False  # I10: the leader asks again after a heartbeat.
         self._undurable_chunk_bytes += len(chunk)
         incoming.received = end
@@ -1722,10 +1755,11 @@ class Raft:
         outgoing = self._peers[peer].outgoing
         assert outgoing is not None
         config = self.config
+        window_bytes = max(config.chunks_in_flight_bytes_max, self._peers[peer].bulk_window_bytes)
         if outgoing.probing and not outgoing.probe_sent:
             outgoing.probe_sent = True
             self._send_chunk(peer, snapshot, 0, b"")
-        elif outgoing.may_fetch(config.chunks_in_flight_bytes_max):
+        elif outgoing.may_fetch(window_bytes):
             outgoing.fetching = outgoing.next
             size = min(config.chunk_bytes_max, snapshot.size - outgoing.next)
             self._fetch_chunks.append(FetchChunk(peer, snapshot.index, outgoing.next, size))
@@ -1771,7 +1805,8 @@ class Raft:
         if progress is None:
             return
         progress.spoke()
-        progress.heard()
+        grace_ticks = BULK_GRACE_ROUND_TRIPS * self.config.round_trip_ticks
+        progress.heard(grace_ticks // self.config.heartbeat_ticks)
         progress.round = max(progress.round, message.round)
         if progress.state is ProgressState.SNAPSHOT:
             if progress.outgoing is None:

@@ -75,6 +75,10 @@ class Progress:
     caught_up: bool = False
     # The highest read round that this peer has confirmed.
     round: int = 0
+    # The shell may set this, to widen the window of a snapshot or a catch-up beyond the configured one.
+    bulk_window_bytes: int = 0
+    # The heartbeats that it has answered while a probe or a bulk message is unanswered.
+    quiet_heartbeats: int = 0
 
     def may_send(self, messages_max: int, bytes_max: int) -> bool:
         """Is there room for another AppendEntries?"""
@@ -82,6 +86,8 @@ class Progress:
             return False
         if self.state is ProgressState.PROBE:
             return not self.probe_sent
+        if self.bulk:
+            bytes_max = max(bytes_max, self.bulk_window_bytes)
         return len(self.in_flight) < messages_max and self.in_flight_bytes < bytes_max
 
     def sent(self, last: int, size: int) -> None:
@@ -162,17 +168,24 @@ class Progress:
         """The peer has lost entries, and retains its accepted entries only up to `index` at most."""
         self.match = min(self.match, index)
 
-    def heard(self) -> None:
+    def heard(self, grace_heartbeats: int = 0) -> None:
         """The peer has answered a heartbeat. What was sent before may be lost, so allow one more
         message.
 
-        Otherwise a lost probe would stop replication to this peer forever.
+        Otherwise a lost probe would stop replication to this peer forever. But a probe, or what is on
+        the bulk flow, may only be slow, and repeating it would clog the link. So these first get
+        `grace_heartbeats`.
         """
+        may_be_slow = self.probe_sent or (self.bulk and bool(self.in_flight))
+        if may_be_slow and self.quiet_heartbeats < grace_heartbeats:
+            self.quiet_heartbeats += 1
+            return
+        self.quiet_heartbeats = 0
         self.probe_sent = False
         if self.in_flight:
             self._pop_in_flight()
         if self.outgoing is not None:
-            self.outgoing.heard()
+            self.outgoing.heard(grace_heartbeats)
 
     def spoke(self) -> None:
         """Record any reply in this term."""
@@ -210,6 +223,7 @@ class Progress:
 
     def _pop_in_flight(self) -> None:
         self.in_flight_bytes -= self.in_flight.popleft()[1]
+        self.quiet_heartbeats = 0
 
     def _enter(self, state: ProgressState) -> None:
         self.state = state
@@ -217,3 +231,5 @@ class Progress:
         self.probe_sent = False
         self.in_flight.clear()
         self.in_flight_bytes = 0
+        self.bulk_window_bytes = 0
+        self.quiet_heartbeats = 0

@@ -6,7 +6,7 @@
     chunks from n on, a window of them ───►   writes them in order, answers when they are durable
                ◄──── up to byte m ─────────
     a chunk is missing or corrupt             "refused": back to PROBE
-    no progress for two heartbeats: back to PROBE
+    no progress for a while: back to PROBE
 
 A probe asks where to resume, so a lost message costs one probe, and a broken connection picks up
 where it left off. On a slow link the chunks are only late: if an acknowledgement overtakes the probe's
@@ -81,12 +81,13 @@ class Outgoing:
         if not self.probing:
             self.probing, self.probe_sent = True, False
 
-    def heard(self) -> None:
+    def heard(self, grace_heartbeats: int = 0) -> None:
         """The peer answered a heartbeat. If it acknowledges no chunks, a message was lost."""
         self.quiet_heartbeats += 1
+        is_late = self.quiet_heartbeats >= QUIET_HEARTBEATS_MAX + grace_heartbeats
         if self.probing:
             self.probe_sent = False
-        elif self.quiet_heartbeats >= QUIET_HEARTBEATS_MAX and self.fetching is None:
+        elif is_late and self.fetching is None:
             self.quiet_heartbeats = 0
             self.probing, self.probe_sent, self.overdue = True, False, True
 

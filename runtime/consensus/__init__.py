@@ -10,6 +10,11 @@ ingress_split.py      separates commands from queries and operators' requests
 proposals.py          the commands that a leader has put into the log and logic has not applied
 log_clock.py          keeps a leader's log time in step with the wall clock
 member_clocks.py      compares the clocks of the replicas, and finds a wrong one
+network.py            measures the round trip to each member
+election_timeout.py   fits the election timeout to the network
+windows.py            fits what may be in flight to the network
+leader_placement.py   returns the lead to the highest priority, or near to a quorum
+stragglers.py         reports members that are silent, fall behind or receive a snapshot
 queries.py            queries and subscriptions, which are not in the log; refusals
 journal_writes.py     submits writes to the journal, and tracks what is durable
 logic_feed.py         gives logic committed entries, queries and snapshots

@@ -18,17 +18,20 @@ from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.preparation import Goal
 from ..protocol.release import Release
-from ..replica.config import ELECTION_MS
+from ..replica.config import NS_PER_MS
 from ..replica.host_address import host_and_port
 from ..replica.identity import Identity
 from ..replica.reporting import reporting
+from ..replica.start_options import IS_ELECTION_SET
 from .admin_replies import AdminReplies, status
+from .election_timeout import ElectionTimeout
 from .forgetting_schedule import ForgettingSchedule
+from .leader_placement import LeaderPlacement
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
-from .logic_lag import LagHandover
 from .memory_room import MemoryRoom
+from .network import Network
 from .peer_messages import PeerMessages
 from .preparations import Preparations
 from .skips import Skips
@@ -61,10 +64,11 @@ class AdminRequests:
     admin_replies: AdminReplies
     log_clock: LogClock
     skips: Skips | None = None
-    lag_handover: LagHandover | None = None
+    placement: LeaderPlacement | None = None
     memory: MemoryRoom | None = None
     forgetting: ForgettingSchedule | None = None
-    election_ms: int = ELECTION_MS
+    election_timeout: ElectionTimeout | None = None
+    network: Network | None = None
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
@@ -160,13 +164,13 @@ class AdminRequests:
             self.compaction.requester = control
 
     def transfer(self, control: slots.Control) -> None:
-        """Transfer leadership to the named replica, or to the one that can serve soonest."""
+        """Transfer leadership to the named replica, or to the one that is best placed."""
         target = self._number(control, "to")
         if self.raft.role is not Role.LEADER:
             self._refuse(control, self._not_leader())
             return
-        if not target and self.lag_handover is not None:
-            target = self.lag_handover.successor()
+        assert self.placement is not None
+        target = target or self.placement.successor()
         if target == self.raft.id:
             self._refuse(control, f"Replica {target} is already the leader.")
         elif not target:
@@ -175,6 +179,7 @@ class AdminRequests:
             reason = "it is not a voter, or is being repaired"
             self._refuse(control, f"Replica {target} cannot take over now: {reason}.")
         else:
+            self.placement.operator_chose(target)
             fields = {"from": self.raft.id, "to": target, "term": self.raft.term}
             self.admin_replies.answer(control, self.feed.fed, fields)
 
@@ -225,6 +230,7 @@ class AdminRequests:
 
     def list(self) -> dict[str, Any]:
         """The members of the cluster, as far as this replica knows them."""
+        assert self.election_timeout is not None
         raft, membership = self.raft, self.raft.membership
         addresses = self.peers.addresses()
         offers, active = self.upgrades.offers_of_voters(), self.upgrades.active
@@ -251,6 +257,7 @@ class AdminRequests:
                     "offers": str(offers[id].build) if id in offers else "",
                     "preparation": self.preparations.status(id),
                     **asdict(releases.get(id, Release())),
+                    **self._measurements(id),
                 }
             )
         return {
@@ -270,10 +277,23 @@ class AdminRequests:
             "hash_seed": self.identity.hash_seed,
             "limits": dict(self.identity.limits),
             "app": self.identity.app,
-            "election_ms": self.election_ms,
+            "election_ms": self.election_timeout.current_ms,
+            IS_ELECTION_SET: not self.election_timeout.is_derived,
             "next_id": membership.last_id + 1,
             "build": str(Build.read(active.names)),
             "rules": active.rules,
+        }
+
+    def _measurements(self, id: int) -> dict[str, Any]:
+        """A member's link, disk and priority. Each value is None while it is unknown."""
+        assert self.network is not None and self.placement is not None
+        progress = self.raft.progress.get(id)
+        outgoing = progress and progress.outgoing
+        return {
+            "round_trip_ms": self.network.round_trip_ns(id) / NS_PER_MS or None,
+            "sync_ms": self.network.sync_ns(id) / NS_PER_MS or None,
+            "priority": self.placement.priority_of(id),
+            "snapshot_percent": outgoing and 100 * outgoing.acknowledged // outgoing.snapshot.size,
         }
 
     @staticmethod

@@ -69,6 +69,15 @@ class DiskHandover:
             )
             self._hand_over(faster, reason, now_ns)
 
+    def suits_a_leader(self, replica: int) -> bool:
+        """Whether another replica's disk would let it keep the lead."""
+        known = self.members.known
+        condition = known.get(replica)
+        if condition is None or condition.full:
+            return False
+        syncs_ns = [self.members.sync_ns, *(other.sync_ns for other in known.values())]
+        return not any(_is_much_slower(condition.sync_ns, other_ns) for other_ns in syncs_ns)
+
     def _measure(self) -> bool:
         """Update the mean sync latency. Returns whether there were any new syncs."""
         current = self.syncs.snapshot()
@@ -84,10 +93,7 @@ class DiskHandover:
         return frozenset(
             id
             for id, condition in self.members.known.items()
-            if condition.sync_ns
-            and not condition.full
-            and own_ns > SLOWER_FACTOR * condition.sync_ns
-            and own_ns > condition.sync_ns + SLOWER_NS
+            if not condition.full and _is_much_slower(own_ns, condition.sync_ns)
         )
 
     def _hand_over(self, candidates: frozenset[int], reason: str, now_ns: int) -> None:
@@ -95,3 +101,7 @@ class DiskHandover:
         target = self.raft.best_transfer_target(self.raft.membership.voters - candidates)
         if target and self.raft.transfer(target):
             self.report({"warning": f"{reason}: replica {target} takes over as the leader."})
+
+
+def _is_much_slower(sync_ns: int, other_ns: int) -> bool:
+    return other_ns > 0 and sync_ns > max(SLOWER_FACTOR * other_ns, other_ns + SLOWER_NS)

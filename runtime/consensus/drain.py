@@ -13,8 +13,8 @@ from attrs import define, field
 from ...raft import Raft
 from ..protocol import slots
 from .divergence.monitor import HAND_OVER_NS
+from .leader_placement import LeaderPlacement
 from .logic_feed import LogicFeed
-from .logic_lag import LagHandover
 from .snapshot_schedule import SnapshotSchedule
 
 
@@ -25,7 +25,7 @@ class Drain:
     raft: Raft
     feed: LogicFeed
     snapshots: SnapshotSchedule
-    lag_handover: LagHandover
+    placement: LeaderPlacement
     snapshot_at_stop: bool
     report: Callable[[dict[str, Any]], None]
     is_sent: bool = field(default=False, init=False)
@@ -56,7 +56,7 @@ class Drain:
     def _has_handed_over(self, now_ns: int) -> bool:
         if not self._hand_over_until_ns:
             self._hand_over_until_ns = now_ns + HAND_OVER_NS
-            target = self.lag_handover.successor()
+            target = self.placement.successor()
             if not target or not self.raft.transfer(target):
                 return True
         return now_ns >= self._hand_over_until_ns

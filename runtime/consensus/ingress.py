@@ -1,14 +1,15 @@
 """Takes commands, queries and operators' requests from `ingress`.
 
-A command is taken only while `persist` and `apply` have room for its entry; otherwise it stays in
-the ring.
+A command is taken only while `persist`, `apply` and `send` have room for its entry; otherwise it
+stays in the ring.
 
 While the disk is syncing, commands accumulate in the ring: each entry costs every process a loop
 iteration, and one proposed now would only wait for the disk. So a leader reads the ring, queries
 included, only when the sync finishes, when it holds GATHERED_BYTES, or at the next housekeeping,
 and is not woken for less (`ring_want` in shm/ring.h). While logic lags by BEHIND_ENTRIES_MAX
 entries or BEHIND_BYTES_MAX, the leader reads nothing until housekeeping, because logic catches up
-faster with a few large entries. After a slow sync it waits for the clients that it just answered
+faster with a few large entries. Both limits grow by what is on its way to a quorum (windows.py).
+After a slow sync it waits for the clients that it just answered
 (fast_path/group_commit.h). fast_path/leader_loop.c follows the same rules.
 """
 
@@ -36,6 +37,7 @@ from .memory_refusal import Run, sort_out
 from .memory_room import MemoryRoom
 from .queries import Queries
 from .upgrades import Upgrades
+from .windows import Allowance
 
 if TYPE_CHECKING:
     from .._native import CData
@@ -57,22 +59,30 @@ class Ingress:
     upgrades: Upgrades
     splitter: IngressSplitter = field(init=False)
     gathered_bytes: int = field(init=False)
-    behind_bytes_max: int = field(init=False)
+    backlog_max: Allowance = field(init=False)
+    """How much may be proposed and not yet applied."""
     group: "CData | None" = field(default=None, init=False)
     """The state of group commit. It is shared with the fast path, so a wait survives a handover."""
 
     def __attrs_post_init__(self) -> None:
         self.splitter = IngressSplitter(self.limits)
         self.gathered_bytes = min(GATHERED_BYTES, self.ring.capacity // 4)
-        self.behind_bytes_max = min(BEHIND_BYTES_MAX, self.feed.ring.capacity // 4)
+        self.fit(0)
+
+    def fit(self, quorum_round_trip_ns: int) -> None:
+        """Allow for the entries that logic lacks only because they are not committed yet."""
+        behind_bytes = min(BEHIND_BYTES_MAX, self.feed.ring.capacity // 4)
+        behind = Allowance(BEHIND_ENTRIES_MAX, behind_bytes)
+        self.backlog_max = behind.widened(quorum_round_trip_ns, self.limits)
 
     def wanted_bytes(self, now_ns: int, *, takes_all: bool) -> int:
         """How many bytes the ring must hold before anything is taken from it."""
         raft = self.raft
+        limit = self.backlog_max
         unapplied = raft.log.last - raft.applied_index
         if takes_all or not self.queries.leads:
             wanted = 0
-        elif unapplied >= BEHIND_ENTRIES_MAX or raft.unapplied_bytes >= self.behind_bytes_max:
+        elif unapplied >= limit.entries or raft.unapplied_bytes >= limit.body_bytes:
             wanted = self.ring.capacity + 1
         elif self.journal.writes:
             wanted = self.gathered_bytes
@@ -164,6 +174,13 @@ class Ingress:
     def _entry_room(self) -> int:
         """The longest body that the next entry may have. Only half of the free space counts, since
         padding at the end of a ring may take the other half."""
+        half_bytes = self.send.capacity // 2
+        if (
+            self.raft.progress
+            and self.send.used() > half_bytes
+            and not self.send.has_room(half_bytes)
+        ):
+            return 0  # The copies for the peers might be dropped, which would cost round trips.
         feed = self.feed
         room = min(self.journal.room() // 2, (feed.ring.free() - feed.unfed_bytes) // 2)
         return min(self.limits.entry_bytes_max, room - slots.ENTRY_OVERHEAD_BYTES)

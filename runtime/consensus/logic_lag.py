@@ -26,6 +26,8 @@ from .member_clocks import duration
 
 STUCK_NS = 2_000_000_000
 """The least time without progress after which a leader hands over."""
+STUCK_TIMEOUTS = 2
+"""On a slow network, it is this many election timeouts instead."""
 SLOW_FACTOR = 3
 """Logic that makes progress may be this many times as far behind."""
 STALLED_NS = 5_000_000_000
@@ -137,6 +139,10 @@ class LagHandover:
             self._slow_retry_ns = now_ns + self._slow_pause_ns
             self._slow_pause_ns = min(2 * self._slow_pause_ns, SLOW_PAUSE_NS_MAX)
         self._hand_over(healthy, now_ns)
+
+    def fit(self, election_ns: int) -> None:
+        """Follow a change of the election timeout."""
+        self.stuck_ns = max(STUCK_NS, STUCK_TIMEOUTS * election_ns)
 
     @property
     def lagging(self) -> frozenset[int]:

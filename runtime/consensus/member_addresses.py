@@ -19,6 +19,7 @@ from attrs import define, field
 from ...raft import Change, Raft, Refused, Role
 from .._native import lib
 from ..protocol.client_frames import Roster
+from .election_timeout import ElectionTimeout
 from .peer_messages import PeerMessages
 
 LOST_NS = 3_000_000_000
@@ -34,7 +35,7 @@ class MemberAddresses:
     own: str
     """Where this replica listens for others."""
     report: Callable[[dict[str, Any]], None]
-    election_ms: int
+    election_timeout: ElectionTimeout
     _lost_since_ns: int | None = field(default=None, init=False)
     _is_reported: bool = field(default=False, init=False)
 
@@ -58,7 +59,7 @@ class MemberAddresses:
         """Give the gateway the roster. Without room, the next poll does."""
         raft, serves, send = self.raft, self.peers.serves, self.peers.send
         members = {id: serves.get(id, "") for id in sorted(raft.membership.members)}
-        roster = Roster(raft.term, self._leader(), self.election_ms, members)
+        roster = Roster(raft.term, self._leader(), self.election_timeout.current_ms, members)
         frame = roster.encode(min(lib.WIRE_ROSTER_BYTES_MAX, send.slot_bytes_max))
         send.write(frame + bytes(-len(frame) % 8))
 

@@ -1,13 +1,15 @@
 """Sends and receives Raft's messages: consensus's side of the gateway's links
 (runtime/gateway/peers/links.py).
 
-A message that does not fit its ring is dropped, and Raft sends it again (I12). An AppendEntries
+A message that does not fit its ring is dropped, and Raft sends it again (I12). Only a bulk transfer,
+whose window can exceed the ring, has a queue. An AppendEntries
 larger than a slot is sent as several. Entries that are no longer in memory, and snapshot chunks,
 are requested from the journal, which answers on `read`; Raft is given the answer. Whenever the
 members change, the gateway is told to which replicas it must connect; that message waits for room
 and is never dropped.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -15,9 +17,11 @@ from attrs import define, evolve, field
 
 from ...raft import (
     AppendEntries,
+    AppendEntriesReply,
     Entry,
     Fetch,
     FetchChunk,
+    InstallSnapshotReply,
     Message,
     ProtocolViolation,
     Raft,
@@ -27,6 +31,7 @@ from ...raft import (
 from ...shm import Consumer, Producer
 from ..protocol import raft_messages, slots
 from ..protocol.build_offer import BuildOffer
+from ..protocol.candidacy import Candidacy
 from ..protocol.condition import Condition
 from ..protocol.digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
 from ..protocol.preparation import PreparationMessage
@@ -41,15 +46,20 @@ from .divergence.state import StateChecks
 from .journal_writes import JournalWrites, entry_in
 from .leader_commit import LeaderCommit
 from .member_clocks import MemberClocks
+from .network import Network
 from .preparations import Preparations
+from .windows import FIRST_VERSION, Windows
 
 if TYPE_CHECKING:
+    from .leader_placement import LeaderPlacement
     from .state_repair import StateRepair
 
 FOR_REPAIR = 1 << 63
 """Added to a peer's id in a request to the journal: the chunk is for a repair, not for Raft."""
 MESSAGE_FIXED_BYTES = 128
 TAKE_BYTES = 1024 * 1024
+UNSENT_BULK_MAX = 64
+"""This many full messages hold the largest window."""
 REPORT_NS = 1_000_000_000
 DECLINE_NS = 20_000_000
 """How often a replica whose disk is full answers entries that it cannot take."""
@@ -72,6 +82,9 @@ class PeerMessages:
     clocks: MemberClocks = field(init=False)
     """Startup sets it: it sends its requests through this object."""
     repair: "StateRepair" = field(init=False)
+    network: Network = field(init=False)
+    windows: Windows = field(init=False)
+    placement: "LeaderPlacement" = field(init=False)
     preparations: Preparations = field(init=False)
     """Also set by Startup."""
     leader_commit: LeaderCommit = field(init=False)
@@ -90,6 +103,8 @@ class PeerMessages:
     """What the gateway was last told."""
     unsent_peers: bytes = field(default=b"", init=False)
     """The PEERS slot, while it waits for room in `send`."""
+    unsent_bulk: deque[bytes] = field(factory=deque[bytes], init=False)
+    """The messages that wait for room in `bulk_send`."""
     offers: dict[int, BuildOffer] = field(factory=dict[int, BuildOffer], init=False)
     """What the linked replicas offer (upgrades.py)."""
     releases: dict[int, Release] = field(factory=dict[int, Release], init=False)
@@ -178,8 +193,28 @@ class PeerMessages:
         for message in messages:
             ring = self.bulk_send if is_bulk(message) else self.send
             for piece in self._pieces(message, ring.slot_bytes_max):
-                if not ring.write(piece):
+                if ring is self.bulk_send:
+                    self.send_bulk(piece)
+                elif not ring.write(piece):
                     self.dropped += 1
+
+    def send_bulk(self, slot: bytes) -> None:
+        """Send an encoded message on the bulk flow, after those that wait."""
+        if len(self.unsent_bulk) < UNSENT_BULK_MAX:
+            self.unsent_bulk.append(slot)
+        else:
+            self.dropped += 1
+        self.flush_bulk()
+
+    def flush_bulk(self) -> None:
+        """Send as many of the waiting bulk messages as there is room for."""
+        while self.unsent_bulk and self.bulk_send.write(self.unsent_bulk[0]):
+            self.unsent_bulk.popleft()
+
+    def takes_wide_windows(self, replica: int) -> bool:
+        """Whether a bulk transfer to or from this replica may grow its window."""
+        offer = self.offers.get(replica)
+        return offer is not None and offer.rules >= FIRST_VERSION
 
     @staticmethod
     def _pieces(message: Message, slot_bytes_max: int) -> Iterator[bytes]:
@@ -259,7 +294,8 @@ class PeerMessages:
                         if release
                         else Release(UNNUMBERED, offer.build.python)
                     )
-                    self.clocks.ask(replica)
+                    self.network.link_opened(replica)
+                    self.placement.forget(replica)
                     self._gain_link()
                 else:
                     self.serves.pop(replica, None)
@@ -284,8 +320,14 @@ class PeerMessages:
 
     def _take_message(self, message: raft_messages.PeerMessage, now_ns: int) -> None:
         match message:
+            case Condition(answers=True):
+                self.clocks.received(message)
+                self.network.answered(message, self.clocks.clock.monotonic_ns())
             case Condition():
                 self.clocks.received(message)
+                self.placement.tell(message.source)
+            case Candidacy():
+                self.placement.received(message)
             case PreparationMessage():
                 self.preparations.received(message, now_ns)
             case AskSnapshot() | SnapshotPart():
@@ -313,6 +355,8 @@ class PeerMessages:
 
     def _lose_link(self, replica: int) -> None:
         """The link to a replica is gone. A leader whose connection broke has most likely failed."""
+        self.network.link_closed(replica)
+        self.placement.forget(replica)
         if replica == self.raft.leader_id:
             self.raft.suspect_leader()
 
@@ -338,12 +382,25 @@ class PeerMessages:
             # `bulk` tells Raft that the leader's log does not end here.
             message = evolve(message, entries=(), bulk=True)
         self.leader_commit.heard(message, now_ns)
+        bytes_before = self.windows.bulk_bytes_in_flight(message.source)
         try:
             self.raft.step(message)
         except ProtocolViolation as violation:
             if now_ns >= self._report_again_ns:
                 self._report_again_ns = now_ns + REPORT_NS
                 self.report({"warning": f"{violation} The message was ignored."})
+        if (
+            bytes_before
+            and _is_acknowledgement(message)
+            and self.takes_wide_windows(message.source)
+        ):
+            self.windows.acknowledged(message.source, bytes_before, now_ns)
+
+
+def _is_acknowledgement(message: Message) -> bool:
+    if isinstance(message, AppendEntriesReply):
+        return message.success
+    return isinstance(message, InstallSnapshotReply) and not message.refused
 
 
 def _append(message: AppendEntries, previous: tuple[int, int], run: list[bytes]) -> bytes:

@@ -24,6 +24,7 @@ from ...raft import CONFIGURATION, NOTHING, TERM_START, Raft, Ready, Role
 from ...shm import Consumer, Counters, Inputs, Producer
 from ..errors import OperatorError
 from ..metrics.definitions import publish_fill
+from ..metrics.member_rows import write_rows
 from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_slots import BUILD_PREPARATION, unpack_active_build
@@ -43,17 +44,20 @@ from .disk_handover import DiskHandover
 from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .drain import Drain
+from .election_timeout import ElectionTimeout
 from .forgetting_schedule import ForgettingSchedule
 from .idle_digest import IdleDigest
 from .ingress import Ingress
 from .job_batches import JobBatches
 from .journal_writes import JournalWrites
+from .leader_placement import LeaderPlacement
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
 from .logic_lag import LagHandover, Work
 from .member_addresses import MemberAddresses
 from .memory_room import MemoryRoom
+from .network import Network
 from .peer_messages import PeerMessages
 from .preparations import Preparations
 from .proposals import Proposals
@@ -63,7 +67,9 @@ from .skips import Skips
 from .snapshot_schedule import SnapshotSchedule
 from .standstill import Standstill
 from .state_repair import StateRepair
+from .stragglers import SnapshotProgress, Stragglers
 from .upgrades import Upgrades
+from .windows import Windows
 
 assert (TERM_START, CONFIGURATION) == (EntryKind.TERM_START, EntryKind.CONFIGURATION), (
     "Raft proposes these two itself"
@@ -119,6 +125,12 @@ class Consensus:
     queries: Queries
     ingress: Ingress
     log_clock: LogClock
+    network: Network
+    election_timeout: ElectionTimeout
+    windows: Windows
+    placement: LeaderPlacement
+    stragglers: Stragglers
+    snapshot_progress: SnapshotProgress
     disk_handover: DiskHandover
     lag_handover: LagHandover
     memory: MemoryRoom
@@ -229,6 +241,8 @@ class Consensus:
             done += self.compaction.discard()
         if self.peers.unsent_peers:
             done += self.peers.flush()
+        if self.peers.unsent_bulk:
+            self.peers.flush_bulk()
         if self.admin_replies.waiting:
             done += self.admin_replies.flush()
         if self.draining or not self.readiness.is_ready:
@@ -247,6 +261,8 @@ class Consensus:
             self.repair.poll(now_ns)
             self.standstill.poll(now_ns)
             self.disk_handover.poll(now_ns, self.lag_handover.lagging)
+            self.stragglers.poll(now_ns, self.lag_handover.lagging)
+            self.placement.poll(now_ns, is_ready=self._is_fit_to_lead)
         self._settle_difference(now_ns)
         self.skips.poll(now_ns, lambda body: self._propose_skip(body, now_ns))
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
@@ -255,11 +271,24 @@ class Consensus:
         self._record_last_digest(now_ns)
         self._forget(now_ns)
         if self.config.peer_address:
+            self._fit_to_network(now_ns)
             self.peers.announce_members()
             self.member_addresses.poll(now_ns)
         self._leave_if_removed()
         self.admin_requests.answer_added()
         publish_fill(self.counters, self.consumers)
+
+    def _fit_to_network(self, now_ns: int) -> None:
+        """Adjust timeouts and windows to the measurements, and publish those."""
+        self.network.poll()
+        self.election_timeout.poll(now_ns)
+        self.lag_handover.fit(self.election_timeout.current_ms * NS_PER_MS)
+        self.windows.poll()
+        self.ingress.fit(self.network.quorum_round_trip_ns)
+        write_rows(self.counters.words["members"], self.network.rows())
+        self.counters.counters["election_timeout_ms"].set(self.election_timeout.current_ms)
+        progress = self.repair.snapshot_progress or self.raft.snapshot_progress
+        self.snapshot_progress.poll(now_ns, *progress)
 
     def _watch_logic(self, now_ns: int) -> None:
         lag, position = self.lag_handover.lag, self.apply.position
@@ -317,6 +346,10 @@ class Consensus:
         """Whether the cluster has no other member. Then clients wait until this replica is ready,
         and are not refused."""
         return self.raft.membership.members == frozenset({self.identity.replica_id})
+
+    @property
+    def _is_fit_to_lead(self) -> bool:
+        return self.readiness.is_ready and self._takes_clients and not self.memory.refusal
 
     @property
     def _takes_clients(self) -> bool:

@@ -17,8 +17,9 @@ from attrs import define, field
 
 from ...raft import Raft, Role
 from ..protocol.replay_verdict import Finding
-from ..replica.config import NS_PER_MS, ReplicaConfig
+from ..replica.config import NS_PER_MS
 from ..replica.identity import Identity
+from .election_timeout import ElectionTimeout
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
 from .state_repair import StateRepair
@@ -40,7 +41,7 @@ BOOTSTRAP_NOTICE = (
 class Readiness:
     """See the module docstring."""
 
-    config: ReplicaConfig
+    election_timeout: ElectionTimeout
     identity: Identity
     recovered_last: int
     """The end of the log at the start."""
@@ -72,7 +73,9 @@ class Readiness:
             return applied >= serve_from
         if not self._follows():
             return False
-        committed = self.peers.leader_commit.index(now_ns, self.config.election_ms * NS_PER_MS)
+        committed = self.peers.leader_commit.index(
+            now_ns, self.election_timeout.current_ms * NS_PER_MS
+        )
         if committed is None or applied < max(committed, self.feed.replay_through):
             return False
         if not self._checked_at:

@@ -5,7 +5,8 @@ started with (BUILD). No term is started, and nothing is replayed, before both a
 with the state that was last synced, and with the newest snapshot.
 
 Raft's limits derive from the ring sizes: what may be in flight to a peer fits in its `persist`
-(given the same limits), and a snapshot chunk fits in every ring on its path.
+(given the same limits), and a snapshot chunk fits in every ring on its path. They suit a round trip of
+zero, and windows.py widens them.
 """
 
 import os
@@ -40,9 +41,11 @@ from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
 from .drain import Drain
+from .election_timeout import ElectionTimeout
 from .forgetting_schedule import ForgettingSchedule
 from .ingress import Ingress
 from .journal_writes import JournalWrites
+from .leader_placement import LeaderPlacement
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
@@ -50,6 +53,7 @@ from .logic_lag import STUCK_NS, LagHandover, LogicLag
 from .member_addresses import MemberAddresses
 from .member_clocks import MemberClocks
 from .memory_room import MemoryRoom
+from .network import Network
 from .peer_messages import MESSAGE_FIXED_BYTES, PeerMessages
 from .preparations import Preparations
 from .process import HOUSEKEEPING_NS, Consensus
@@ -60,7 +64,9 @@ from .skips import Skips, skips_to_write
 from .snapshot_schedule import SnapshotSchedule
 from .standstill import Standstill
 from .state_repair import StateRepair
+from .stragglers import SnapshotProgress, Stragglers
 from .upgrades import Upgrades
+from .windows import Windows
 
 TICK_NS = 10_000_000
 NS_PER_MS = 1_000_000
@@ -184,10 +190,14 @@ class Startup:
         )
         clocks = MemberClocks(raft, self.clock, peers.offers, peers.send_own, report)
         peers.clocks = clocks
-        peers.repair = StateRepair(raft, peers, journal, snapshots, report)
+        network = Network(raft, clocks)
+        peers.network = network
+        peers.windows = Windows(raft, network, config.limits, tick_ns)
+        election_timeout = ElectionTimeout(raft, network, config, tick_ns, report)
+        peers.repair = StateRepair(raft, peers, network, journal, snapshots, report)
         log_clock = LogClock(clocks, report)
         member_addresses = MemberAddresses(
-            raft, peers, config.peer_address, report, config.election_ms
+            raft, peers, config.peer_address, report, election_timeout
         )
         upgrades = Upgrades(raft, offered, peers.offers, report)
         admin_replies = AdminReplies(send)
@@ -202,7 +212,7 @@ class Startup:
             raft,
             LogicLag(self.running_command),
             output_checks.peers_applied,
-            max(STUCK_NS, 2 * config.election_ms * NS_PER_MS),
+            STUCK_NS,
             report,
         )
         ring_bytes = sum(ring.capacity_bytes(config.limits) for ring in RINGS)
@@ -211,6 +221,19 @@ class Startup:
         preparations = Preparations(raft, peers.offers, apply, memory, peers.send_own, report)
         peers.preparations = preparations
         journal_counters = Counters.attach(config.directory / "counters", JOURNAL)
+        syncs = journal_counters.histograms["fsync_ns"]
+        disk_handover = DiskHandover(raft, clocks, compaction, syncs, report)
+        placement = LeaderPlacement(
+            raft,
+            network,
+            config.priority,
+            peers.offers,
+            lag_handover,
+            disk_handover,
+            peers.send_own,
+            report,
+        )
+        peers.placement = placement
         period_ns = config.forget_after_s and config.forget_after_s * NS_PER_S
         forgetting = ForgettingSchedule(
             raft, compaction, self.clock, counters, journal_counters.counters, report, period_ns
@@ -264,13 +287,13 @@ class Startup:
             queries=queries,
             ingress=ingress,
             log_clock=log_clock,
-            disk_handover=DiskHandover(
-                raft,
-                clocks,
-                compaction,
-                journal_counters.histograms["fsync_ns"],
-                report,
-            ),
+            network=network,
+            election_timeout=election_timeout,
+            windows=peers.windows,
+            placement=placement,
+            stragglers=Stragglers(raft, output_checks.peers_applied, report),
+            snapshot_progress=SnapshotProgress(counters, report),
+            disk_handover=disk_handover,
             lag_handover=lag_handover,
             memory=memory,
             upgrades=upgrades,
@@ -287,17 +310,18 @@ class Startup:
                 admin_replies,
                 log_clock,
                 skips,
-                lag_handover,
+                placement,
                 memory,
                 forgetting,
-                config.election_ms,
+                election_timeout,
+                network,
             ),
             skips=skips,
             repair=peers.repair,
             readiness=Readiness(
-                config, identity, recovered.last, raft, feed, peers, peers.repair, report
+                election_timeout, identity, recovered.last, raft, feed, peers, peers.repair, report
             ),
-            drain=Drain(raft, feed, snapshots, lag_handover, config.snapshot_at_stop, report),
+            drain=Drain(raft, feed, snapshots, placement, config.snapshot_at_stop, report),
             admin_replies=admin_replies,
             applied_index=applied,
         )
@@ -335,13 +359,14 @@ def raft_config(
         voters=frozenset() if identity.joining else voters,
         joining=identity.joining,
         heartbeat_ticks=max(1, config.heartbeat_ms * NS_PER_MS // tick_ns),
-        election_ticks=max(2, config.election_ms * NS_PER_MS // tick_ns),
+        election_ticks=max(2, config.first_election_ms * NS_PER_MS // tick_ns),
         seed=seed,
         recent_bytes_max=max(RECENT_BYTES if config.peer_address else 0, unapplied),
         append_bytes_max=min(limits.entry_bytes_max, in_flight),
         entries_in_flight_bytes_max=in_flight,
         chunk_bytes_max=chunk,
         chunks_in_flight_bytes_max=4 * chunk,
+        chunks_undurable_bytes_max=limits.persist_bytes,
         unapplied_bytes_max=unapplied,
         unapplied_entries_max=2 * IN_FLIGHT_ENTRIES_MAX + last,
         reads_max=limits.queries_waiting_bytes_max // slots.HEADER_BYTES,

@@ -7,7 +7,7 @@ replay is wrong stays silent. Any other one answers, takes such a snapshot, and 
 part. The journal checks and stores it, and the supervisor restarts the replica from it.
 
 If no peer answers for PEER_TIMEOUT_NS, or there is none, the replica stops and says what to do. Any
-message may be lost: the request is repeated at each housekeeping.
+message may be lost: requests are repeated once no part has arrived for a while.
 """
 
 from collections.abc import Callable
@@ -18,7 +18,7 @@ from attrs import define, field
 from ...actors.protocol.rules import Rules
 from ...raft import Raft
 from ..errors import OperatorError
-from ..protocol import slots
+from ..protocol import raft_messages, slots
 from ..protocol.replay_verdict import AskSnapshot, Finding, ReplayVerdict, SnapshotPart
 from ..protocol.transfer_slots import (
     ReadChunk,
@@ -28,13 +28,18 @@ from ..protocol.transfer_slots import (
     pack_store_chunk,
 )
 from .journal_writes import JournalWrites
+from .network import Network
 from .peer_messages import FOR_REPAIR, PeerMessages
 from .snapshot_schedule import SnapshotSchedule
+from .windows import BulkWindow
 
 PEER_TIMEOUT_NS = 10_000_000_000
 SOURCE_SILENT_NS = 2_000_000_000
 """After this time without a part, the transfer starts again with any peer."""
 TRANSFER_RETRY_NS = 1_000_000_000
+PART_LATE_NS = SOURCE_SILENT_NS // 2
+READS_MAX = 128
+"""The journal queues twice as many requests, and Raft needs some of them."""
 
 
 @define(eq=False)
@@ -43,6 +48,7 @@ class StateRepair:
 
     raft: Raft
     peers: PeerMessages
+    network: Network
     journal: JournalWrites
     snapshots: SnapshotSchedule
     report: Callable[[dict[str, Any]], None]
@@ -56,8 +62,20 @@ class StateRepair:
     """The last part that was stored."""
     _stored_ns: int = field(default=0, init=False)
     _transfer_ns: int = field(default=0, init=False)
-    _reading: set[int] = field(factory=set[int], init=False)
-    """The peers for which the journal is reading a part."""
+    _asked_bytes: int = field(default=0, init=False)
+    """The offset up to which parts have been requested."""
+    _window: BulkWindow = field(init=False)
+    _reads: int = field(default=0, init=False)
+    """How many parts the journal is reading for peers."""
+
+    def __attrs_post_init__(self) -> None:
+        self._window = BulkWindow(self.raft.config.chunks_undurable_bytes_max)
+
+    @property
+    def snapshot_progress(self) -> tuple[int, int] | None:
+        """The bytes that have arrived of a peer's snapshot, and its size; None before the first."""
+        part = self._part
+        return part and (part.offset + len(part.chunk), part.size)
 
     def take_verdict(self, verdict: ReplayVerdict) -> None:
         """Logic's verdict has changed."""
@@ -85,6 +103,8 @@ class StateRepair:
             raise OperatorError(self._remedy())
         if now_ns - self._stored_ns >= SOURCE_SILENT_NS:
             self._part = None
+        if now_ns - self._stored_ns >= PART_LATE_NS:
+            self._asked_bytes = 0
         self._ask()
 
     def stored(self, received: ReceivedSnapshot) -> bool:
@@ -110,13 +130,23 @@ class StateRepair:
         raft, part = self.raft, self._part
         if self.journal.full:
             return
-        capable = [
-            id for id, offer in self.peers.offers.items() if Rules(offer.rules).outputs_recorded
-        ]
-        offset = 0 if part is None else part.offset + len(part.chunk)
-        for peer in capable:
-            if part is None or part.source == peer:
-                self.peers.send_own(AskSnapshot(raft.id, peer, raft.term, self.through, offset))
+        if part is not None:
+            self._ask_after(part)
+            return
+        self._asked_bytes = 0
+        for peer, offer in self.peers.offers.items():
+            if Rules(offer.rules).outputs_recorded:
+                self.peers.send_own(AskSnapshot(raft.id, peer, raft.term, self.through, 0))
+
+    def _ask_after(self, part: SnapshotPart) -> None:
+        """Keep a window of parts on their way. All but the last have the same size."""
+        raft = self.raft
+        part_bytes = len(part.chunk)
+        received_bytes = part.offset + part_bytes
+        end = min(received_bytes + max(part_bytes, self._window.size_bytes), part.size)
+        for offset in range(max(received_bytes, self._asked_bytes), end, part_bytes):
+            self.peers.send_own(AskSnapshot(raft.id, part.source, raft.term, self.through, offset))
+            self._asked_bytes = offset + part_bytes
 
     def _take(self, part: SnapshotPart, now_ns: int) -> None:
         if not self.through or self._is_complete:
@@ -133,6 +163,8 @@ class StateRepair:
         if not is_next or not part.chunk:
             return
         self._part, self._stored_ns = part, now_ns
+        if self.peers.takes_wide_windows(part.source):
+            self._window.delivered(len(part.chunk), now_ns, self.network.round_trip_ns(part.source))
         chunk = StoreChunk(part.index, 0, part.size, part.offset, part.chunk, self._is_complete)
         self.journal.write(pack_store_chunk(chunk))
         if not self._is_complete:
@@ -159,13 +191,13 @@ class StateRepair:
         """Take a peer's message."""
         if isinstance(message, SnapshotPart):
             self._take(message, now_ns)
-        elif not self.verdict.is_wrong and message.source not in self._reading:
+        elif not self.verdict.is_wrong and self._reads < READS_MAX:
             self._provide_snapshot(message)
 
     def _provide_snapshot(self, request: AskSnapshot) -> None:
         raft, snapshots = self.raft, self.snapshots
         if self.is_verified and snapshots.taken >= request.through:
-            self._reading.add(request.source)
+            self._reads += 1
             size = raft.config.chunk_bytes_max
             read = ReadChunk(request.source | FOR_REPAIR, snapshots.taken, request.offset, size)
             self.journal.write(pack_read_chunk(read))
@@ -178,8 +210,9 @@ class StateRepair:
 
     def part_read(self, peer: int, index: int, offset: int, chunk: bytes) -> None:
         """The journal has read a part for a peer."""
-        self._reading.discard(peer)
+        self._reads -= 1
         raft, snapshots = self.raft, self.snapshots
         if index == snapshots.taken:
             size = snapshots.file_bytes
-            self.peers.send_own(SnapshotPart(raft.id, peer, raft.term, index, size, offset, chunk))
+            part = SnapshotPart(raft.id, peer, raft.term, index, size, offset, chunk)
+            self.peers.send_bulk(raft_messages.encode(part))

@@ -8,6 +8,7 @@ from ...shm import Consumer, Counters, Histogram, Schema
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, rings_of
 from . import recording
 from .entry_times import EntryTimes
+from .member_rows import ROW_WORDS, ROWS_MAX
 
 HANDLERS_MAX = 512
 """The number of rows for handlers in logic's metrics. Further handlers share the last row."""
@@ -64,8 +65,10 @@ _SCHEMAS = {
             *("logic_lag_ms", "logic_stalled"),
             *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
             *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
+            *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),
         ),
         histograms=("sequenced_to_durable_ns", "sequenced_to_applied_ns", "entry_bytes"),
+        words={"members": ROW_WORDS * ROWS_MAX},
     ),
     JOURNAL: Schema(
         counters=(

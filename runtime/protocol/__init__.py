@@ -9,6 +9,7 @@ answer_parts.py           the parts in which a large answer travels
 raft_messages.[ch], .py   the messages between replicas
 digests.py                the messages by which replicas compare their outputs and states
 condition.py              the message by which replicas compare their clocks and disks
+candidacy.py              how well a replica would do as the leader
 read_index.py             how far a replica that has started must catch up
 build_names.py            how the log and other replicas name a build of an app
 preparation.py            requests to prepare the state for a new build, and their replies

@@ -14,7 +14,7 @@
 struct message_layout { uint8_t numbers, flags, tail; };
 enum message_tail { MESSAGE_NO_TAIL = 0, MESSAGE_ENTRIES = 1, MESSAGE_BYTES = 2 };
 
-enum { MESSAGE_TAGS = 20 };
+enum { MESSAGE_TAGS = 21 };
 
 /* Return 1 if a slot, without its padding, is a well-formed message from `source` to `target`. */
 int raft_message_is_valid(const struct message_layout *layouts, const uint8_t *slot, uint64_t bytes,

@@ -1,5 +1,5 @@
 """The encoding of the messages between replicas: Raft's, and those of digests.py, condition.py,
-preparation.py, read_index.py and replay_verdict.py.
+candidacy.py, preparation.py, read_index.py and replay_verdict.py.
 
 A message has the same bytes in the ring `send`, on the connection between two replicas, and in the
 ring `receive`. It is a RAFT_MESSAGE slot, little-endian, whose tag says which message it is:
@@ -41,6 +41,7 @@ from ...raft.messages import (
 from .._native import lib
 from ..errors import LeftfoldError
 from . import slots
+from .candidacy import Candidacy
 from .condition import Condition
 from .digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
 from .preparation import PreparationMessage
@@ -103,6 +104,7 @@ LAYOUTS = (
     _layout(17, SnapshotPart, "index size offset", tail="chunk"),
     _layout(18, ReadIndex, "token index"),
     _layout(19, PreparationMessage, "rules stage percent goal"),
+    _layout(20, Candidacy, "priority quorum_round_trip_ns", "is_willing hands_over by_operator"),
 )
 _BY_KIND = {layout.kind: layout for layout in LAYOUTS}
 _BY_TAG = {layout.tag: layout for layout in LAYOUTS}
@@ -119,6 +121,7 @@ PeerMessage = (
     | AskSnapshot
     | SnapshotPart
     | ReadIndex
+    | Candidacy
     | PreparationMessage
 )
 """All messages between replicas."""

@@ -24,6 +24,7 @@ NS_PER_MS = 1_000_000
 NS_PER_S = 1_000_000_000
 TOKENS_MAX = 8
 ELECTION_MS = 240
+"""The election timeout on a fast network."""
 
 SNAPSHOT_LOG_BYTES = 256 * MIB
 """The replica takes a snapshot when the log after the last one has this size
@@ -150,7 +151,8 @@ class GatewayLimits:
 class PeerLimits:
     """The timeouts and the buffer limit of a connection to another replica (I10)."""
 
-    queued_bytes_max: int = 4 * 1024 * 1024
+    queued_bytes_max: int = 10 * MIB
+    """This exceeds the largest window (runtime/consensus/windows.py)."""
     hello_ns: int = 1_500 * NS_PER_MS
     """The longest time from the start of connecting to the other side's HELLO."""
     alive_ns: int = 400 * NS_PER_MS
@@ -224,10 +226,12 @@ class ReplicaConfig:
     find members that have moved.
     """
     heartbeat_ms: int = 30
-    election_ms: int = ELECTION_MS
+    election_ms: int = 0
     """Raft's election timeout: a follower that hears from no leader starts an election after a
-    random time between this and twice this.
+    random time between this and twice this. If it is 0, the replica derives it from the network.
     """
+    priority: int = 0
+    """The lead goes to the voter with the highest (runtime/consensus/leader_placement.py)."""
     any_build: bool = False
     """Accept replicas that run another build of the app, during an upgrade of the cluster."""
     tls_certificate: str = ""
@@ -272,11 +276,16 @@ class ReplicaConfig:
             raise OperatorError(
                 "TLS needs three files: give --tls-certificate, --tls-key and --tls-authority."
             )
-        if not 0 < 2 * self.heartbeat_ms <= self.election_ms:
+        if not 0 < 2 * self.heartbeat_ms <= self.first_election_ms:
             raise OperatorError(
-                f"An election timeout of {self.election_ms} ms must span at least two heartbeats "
+                f"An election timeout of {self.first_election_ms} ms must span at least two heartbeats "
                 f"of {self.heartbeat_ms} ms: otherwise a single late one would depose the leader."
             )
+
+    @property
+    def first_election_ms(self) -> int:
+        """The election timeout before anything has been measured."""
+        return self.election_ms or ELECTION_MS
 
     def token_for(self, role: str) -> str:
         """The secret with which this replica acts as a client in this role."""

@@ -7,14 +7,17 @@ tokens. Removing the file makes the replica forget these options.
 
 import json
 from pathlib import Path
+from typing import Any, cast
 
 import attrs
 from attrs import frozen
 
-from .config import ReplicaConfig
+from .config import ELECTION_MS, ReplicaConfig
 from .durable_files import replace
 
 START_NAME = "start.json"
+IS_ELECTION_SET = "is_election_set"
+"""Releases up to 0.3.0 stored the default timeout too, so this key marks one that an operator has set."""
 
 
 @frozen(kw_only=True)
@@ -26,6 +29,7 @@ class StartOptions:
     resp_port: int | None = None
     peer_address: str | None = None
     election_ms: int | None = None
+    priority: int | None = None
     tls_certificate: str | None = None
     tls_key: str | None = None
     tls_authority: str | None = None
@@ -41,8 +45,9 @@ class StartOptions:
         except (OSError, ValueError):
             return cls()
         known = {field.name for field in attrs.fields(cls)}
-        stored = fields if isinstance(fields, dict) else {}  # pyright: ignore[reportUnknownVariableType]
-        return cls(**{name: value for name, value in stored.items() if name in known})  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
+        stored = cast(dict[str, Any], fields) if isinstance(fields, dict) else {}
+        stored["election_ms"] = chosen_election_ms(stored) or None
+        return cls(**{name: value for name, value in stored.items() if name in known})
 
     def or_else(self, previous: "StartOptions") -> "StartOptions":
         """These options, falling back to `previous` for those that are not set."""
@@ -50,6 +55,14 @@ class StartOptions:
         return StartOptions(
             **{name: fallback[name] if value is None else value for name, value in current.items()}
         )
+
+
+def chosen_election_ms(fields: dict[str, Any]) -> int:
+    """Return the election timeout that an operator has set according to these stored options, or to
+    this list of members; 0 if none has."""
+    election_ms: int = fields.get("election_ms", 0)
+    is_set = fields.get(IS_ELECTION_SET, election_ms != ELECTION_MS)
+    return election_ms if is_set else 0
 
 
 def save(config: ReplicaConfig) -> None:
@@ -61,7 +74,8 @@ def save(config: ReplicaConfig) -> None:
         port=config.port,
         resp_port=config.resp_port,
         peer_address=config.peer_address,
-        election_ms=config.election_ms,
+        election_ms=config.election_ms or None,
+        priority=config.priority or None,
         tls_certificate=_absolute(config.tls_certificate),
         tls_key=_absolute(config.tls_key),
         tls_authority=_absolute(config.tls_authority),
@@ -70,6 +84,8 @@ def save(config: ReplicaConfig) -> None:
         had_tokens=bool(config.tokens or config.file_tokens),
     )
     fields = {name: value for name, value in attrs.asdict(options).items() if value is not None}
+    if config.election_ms:
+        fields[IS_ELECTION_SET] = True
     path, content = config.directory / START_NAME, (json.dumps(fields, indent=2) + "\n").encode()
     if not path.exists() or path.read_bytes() != content:  # A full disk is no reason not to start.
         replace(path, content)

@@ -96,7 +96,7 @@ def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
     if directory is not None:
         explicit["dir"] = Setting(directory, "--dir")
     defaults = _defaults(options)
-    for name in ("host", "port", "election_ms"):
+    for name in ("host", "port", "election_ms", "priority"):
         default = attrs.fields_dict(ReplicaConfig)[name].default
         defaults[name.replace("_", "-")] = Setting(default, DEFAULT)
     data = Path((defaults | explicit)["dir"].value)

@@ -15,7 +15,7 @@ from ...runtime.replica.token_file import secret_for, unnamed
 from ..replicas.find_leader import find_leader
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import SHARED, configured
-from ..terminal.option_ranges import ElectionMs, Pid, Port, ReplicaId
+from ..terminal.option_ranges import ElectionMs, Pid, Port, Priority, ReplicaId
 from .run import run
 from .run_membership import join_cluster
 
@@ -37,6 +37,7 @@ def join(
     learner: bool = False,
     replace: ReplicaId | None = None,
     election_ms: ElectionMs | None = None,
+    priority: Priority | None = None,
     json: bool = False,
     end_with: Pid = None,
 ) -> int:
@@ -80,7 +81,9 @@ def join(
     replace
         The id of a permanently lost member, which is removed first.
     election_ms
-        The election timeout. Default: the cluster's.
+        The election timeout. Default: the cluster's setting.
+    priority
+        The lead returns to the voter with the highest priority that is ready. Default: 0.
     json
         Print each event as one JSON object on stdout.
     end_with
@@ -115,7 +118,9 @@ def join(
         insecure=insecure_i_know,
     )
     clusters_ms = join_cluster(config, tuple(cluster.split(",")), replace, learner=learner)
-    shared["election_ms"] = election_ms or shared.get("election_ms") or clusters_ms
+    if election_ms is not None:
+        shared["election_ms"] = election_ms
+    shared.setdefault("election_ms", clusters_ms)
     return run(
         membership["app"],
         directory=directory,
@@ -128,6 +133,7 @@ def join(
         token=token,
         token_file=token_file,
         insecure_i_know=insecure_i_know,
+        priority=priority,
         json=json,
         end_with=end_with,
         **shared,

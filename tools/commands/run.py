@@ -15,7 +15,7 @@ from attrs import evolve
 from cyclopts import Group, Parameter
 
 from ...runtime.errors import OperatorError
-from ...runtime.replica.config import ELECTION_MS, MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
+from ...runtime.replica.config import MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME, load_identity
 from ...runtime.replica.settings_file import SettingsFile
@@ -32,7 +32,16 @@ from ..replicas.run_settings import misspelled_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..replicas.temporary_directory import remove_abandoned
 from ..terminal.background_output import BackgroundOutput
-from ..terminal.option_ranges import DAY_S, ElectionMs, Pid, Port, ReplicaId, Seconds, between
+from ..terminal.option_ranges import (
+    DAY_S,
+    ElectionMs,
+    Pid,
+    Port,
+    Priority,
+    ReplicaId,
+    Seconds,
+    between,
+)
 from ..terminal.periods import parse_forget_after
 from .run_display import Display
 from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
@@ -77,6 +86,7 @@ def run(
     join: Annotated[tuple[str, ...], CLUSTER] = (),
     replace: Annotated[ReplicaId | None, CLUSTER] = None,
     election_ms: Annotated[ElectionMs | None, CLUSTER] = None,
+    priority: Annotated[Priority | None, CLUSTER] = None,
     tls_certificate: Annotated[str | None, SECURITY] = None,
     tls_key: Annotated[str | None, SECURITY] = None,
     tls_authority: Annotated[str | None, SECURITY] = None,
@@ -117,7 +127,7 @@ def run(
     the same command repeatedly crashed the logic process.
 
     To restart a cluster member, --dir is the only option needed: it remembers its addresses,
-    certificates, token file and election timeout.
+    certificates, token file, priority and election timeout.
 
     Every option can also be set under `[run]` in leftfold.toml, or in an environment variable such
     as LEFTFOLD_PEER_ADDRESS. A flag overrides a variable, and a variable overrides the file.
@@ -208,9 +218,11 @@ def run(
         stored in the log.
     election_ms
         The election timeout: a follower that hears nothing from its leader starts an election after
-        one to two times this long. Raise it on a slow network, and use the same value on all
-        replicas, since each withholds its vote for that long. Default: 240, or with --join the
-        cluster's.
+        one to two times this long. By default, or with 0, it follows the round trips and sync times,
+        from 240 up; with --join, the default is the cluster's setting. Use the same value on all
+        replicas, since each withholds its vote for that long.
+    priority
+        The lead returns to the voter with the highest priority that is ready. Default: 0.
     raft_trace
         Log every Raft step to this file as a JSON line. A relative path is resolved against the
         replica's directory.
@@ -292,6 +304,7 @@ def run(
         resp_port=resp,
         peer_address=peer_address,
         election_ms=election_ms,
+        priority=priority,
         tls_certificate=tls_certificate,
         tls_key=tls_key,
         tls_authority=tls_authority,
@@ -329,7 +342,8 @@ def run(
         peer_address=options.peer_address or "",
         members=members,
         any_build=any_build,
-        election_ms=options.election_ms or ELECTION_MS,
+        election_ms=options.election_ms or 0,
+        priority=options.priority or 0,
         raft_trace=raft_trace,
         fast_path=fast_path,
         tls_certificate=options.tls_certificate or "",
@@ -362,7 +376,8 @@ def run(
             (directory / FIX_RECORD_NAME).unlink()
     if joins:
         clusters_ms = join_cluster(start, join, replace)
-        start = evolve(start, election_ms=options.election_ms or clusters_ms)
+        if options.election_ms is None:
+            start = evolve(start, election_ms=clusters_ms)
     if caller and web is None and "web" not in config_file.tables:
         raise OperatorError("--caller is an option of the web server: add --web PORT.")
     if member and not cluster and not (directory / IDENTITY_NAME).exists():

@@ -15,7 +15,7 @@ from ...actors.limits import Limits
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.listeners import require_addresses
 from ...runtime.protocol.slots import CONTROL_MEMBERS
-from ...runtime.replica.config import ELECTION_MS, ReplicaConfig
+from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.durable_files import sync_directory, write_new
 from ...runtime.replica.host_address import host_and_port
 from ...runtime.replica.identity import (
@@ -29,6 +29,7 @@ from ...runtime.replica.identity import (
     replace_identity,
     require_usable,
 )
+from ...runtime.replica.start_options import chosen_election_ms
 
 REMOVAL_TIMEOUT_S = 60.0
 
@@ -112,7 +113,8 @@ def join_cluster(
 ) -> int:
     """Have the leader add this replica, after removing member `replace`. Raises OperatorError.
 
-    `seeds` holds the client addresses of existing members. Returns the leader's election timeout.
+    `seeds` holds the client addresses of existing members. Returns the leader's election timeout,
+    or 0 if it derives its own.
     """
     # Imported here, because other starts need no client.
     from ...runtime.client.credentials import Credentials
@@ -181,7 +183,7 @@ def join_cluster(
         replace_identity(directory, identity)
     else:
         open_identity(directory, membership["app"], identity)
-    return membership.get("election_ms", ELECTION_MS)  # Older releases do not say.
+    return chosen_election_ms(membership)
 
 
 def _remove_journal(directory: Path) -> None:

@@ -88,6 +88,9 @@ HELP = {
         "forget_after_s": "The period within which deleted data is removed; 0 if there is none.",
         "oldest_copy_s": "The date of the oldest copy of deleted data, as a Unix timestamp.",
         "oldest_copy_keeper": "What keeps it, as a number: see leftfold_oldest_copy_age_seconds.",
+        "election_timeout_ms": "The election timeout in use.",
+        "snapshot_received_bytes": "Bytes received so far of another replica's snapshot.",
+        "snapshot_incoming_bytes": "Size of that snapshot; 0 if none is arriving.",
         "sequenced_to_durable_ns": "Time from sequencing an entry until it is on disk.",
         "sequenced_to_applied_ns": "Time from sequencing an entry until it is applied.",
         "entry_bytes": "Size of each entry.",
@@ -157,6 +160,7 @@ GAUGES = {
     *("jobs_running", "jobs_with_failures", "job_debts", "job_visits_left"),
     *("term", "role", "leader", "segments", "disk_bytes", "snapshot_written_bytes", "quarantined"),
     "certificate_end_s",
+    *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),
     *("logic_lag_ms", "logic_stalled"),
     *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
     *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
@@ -204,6 +208,7 @@ class Collector:
             cpu.add_metric([name], spent_ns / NS_PER_S)
         yield cpu
         yield from _state(reading)
+        yield from _members(reading)
         yield from _backups(self.directory)
         yield from _fix(self.directory)
         yield from _oldest_copies(reading)
@@ -234,6 +239,30 @@ def _state(reading: Reading) -> "Iterator[Metric]":
     disk = shutil.disk_usage(reading.directory)
     yield GaugeMetricFamily("leftfold_disk_free_bytes", "Free space on the disk.", disk.free)
     yield GaugeMetricFamily("leftfold_disk_size_bytes", "Size of the disk.", disk.total)
+
+
+def _members(reading: Reading) -> "Iterator[Metric]":
+    """A member that has been removed has no samples, and neither has a time that is unknown."""
+    from prometheus_client.core import GaugeMetricFamily
+
+    labels = ["member"]
+    linked = GaugeMetricFamily(
+        "leftfold_member_linked", "Whether this replica can reach a member.", labels=labels
+    )
+    round_trip = GaugeMetricFamily(
+        "leftfold_member_round_trip_seconds", "The round trip to a member.", labels=labels
+    )
+    sync = GaugeMetricFamily(
+        "leftfold_member_sync_seconds", "How long a member's disk takes to sync.", labels=labels
+    )
+    for row in reading.members:
+        member = [str(row.id)]
+        linked.add_metric(member, int(row.is_linked))
+        if row.round_trip_ns:
+            round_trip.add_metric(member, row.round_trip_ns / NS_PER_S)
+        if row.sync_ns:
+            sync.add_metric(member, row.sync_ns / NS_PER_S)
+    yield from (linked, round_trip, sync)
 
 
 def _backups(directory: Path) -> "Iterator[Metric]":

@@ -11,6 +11,7 @@ from typing import Any
 
 from attrs import field, frozen
 
+from ...runtime.metrics.member_rows import MemberRow, read_rows
 from ...runtime.metrics.recording import DOORBELL
 from ...runtime.replica.config import TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
@@ -72,6 +73,14 @@ class Reading:
         """The state in replica.json; "dead" for a replica that was killed."""
         state: str = self.status["state"]
         return state if self.alive or state in FINAL_STATES else f"dead (it was {state})"
+
+    @property
+    def members(self) -> list[MemberRow]:
+        """What the replica has measured about each member; nothing unless it is running."""
+        consensus = self.roles.get(CONSENSUS)
+        if consensus is None or not self.alive:
+            return []
+        return read_rows(consensus.words.get("members", ()))
 
     def histogram(self, process: str, name: str | None) -> HistogramSnapshot:
         """One histogram; an empty one if there is none of this name."""

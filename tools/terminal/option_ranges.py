@@ -17,8 +17,12 @@ class Range:
 
     minimum: float
     maximum: float
+    allows_zero: bool = False
+    """Whether 0 is valid too, to switch the setting off."""
 
     def __call__(self, kind: Any, value: float | None) -> None:
+        if value == 0 and self.allows_zero:
+            return
         if value is not None and not self.minimum <= value <= self.maximum:
             raise ValueError(
                 f"Allowed: {_format_bound(self.minimum)} to {_format_bound(self.maximum)}."
@@ -43,4 +47,5 @@ Pid = Annotated[int | None, between(1, PID_MAX), Parameter(show=False)]
 ReplicaId = Annotated[int, between(1, REPLICA_ID_MAX)]
 Port = Annotated[int, between(0, 65_535)]
 Seconds = Annotated[float, between(0, DAY_S)]
-ElectionMs = Annotated[int, between(60, 60_000)]
+ElectionMs = Annotated[int, Parameter(validator=Range(60, 60_000, allows_zero=True))]
+Priority = Annotated[int, between(0, 1_000)]

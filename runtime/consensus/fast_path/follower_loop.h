@@ -90,7 +90,7 @@ struct follower_loop {
     uint64_t spin_bytes_max;                           /* after an entry larger than this there is no spinning */
     uint64_t slot_bytes_max;                         /* the longest slot that `persist` and `apply` take */
     uint64_t slots_bytes_max;
-    struct message_layout layouts[20];               /* MESSAGE_TAGS */
+    struct message_layout layouts[21];               /* MESSAGE_TAGS */
     uint64_t *commit_count, *applied_count;          /* counters */
     /* set by `enter`; `leave` takes the results back */
     uint64_t id, leader, term, vote;

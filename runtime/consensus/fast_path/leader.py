@@ -19,7 +19,7 @@ from ...protocol.digests import Digests
 from ...replica.config import IN_FLIGHT_ENTRIES_MAX
 from ...replica.placement import SPIN_BATCH_BYTES_MAX
 from ...replica.shm_functions import SHM_TABLE
-from ..ingress_split import BEHIND_ENTRIES_MAX, COMMAND_BYTES_MIN
+from ..ingress_split import COMMAND_BYTES_MIN
 from .handover import copy_writes, entry_buffer, new_entries, numbers_of, writes_in
 
 if TYPE_CHECKING:
@@ -72,10 +72,6 @@ class LeaderLoop:
         lead.groups_commits = True
         consensus.ingress.group = ffi.addressof(lead, "group")
         lead.gathered_bytes = consensus.ingress.gathered_bytes
-        lead.behind_max, lead.behind_bytes_max = (
-            BEHIND_ENTRIES_MAX,
-            consensus.ingress.behind_bytes_max,
-        )
         lead.in_flight_max = IN_FLIGHT_ENTRIES_MAX
         self._slots = ffi.from_buffer("uint8_t[]", entry_buffer(), require_writable=True)
         self._digests = ffi.new("uint8_t[]", DIGESTS_BYTES_MAX)
@@ -87,6 +83,7 @@ class LeaderLoop:
         self._peer_digests = ffi.new("uint8_t[]", DIGESTS_BYTES_MAX)
         lead.peer_digests, lead.peer_digests_bytes_max = self._peer_digests, DIGESTS_BYTES_MAX
         lead.send = ffi.cast("struct ring_end *", consensus.send.handle)
+        lead.send_bytes = consensus.send.capacity
         self._bind_metrics(lead, consensus.counters)
 
     def _bind_metrics(self, lead: "CData", counters: Counters) -> None:
@@ -134,6 +131,8 @@ class LeaderLoop:
             return False
         self._initial = exported
         assert log_time is not None
+        lead.behind_max = consensus.ingress.backlog_max.entries
+        lead.behind_bytes_max = consensus.ingress.backlog_max.body_bytes
         lead.unapplied_max = raft.config.unapplied_entries_max
         lead.unapplied_bytes_max = raft.config.unapplied_bytes_max
         lead.id, lead.term = raft.id, raft.term
@@ -220,6 +219,7 @@ class LeaderLoop:
             and not consensus.memory.is_paced
             and not consensus.admin_replies.waiting
             and not consensus.peers.unsent_peers
+            and not consensus.peers.unsent_bulk
             and not consensus.peers.is_asked
             and not journal.waiting
         ):
@@ -244,6 +244,8 @@ class LeaderLoop:
         they are not in memory."""
         lead, log = self._lead, self.consensus.raft.log
         last = log.last
+        if last - first >= CARRIED_ENTRIES_MAX:
+            return False
         lead.first, lead.last, lead.slots_bytes, lead.unapplied_bytes = first, last, 0, 0
         undurable, proposed, reached = self.consensus.proposals.in_flight()
         lead.undurable, lead.undurable_count = undurable or last + 1, 0
@@ -254,8 +256,7 @@ class LeaderLoop:
         lead.reached_count = len(reached)
         if first > last:
             return True
-        in_memory = log.first <= first and last - first < CARRIED_ENTRIES_MAX
-        entries = log.entries(first, last) if in_memory else None
+        entries = log.entries(first, last) if log.first <= first else None
         if entries is None:
             return False
         size = 0

@@ -127,7 +127,7 @@ static int64_t entry_room(struct leader_loop *l, const struct iteration_input *f
     int64_t persist_free = (int64_t)(l->persist_bytes - l->calls->used(l->persist));
     int64_t apply_free = (int64_t)(l->apply_bytes - l->calls->used(l->apply));
     int64_t apply_room = apply_free - (int64_t)l->unfed_bytes;
-    if (apply_room < 0)
+    if (apply_room < 0 || (l->peers_count && l->calls->used(l->send) > l->send_bytes / 2))
         return -1;
     int64_t room = smaller(persist_free / 2, apply_room / 2) - ENTRY_OVERHEAD_BYTES;
     room = smaller(room, (int64_t)l->entry_bytes_max);

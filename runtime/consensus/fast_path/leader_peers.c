@@ -1,6 +1,9 @@
 /* See leader_peers.h. */
 #include "leader_peers.h"
 
+_Static_assert(sizeof ((struct leader_peer *)0)->flights == LEADER_FLIGHTS * sizeof(struct leader_flight),
+               "leader_state.h repeats the number");
+
 static const uint64_t NUMBER_MAX = (UINT64_C(1) << 62) - 1;
 
 static struct leader_peer *peer_of(struct leader_loop *l, uint64_t id)

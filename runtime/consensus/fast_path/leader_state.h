@@ -17,7 +17,7 @@ enum {
     LEADER_READS = 256,       /* the maximum of runs of queries that wait */
     LEADER_INPUTS = 6,
     LEADER_PEERS = 8,
-    LEADER_FLIGHTS = 64       /* the maximum of unanswered messages per peer */
+    LEADER_FLIGHTS = 1024     /* the maximum of unanswered messages per peer */
 };
 
 /* The bit of each input ring in the result of `ready_of`, in the order of `inputs`. */
@@ -55,7 +55,7 @@ struct leader_peer {
     uint64_t silent_ticks;
     uint64_t match, next, round;
     uint64_t flight_first, flight_count, flight_bytes;
-    struct leader_flight flights[64]; /* LEADER_FLIGHTS, a circular buffer from flight_first on */
+    struct leader_flight flights[1024]; /* LEADER_FLIGHTS, a circular buffer from flight_first on */
 };
 
 struct leader_loop {
@@ -64,7 +64,7 @@ struct leader_loop {
     struct doorbell *bell;
     struct ring_end *inputs[6];            /* LEADER_INPUTS */
     struct ring_end *persist, *apply, *send;
-    uint64_t persist_bytes, apply_bytes;   /* the capacities of the two rings */
+    uint64_t persist_bytes, apply_bytes, send_bytes; /* the capacities of the three rings */
     uint64_t frame_bytes_max;              /* the room that must be free for an entry, and for queries */
     uint64_t entry_bytes_max, entry_count_max;
     uint64_t spin_bytes_max;                 /* after an entry larger than this there is no spinning */

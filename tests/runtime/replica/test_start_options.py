@@ -36,3 +36,12 @@ def test_a_standalone_replica_saves_nothing_and_any_file_can_be_loaded(tmp_path:
     for text in ("", "[1]", "{", '{"port": 7, "of a later leftfold": 1}'):
         (tmp_path / START_NAME).write_text(text)
         assert StartOptions.load(tmp_path) in (StartOptions(), StartOptions(port=7))
+
+
+def test_only_an_election_timeout_that_was_set_is_remembered(tmp_path: Path) -> None:
+    for given, remembered in ((240, 240), (0, None)):
+        save(ReplicaConfig(directory=tmp_path, app="a:b", peer_address="a:1", election_ms=given))
+        assert StartOptions.load(tmp_path).election_ms == remembered
+    for stored_by_0_3_0, remembered in ((240, None), (900, 900)):
+        (tmp_path / "start.json").write_text(f'{{"election_ms": {stored_by_0_3_0}}}')
+        assert StartOptions.load(tmp_path).election_ms == remembered

@@ -177,7 +177,7 @@ int main(int argc, char **argv)
     memcpy(lead->inputs, inputs, sizeof inputs);
     lead->calls = &calls;
     lead->persist = ours[PERSIST], lead->apply = ours[APPLY], lead->send = ours[SEND];
-    lead->persist_bytes = lead->apply_bytes = RING_BYTES;
+    lead->persist_bytes = lead->apply_bytes = lead->send_bytes = RING_BYTES;
     lead->frame_bytes_max = 700, lead->entry_bytes_max = 900, lead->entry_count_max = 20;
     lead->in_flight_max = 64, lead->unapplied_max = 64, lead->unapplied_bytes_max = 1 << 14;
     lead->gathered_bytes = 300, lead->behind_max = 40, lead->behind_bytes_max = 1 << 13;

@@ -224,7 +224,7 @@ MUTANTS = (
     Mutant(
         "a lost chunk is never asked for again",
         "snapshot_transfer.py",
-        "self.quiet_heartbeats >= QUIET_HEARTBEATS_MAX and",
+        "is_late and",
         "self.quiet_heartbeats < 0 and",
     ),
     Mutant(

@@ -187,7 +187,7 @@ def test_config_shows_every_option_with_its_source_and_no_token(
         (".", "leftfold.toml:2"),
         ("a", "start.json"),
         (6, "LEFTFOLD_PORT"),
-        (240, "default"),
+        (0, "default"),
     ]
     flags = {name.replace("_", "-") for name in inspect.signature(run).parameters}
     assert flags - options.keys() == {"directory", "config", "alone", "end-with", "listed"}

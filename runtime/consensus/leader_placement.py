@@ -1,0 +1,213 @@
+"""Returns the lead to where it belongs: to the highest priority, and among equals near to a quorum.
+
+Raft elects whoever asks first. So the leader compares itself with the other voters
+(protocol/candidacy.py), and hands over to one that is better placed and could serve at once. A
+transfer makes clients wait for about four round trips, and these rules keep it rare:
+
+* The gain must be large, and must have lasted for STEADY_NS.
+* A leader that the operator has chosen stays for TENURE_NS, or until its predecessor is stopped.
+* A replica that was handed the lead and lost it within TENURE_NS declines it for a while, and twice as
+  long each time. A leader whose transfer has failed waits in the same way.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from attrs import define, evolve, field
+
+from ...raft import Raft, Role
+from ..protocol.build_offer import BuildOffer
+from ..protocol.candidacy import FIRST_VERSION, Candidacy
+from ..replica.config import NS_PER_MS, NS_PER_S
+from .disk_handover import DiskHandover
+from .logic_lag import LagHandover
+from .member_clocks import duration
+from .network import Network
+
+FARTHER_FACTOR = 2
+FARTHER_NS = 15 * NS_PER_MS
+"""A leader hands over if a quorum takes FARTHER_FACTOR times as long to answer it, and this much
+longer. Load alone can explain a smaller difference, and load would follow the leader."""
+STEADY_NS = 5 * NS_PER_S
+"""This covers two of each member's reports."""
+TENURE_NS = 600 * NS_PER_S
+"""Enough for an operator to stop the former leader."""
+PAUSE_NS_MIN = 10 * NS_PER_S
+PAUSE_NS_MAX = 3_600 * NS_PER_S
+
+
+@define
+class Backoff:
+    """A pause that doubles each time."""
+
+    until_ns: int = 0
+    _next_ns: int = PAUSE_NS_MIN
+
+    def begin(self, now_ns: int) -> None:
+        """Start the next pause."""
+        self.until_ns = now_ns + self._next_ns
+        self._next_ns = min(2 * self._next_ns, PAUSE_NS_MAX)
+
+
+@define
+class Tenure:
+    """A term in which this replica leads."""
+
+    term: int
+    began_ns: int
+    is_operators_choice: bool
+    is_on_trial: bool
+    """Whether it was chosen as the better placed, and losing the lead now would speak against it."""
+    challenged_ns: int | None = None
+    """Since when another voter has been better placed."""
+    retry: Backoff = field(factory=Backoff)
+
+
+@define(eq=False)
+class LeaderPlacement:
+    """Both sides: the leader that hands over, and the member that offers to lead."""
+
+    raft: Raft
+    network: Network
+    priority: int
+    offers: Mapping[int, BuildOffer]
+    lag_handover: LagHandover
+    disk_handover: DiskHandover
+    send: Callable[[Candidacy], None]
+    report: Callable[[dict[str, Any]], None]
+    _candidacies: dict[int, Candidacy] = field(factory=dict[int, Candidacy], init=False)
+    _transfer: Candidacy | None = field(default=None, init=False)
+    """The last announcement of a transfer to this replica."""
+    _tenure: Tenure | None = field(default=None, init=False)
+    _declining: Backoff = field(factory=Backoff, init=False)
+    _is_willing: bool = field(default=False, init=False)
+
+    def poll(self, now_ns: int, *, is_ready: bool) -> None:
+        """Hand over if it is time to. To be called several times a second."""
+        self._follow_role(now_ns)
+        reaches_quorum = self.network.quorum_round_trip_ns > 0
+        self._is_willing = is_ready and reaches_quorum and now_ns >= self._declining.until_ns
+        tenure = self._tenure
+        if tenure is None or not is_ready:
+            return
+        if now_ns - tenure.began_ns >= TENURE_NS:
+            tenure.is_operators_choice = False
+            tenure.is_on_trial = False
+            self._declining = Backoff()
+        best = self._best()
+        if best is None or tenure.is_operators_choice or not _outranks(best, self._own(0)):
+            tenure.challenged_ns = None
+        elif tenure.challenged_ns is None:
+            tenure.challenged_ns = now_ns
+        elif now_ns >= max(tenure.challenged_ns + STEADY_NS, tenure.retry.until_ns):
+            tenure.retry.begin(now_ns)
+            self._hand_over(best)
+
+    def successor(self) -> int:
+        """The voter that should lead next if this one must give up the lead; 0 if there is none."""
+        soonest = self.lag_handover.successor()
+        best = self._best()
+        rival = self._candidacies.get(soonest)
+        if best is not None and rival is not None and _outranks(best, rival):
+            return best.source
+        return soonest
+
+    def operator_chose(self, target: int) -> None:
+        """Tell the target of an operator's transfer that it is to keep the lead."""
+        if self._tenure is not None:
+            self._tenure.is_on_trial = False
+            self._tenure.challenged_ns = None
+        self._send(evolve(self._own(target), hands_over=True, by_operator=True))
+
+    def priority_of(self, replica: int) -> int | None:
+        """A member's priority, if it is known."""
+        if replica == self.raft.id:
+            return self.priority
+        candidacy = self._candidacies.get(replica)
+        return candidacy and candidacy.priority
+
+    # Messages
+
+    def tell(self, replica: int) -> None:
+        """Send a replica this one's candidacy."""
+        self._send(self._own(replica))
+
+    def received(self, candidacy: Candidacy) -> None:
+        """Take another replica's candidacy."""
+        self._candidacies[candidacy.source] = candidacy
+        if candidacy.hands_over:
+            self._transfer = candidacy
+
+    def forget(self, replica: int) -> None:
+        """Forget the candidacy of a replica whose link has closed or been replaced."""
+        self._candidacies.pop(replica, None)
+        if self._tenure and self._transfer and self._transfer.source == replica:
+            self._tenure.is_operators_choice = False
+
+    def _own(self, target: int) -> Candidacy:
+        raft = self.raft
+        distance_ns = self.network.quorum_round_trip_ns
+        return Candidacy(raft.id, target, raft.term, self.priority, distance_ns, self._is_willing)
+
+    def _send(self, candidacy: Candidacy) -> None:
+        offer = self.offers.get(candidacy.target)
+        if offer is not None and offer.rules >= FIRST_VERSION:
+            self.send(candidacy)
+
+    # The leader
+
+    def _follow_role(self, now_ns: int) -> None:
+        raft = self.raft
+        leads = raft.role is Role.LEADER
+        if self._tenure is not None and not (leads and self._tenure.term == raft.term):
+            if self._tenure.is_on_trial:
+                self._declining.begin(now_ns)
+            self._tenure = None
+        if leads and self._tenure is None:
+            self._tenure = Tenure(raft.term, now_ns, is_operators_choice=False, is_on_trial=False)
+            transfer = self._transfer
+            if transfer is not None and transfer.term + 1 == raft.term:
+                self._tenure.is_operators_choice = transfer.by_operator
+                self._tenure.is_on_trial = not transfer.by_operator
+
+    def _best(self) -> Candidacy | None:
+        able = filter(self._could_serve, self._candidacies.values())
+        return min(able, key=lambda each: (-each.priority, each.quorum_round_trip_ns), default=None)
+
+    def _could_serve(self, candidacy: Candidacy) -> bool:
+        """Whether this member could take over at once, and would have no reason to hand back."""
+        raft = self.raft
+        id = candidacy.source
+        progress = raft.progress.get(id)
+        return (
+            candidacy.is_willing
+            and candidacy.quorum_round_trip_ns > 0
+            and id in raft.membership.voters
+            and progress is not None
+            and progress.is_heard(raft.config.election_ticks)
+            and not progress.repairing
+            and id not in self.lag_handover.lagging
+            and self.disk_handover.suits_a_leader(id)
+        )
+
+    def _hand_over(self, best: Candidacy) -> None:
+        if not self.raft.transfer(best.source):
+            return
+        own = self._own(best.source)
+        self._send(evolve(own, hands_over=True))
+        if best.priority > own.priority:
+            reason = "it has a higher priority"
+        else:
+            reason = (
+                f"it reaches a quorum in {duration(best.quorum_round_trip_ns)}, "
+                f"and this one in {duration(own.quorum_round_trip_ns)}"
+            )
+        self.report({"notice": f"Replica {best.source} takes over as the leader: {reason}."})
+
+
+def _outranks(one: Candidacy, other: Candidacy) -> bool:
+    """Whether `one` is so much better placed that a transfer from `other` pays."""
+    if one.priority != other.priority:
+        return one.priority > other.priority
+    near_ns = one.quorum_round_trip_ns
+    return other.quorum_round_trip_ns > max(FARTHER_FACTOR * near_ns, near_ns + FARTHER_NS)

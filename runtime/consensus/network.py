@@ -1,0 +1,89 @@
+"""Measures the round trip to each member, from the messages that compare their clocks. No I/O.
+
+A link's round trip is the shortest of its last few samples, because a busy process or a lost packet
+only ever adds to one. So it falls at once, and rises within SAMPLES requests. None of this is
+replicated, and Raft's safety depends on none of it.
+"""
+
+from collections import deque
+
+from attrs import define, field
+
+from ...raft import Raft, majority
+from ..metrics.member_rows import MemberRow
+from ..protocol.condition import Condition
+from .member_clocks import MemberClocks
+
+SAMPLES = 5
+LOADED_BYTES = 64 * 1024
+"""With more than this in flight, a sample may show our own queue instead of the distance."""
+
+
+@define(eq=False)
+class Network:
+    """This replica's links, and the disks at their other ends."""
+
+    raft: Raft
+    clocks: MemberClocks
+    _samples: dict[int, deque[int]] = field(factory=dict[int, deque[int]], init=False)
+    """The newest round trips of each open link."""
+
+    def link_opened(self, replica: int) -> None:
+        """Measure anew, since the replica may have moved."""
+        self._samples[replica] = deque(maxlen=SAMPLES)
+        self.clocks.ask(replica)
+
+    def link_closed(self, replica: int) -> None:
+        """Forget the link's round trip."""
+        self._samples.pop(replica, None)
+
+    def answered(self, reply: Condition, now_ns: int) -> None:
+        """Take the sample that a reply provides."""
+        samples = self._samples.get(reply.source)
+        sample_ns = now_ns - reply.asked_ns
+        if samples is None or sample_ns <= 0:
+            return
+        if self._is_loaded(reply.source):
+            sample_ns = min([sample_ns, *samples])
+        samples.append(sample_ns)
+
+    def poll(self) -> None:
+        """Take extra samples of new links, and of all while elections may be failing for lack of them."""
+        for replica, samples in self._samples.items():
+            if len(samples) < SAMPLES or not self.raft.leader_id:
+                self.clocks.ask(replica)
+
+    def round_trip_ns(self, replica: int) -> int:
+        """The round trip to a replica; 0 if it is this one, or not measured."""
+        return min(self._samples.get(replica, ()), default=0)
+
+    def sync_ns(self, replica: int) -> int:
+        """How long a replica's disk has lately taken to sync; 0 if that is unknown."""
+        if replica == self.raft.id:
+            return self.clocks.sync_ns
+        condition = self.clocks.known.get(replica)
+        return condition.sync_ns if condition and replica in self._samples else 0
+
+    @property
+    def quorum_round_trip_ns(self) -> int:
+        """How long a majority takes to answer this replica; 0 if it is alone, or reaches too few."""
+        voters = self.raft.membership.voters
+        others_needed = majority(len(voters)) - 1
+        round_trips = sorted(filter(None, map(self.round_trip_ns, voters)))
+        if not 0 < others_needed <= len(round_trips):
+            return 0
+        return round_trips[others_needed - 1]
+
+    def rows(self) -> list[MemberRow]:
+        """The measurements of all members, for the metrics."""
+        linked = {self.raft.id, *self._samples}
+        return [
+            MemberRow(id, id in linked, self.round_trip_ns(id), self.sync_ns(id))
+            for id in sorted(self.raft.membership.members)
+        ]
+
+    def _is_loaded(self, replica: int) -> bool:
+        progress = self.raft.progress.get(replica)
+        if progress is None:
+            return False
+        return progress.outgoing is not None or progress.in_flight_bytes > LOADED_BYTES

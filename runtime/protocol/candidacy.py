@@ -1,0 +1,28 @@
+"""The message by which a replica tells the others how well it would do as the leader.
+
+    links    Candidacy    each → each    with each reply to a Condition, and before a transfer
+
+Replicas of older releases close a connection that carries this message, so it is sent only to those
+that support cluster version FIRST_VERSION.
+"""
+
+from attrs import frozen
+
+FIRST_VERSION = 9
+
+
+@frozen
+class Candidacy:
+    """What a leader needs to know to choose its successor (runtime/consensus/leader_placement.py)."""
+
+    source: int
+    target: int
+    term: int
+    priority: int
+    quorum_round_trip_ns: int
+    is_willing: bool
+    """Whether the source is ready, reaches a quorum, and has not just failed to keep the lead."""
+    hands_over: bool = False
+    """Whether the source is transferring leadership to the target."""
+    by_operator: bool = False
+    """Whether an operator has asked for that transfer."""
