@@ -349,7 +349,6 @@ class TransactionContext(Context):
         """Raise if the actor is out of service, or is missing and may not be created by any use."""
         self._check_not_quarantined(actor, key)
         if actor.is_created_explicitly and key not in self._state.actors[actor.id]:
-            self._note_read(actor, key)  # A live query must see its creation.
             raise Rejected(f"there is no {_named(actor, key)}")
 
     def _check_creation(self, actor: ActorType, key: bytes) -> None:

@@ -215,25 +215,30 @@ class TransactionExecutor(Executor):
                 self._transaction.roll_back()
                 context._before.clear()
         except BaseException as error:  # noqa: BLE001 (the function's, whatever it is)
-            return self.refuse_caller(target.route.message_id, key, error)
+            return self._refuse(guard, target, key, error)
 
     def refuse_caller(self, id: int, key: bytes, outcome: BaseException | Literal[False]) -> Answer:
         """The answer after an `allow` function has raised, or has not named the caller. It is always
         the same, since even the reason of a rejection would tell a stranger about the actor."""
         target = self.guarded[id]
+        assert target.route.guard is not None
+        return self._refuse(target.route.guard, target, key, outcome)
+
+    def _refuse(
+        self, guard: Guard, target: Target, key: bytes, outcome: BaseException | Literal[False]
+    ) -> Answer:
         if isinstance(outcome, FATAL):
             raise outcome
         if outcome is False or isinstance(outcome, Rejected):
             return self._not_allowed(target)
         # For a missing actor, these mean that it has read what only an existing one has.
         if key in target.instances or not isinstance(outcome, AttributeError | LookupError):
-            assert target.route.guard is not None
             warn(
                 "W207",
                 f"The `allow` function of {target.route.method.name} raised "
                 f"{describe_error(outcome)}, so the caller was refused",
                 "Make it return the allowed callers in every state, also for a new actor",
-                at=target.route.guard.allow,
+                at=guard.allow,
                 about=type(outcome),
             )
         return self._not_allowed(target)

@@ -3,7 +3,7 @@
 import pytest
 from kanban import Board, Inbox, Wall, app
 
-from leftfold import Actor, App, Folded, Forbidden, Rejected, command
+from leftfold import Actor, App, Folded, Forbidden, Rejected, audience, command
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine_state.wills import WillOwner
@@ -158,3 +158,22 @@ def test_a_verdict_is_the_same_for_a_missing_actor_and_follows_the_state():
 
     assert verdicts(b"old", "cy") == [True] * 3
     assert fold.machine.state.actors_count == 2
+
+
+class Duel(Actor[str]):
+    players: tuple[str, ...] = ()
+
+    @audience
+    def challenger(self) -> list[str]:
+        return [self.players[0]]
+
+    @command
+    def begin(self) -> None: ...
+
+
+def test_an_audience_that_raises_refuses_the_caller():
+    fold = Folded(App(actors=[Duel]))
+    find = requests.FindActor(fold.machine.app.actor_type(Duel).id, b"missing")
+    tracked = fold.ask_system(requests.TrackQuery(0, 0, b"", encode_body(find), "ann"))
+
+    assert tracked.outcome.status == Status.FORBIDDEN
