@@ -1,6 +1,7 @@
 /** Copies and compares answers, so that the parts which have not changed can stay the same objects. */
 
-const HASH_FACTOR = 31;
+const HASH_FACTOR = 31;         // an odd prime, as in most hashes of strings
+const HASH_DEPTH = 3;           // a page may have added cycles to an answer that it has drawn
 
 /** A "scalar" is a value whose inside is left alone. That includes a Date or a File from an optimistic change. */
 export function kindOf(value) {
@@ -42,14 +43,14 @@ export function isEqual(left, right) {
   return isAlike && names.every(name => Object.hasOwn(right, name) && isEqual(left[name], right[name]));
 }
 
-function hashOf(value) {
+function hashOf(value, depth = HASH_DEPTH) {
   const kind = kindOf(value);
   let hash = 0;
   if (kind === "scalar") {
     const text = String(value);
     for (let at = 0; at < text.length; at++) hash = (hash * HASH_FACTOR + text.charCodeAt(at)) | 0;
-  } else {
-    for (const part of kind === "record" ? Object.values(value) : value) hash = (hash * HASH_FACTOR + hashOf(part)) | 0;
+  } else if (depth > 0) {
+    for (const part of kind === "record" ? Object.values(value) : value) hash = (hash * HASH_FACTOR + hashOf(part, depth - 1)) | 0;
   }
   return hash;
 }

@@ -59,5 +59,8 @@ export class Pending {
     else globalThis.removeEventListener("beforeunload", this.warn);
   }
 
-  warn = event => event.preventDefault();
+  warn = event => {
+    event.preventDefault();
+    event.returnValue = true;   // Older browsers go by this.
+  };
 }

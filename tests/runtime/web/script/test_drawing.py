@@ -1,0 +1,77 @@
+"""When the script draws, against a scripted web server, and which objects it keeps."""
+
+import subprocess
+
+from leftfold.runtime.web.script import FOLDER
+
+PRELUDE = """
+import assert from "node:assert/strict";
+import { connect } from "./leftfold.js";
+import { clone, reuse } from "./leftfold-identity.js";
+
+const schema = { actors: { Room: { id: 1, key: "str" } }, messages: {
+  1: { name: "count", kind: "query", actor: "Room", version: 0, fields: [] },
+  2: { name: "Count", boxed: true, fields: [["value", "int"]] },
+} };
+let socket, onSocket;
+globalThis.WebSocket = class {
+  static OPEN = 1;
+  readyState = 1;
+  sent = [];
+  constructor() { onSocket(socket = this); }
+  send(message) { this.sent.push(message); }
+  close() {}
+};
+const tell = message => socket.onmessage({ data: JSON.stringify(message) });
+const welcome = () => new Promise(done => { onSocket = done; })
+  .then(() => tell({ type: "welcome", cluster: "c", schema, caller: "", frame_bytes_max: 999, features: ["together"] }));
+function answer(number, index, count) {
+  const frame = new Uint8Array([...new Uint8Array(48), 0x81, 0xa5, ...Buffer.from("value"), count]);
+  Object.assign(frame, { 0: frame.length, 4: 64, 6: 2, 24: number, 32: index });
+  socket.onmessage({ data: frame.buffer });
+}
+"""
+
+
+def run(body):
+    command = ["node", "--input-type=module", "-e", f"{PRELUDE} {body}; process.exit()"]
+    done = subprocess.run(command, cwd=FOLDER, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+
+
+def test_after_a_reconnect_a_page_waits_for_all_answers_and_never_goes_back():
+    run("""const app = connect({ url: "ws://scripted" }), shown = [];
+        for (const at of [0, 1]) app.Room(`${at}`).live("count", {}, count => { shown[at] = count; });
+        await welcome();
+        answer(1, 10, 5);
+        answer(2, 10, 5);
+        socket.onclose();
+        await welcome();
+        answer(1, 20, 6);
+        assert.deepEqual(shown, [5, 5]);
+        answer(2, 20, 4);
+        assert.deepEqual(shown, [6, 4]);
+
+        socket.onclose();
+        await welcome();  // This web server lags.
+        answer(1, 15, 7);
+        answer(2, 15, 3);
+        assert.deepEqual([shown, JSON.parse(socket.sent.at(-1))], [[6, 4], { type: "sync", index: 20 }]);
+        tell({ type: "synced", index: 30 });
+        assert.deepEqual(shown, [7, 3])""")
+
+
+def test_unchanged_parts_stay_the_same_objects():
+    run("""const old = { cards: [1, 2, 3].map(id => ({ id, tags: new Set([id]) })), by: new Map([["a", [1]], ["b", [2]]]) };
+        const fresh = clone(old);
+        fresh.cards.reverse()[1].id = 9;
+        fresh.by.get("b").push(3);
+        const expected = clone(fresh), kept = reuse(old, fresh);
+        assert.deepEqual(kept, expected);
+        assert(kept.cards[0] === old.cards[2] && kept.cards[1].tags === old.cards[1].tags && kept.by.get("a") === old.by.get("a"))""")
+
+
+def test_what_a_page_has_done_to_an_answer_does_not_reach_the_next():
+    run("""const old = [{ id: 1 }, { id: 2 }], fresh = clone(old);
+        old.reverse()[0].list = old;
+        assert.deepEqual(reuse(old, fresh), [{ id: 1 }, { id: 2 }])""")
