@@ -54,7 +54,7 @@ def _fields_of(job: StoredJob) -> dict[str, Any]:
     for name in FIELDS_SINCE_9:
         if not values[name]:
             del values[name]
-    return values
+    return dict(sorted(values.items()))  # Version 8 encoded the object, whose fields come sorted.
 
 
 def keys_of(jobs: Jobs) -> Iterator[KeysFields]:

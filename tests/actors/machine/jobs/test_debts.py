@@ -189,8 +189,7 @@ def test_a_rollback_that_would_forget_a_debt_is_refused(version):
 def test_version_8_forgets_the_keys_of_a_cancelled_job():
     fold, id = settling(rules=8)
     fold.cancel_job(id)
-    snapshot = b"".join(fold.machine.snapshot())
-    assert not any(name.encode() in snapshot for name in stored.FIELDS_SINCE_9)
+    assert fold.machine.state_digest().hex().startswith("832e2de7b3e66a6e"), "as in release 0.3.0"
 
     assert change_version(fold, 9) == ""
 
