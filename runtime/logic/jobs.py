@@ -1,7 +1,7 @@
 """Offers consensus the next batch of the running jobs, and tells operators how far they are.
 
-An offer is sent after each batch, and whenever it changes. The report goes to `replica.json` and to
-the metrics, at most twice a second.
+A leader's logic offers again after each batch. Every replica's does when a job starts, ends, or begins
+or ceases to wait. The report goes to `replica.json` and to the metrics, at most twice a second.
 """
 
 from collections.abc import Callable, Iterator
@@ -42,11 +42,14 @@ class JobDriver:
     _owes_report: bool = field(default=False, init=False)
     _report_due_ns: int = field(default=0, init=False)
 
-    def applied(self, machine: Machine, began_ns: int, output_bytes: int) -> None:
+    def applied(
+        self, machine: Machine, began_ns: int, output_bytes: int, *, may_lead: bool
+    ) -> None:
         """Learn from the batch that the machine has just applied."""
         took_ns = self.clock_ns() - began_ns
         self._pacer.learn(machine.steps_taken, machine.state, took_ns, output_bytes)
-        self._owes_offer = True
+        # Each offer takes consensus off its fast path, and a follower needs only a recent one.
+        self._owes_offer |= may_lead
         self._owes_report = True
 
     def poll(self, machine: Machine) -> bytes:
@@ -63,6 +66,7 @@ class JobDriver:
             awaited_hold(state),
             waits.has_timer_room,
             len(jobs.running),
+            len(jobs.ended),
             len(jobs.debts),
             self._report_due_ns,  # Any other change is noticed with the next report.
         )

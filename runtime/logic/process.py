@@ -333,7 +333,8 @@ class Logic:
             return 0
         words[RUNNING] = IDLE
         if batch:
-            self.jobs.applied(self.machine, began_ns, len(self.outputs.egress))
+            may_lead = not tag & slots.SILENT
+            self.jobs.applied(self.machine, began_ns, len(self.outputs.egress), may_lead=may_lead)
         if is_checked:
             self.replay_digests.after(entry, body, self.machine.digest, self.machine.app)
             if self.replay_digests.verdict is not self.verdict:
