@@ -126,6 +126,8 @@ class Closing(Outbox):
     def _fix_plan_day(self) -> None:
         fix, hours = self.fix, self._fix_hours()
         if hours is not None and not 0 < fix.ends_ns <= self.context.time_ns:
+            if fix.connection and not fix.closed_until_ns:
+                fix.closed_until_ns = self.context.time_ns
             ends_ns = duration_ns(hours.day(self.context.now).end - EPOCH)
             if ends_ns != fix.ends_ns:
                 fix.ends_ns = ends_ns
@@ -154,9 +156,27 @@ class Closing(Outbox):
         fix = self.fix
         if 0 < fix.ends_ns <= self.context.time_ns:
             fix.closed_until_ns, fix.ends_ns = fix.ends_ns + self._fix_margin_ns(), 0
-            self._fix_restart(carries=True)
-            self._fix_tell_operator(f"Its day has ended. Messages for the next: {len(fix.queued)}")
-            self.day_ended()
+            self._fix_end_day()
+
+    def _fix_end_unplanned_day(self) -> None:
+        """A Logon has restarted the member's numbers. If the session got its hours while the member
+        was away, no timer has ended the day before, so this does."""
+        fix = self.fix
+        hours = self._fix_hours()
+        if hours is None or fix.closed_until_ns or self._fix_is_closed():
+            return
+        opened_us = (hours.day(self.context.now).first_logon - EPOCH) // MICROSECOND
+        has_traded_today = (fix.taken_us or 0) >= opened_us
+        if fix.next_in == 1:  # A new member has had no day to end, but may have reports waiting.
+            fix.is_new_day = fix.is_new_day or bool(fix.kept)
+        elif not has_traded_today:
+            self._fix_end_day()
+
+    def _fix_end_day(self) -> None:
+        fix = self.fix
+        self._fix_restart(carries=True)
+        self._fix_tell_operator(f"Its day has ended. Messages for the next: {len(fix.queued)}")
+        self.day_ended()
 
 
 def duration_ns(duration: timedelta) -> int:

@@ -3,6 +3,7 @@
 from collections.abc import Collection
 from dataclasses import KW_ONLY, dataclass
 from datetime import UTC, date, datetime, time, timedelta
+from itertools import product
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -31,6 +32,9 @@ class Hours:
     Unless `opens` is before `closes`, a day opens on the previous date. `weekdays` are those on which
     a day ends, with 0 for Monday. Nobody can log on within `margin` of the end, so a member's own
     reset may come that much earlier or later.
+
+    For one session a week, give the weekdays on which it opens and closes instead. With
+    `week=(6, 4)`, a trading day lasts from `opens` on Sunday to `closes` on Friday.
     """
 
     opens: time
@@ -38,6 +42,7 @@ class Hours:
     _: KW_ONLY
     zone: str = "UTC"
     weekdays: Collection[int] = range(7)
+    week: tuple[int, int] | None = None
     margin: timedelta = MARGIN
 
     def __post_init__(self) -> None:
@@ -45,6 +50,11 @@ class Hours:
             raise DefinitionError('write hours as fix.Hours(time(8), time(17), zone="Asia/Tokyo")')
         if not self.weekdays or not all(each in range(7) for each in self.weekdays):
             raise DefinitionError("`weekdays` are numbers from 0 for Monday to 6 for Sunday")
+        if self.week is not None:
+            if self.week not in product(range(7), repeat=2):
+                raise DefinitionError("`week` is two weekdays, as in (6, 4) for Sunday to Friday")
+            if self.weekdays != range(7):
+                raise DefinitionError("give either `week` or `weekdays`")
         if not timedelta(0) <= self.margin <= timedelta(hours=1):
             raise DefinitionError("`margin` is between zero and an hour")
         try:
@@ -55,10 +65,17 @@ class Hours:
     def day(self, now: datetime) -> TradingDay:
         """The next trading day to end, which may not have begun."""
         last = now.astimezone(ZoneInfo(self.zone)).date()
-        while last.weekday() not in self.weekdays or self._at(last, self.closes) <= now:
+        closing_days = self.weekdays if self.week is None else self.week[1:]
+        while last.weekday() not in closing_days or self._at(last, self.closes) <= now:
             last += DAY
-        opening = self._at(last if self.opens < self.closes else last - DAY, self.opens)
-        first_logon = max(opening, self._at(last - DAY, self.closes) + self.margin)
+        period = DAY if self.week is None else 7 * DAY
+        first = last
+        if self.week is not None:
+            first -= (self.week[1] - self.week[0]) % 7 * DAY
+        if first == last and self.opens >= self.closes:
+            first -= period
+        previous_end = self._at(last - period, self.closes)
+        first_logon = max(self._at(first, self.opens), previous_end + self.margin)
         return TradingDay(last, first_logon, self._at(last, self.closes))
 
     def _at(self, day: date, local: time) -> datetime:

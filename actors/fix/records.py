@@ -138,6 +138,7 @@ class SessionState:
     ends_ns: int = 0
     """When the trading day ends; 0 if no timer is set for that."""
     closed_until_ns: int = 0
+    """Nobody can log on before this. It is 0 until a day ends, or the member is seen under hours."""
     is_new_day: bool = False
     """From the end of a day until the member has confirmed a message of the next."""
 

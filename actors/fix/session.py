@@ -396,6 +396,8 @@ class Session(Closing):
             raise Rejected("a connection's id is never 0")
         if not fix.connection:
             self._fix_end_day_if_due()
+            if reset or header.number < fix.next_in:
+                self._fix_end_unplanned_day()
         fault = ""
         if not reset and header.number < fix.next_in:
             fault = self._fix_too_low(header)
@@ -449,6 +451,8 @@ class Session(Closing):
         fix = self.fix
         if fix.phase is Phase.STARTING:
             fix.phase = Phase.OPEN
+        if not fix.ends_ns:  # The session may have got its hours during this connection.
+            self._fix_plan_day()
         if fix.queued:
             self._fix_deliver()
             self._fix_watch()

@@ -48,10 +48,10 @@ SHIPPED = {
         ("exchange", 1),
         ("cache", 5),
         ("webhook", 1),
-        ("fix", 2),
+        ("fix", 3),
         ("fx", 2),
     )
-} | {f"{OWN}.fix": 2}
+} | {f"{OWN}.fix": 3}
 """The apps that come with leftfold. The number must be raised when an app's answers or state
 change, even by a byte; 1 means as in the first release. When an app of that release first changes,
 its original modules go into first_parts.json.xz: see first_release/rebuild.py."""

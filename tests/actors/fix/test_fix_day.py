@@ -19,6 +19,8 @@ from leftfold.testing import FixMember
 
 TRANSLATOR = Translator(Member, "VENUE")
 LONDON = fix.Hours(time(8), time(17, 30), zone="Europe/London", weekdays=range(5))
+WEEKLY = fix.Hours(time(17, 5), time(17), zone="America/New_York", week=(6, 4))
+ALL_WEEK = fix.Hours(time(9), time(9), week=(5, 5))
 
 
 @pytest.fixture
@@ -46,6 +48,9 @@ def at(text):
     [
         (LONDON, "2026-03-27 17:29", "2026-03-27 08:00", "2026-03-27 17:30"),
         (LONDON, "2026-03-27 17:30", "2026-03-30 07:00", "2026-03-30 16:30"),
+        (WEEKLY, "2026-03-03 12:00", "2026-03-01 22:05", "2026-03-06 22:00"),
+        (WEEKLY, "2026-03-06 22:00", "2026-03-08 21:05", "2026-03-13 21:00"),
+        (ALL_WEEK, "2026-03-07 09:00", "2026-03-07 09:00:10", "2026-03-14 09:00"),
         (Member.hours, "2026-03-08 12:00", "2026-03-07 22:00:10", "2026-03-08 21:00"),
         (fix.Hours(time(22), time(6)), "2026-01-01 07:00", "2026-01-01 22:00", "2026-01-02 06:00"),
     ],
@@ -56,7 +61,15 @@ def test_hours_follow_weekends_and_clock_changes(hours, now, first_logon, end):
 
 @pytest.mark.parametrize(
     "mistake",
-    [{"zone": "London"}, {"weekdays": []}, {"weekdays": "MO"}, {"margin": timedelta(days=1)}],
+    [
+        {"zone": "London"},
+        {"weekdays": []},
+        {"weekdays": "MO"},
+        {"margin": timedelta(days=1)},
+        {"week": 6},
+        {"week": (6, 7)},
+        {"week": (6, 4), "weekdays": [4]},
+    ],
 )
 def test_a_mistake_in_the_hours_is_found_at_once(mistake):
     with pytest.raises(DefinitionError):
@@ -211,6 +224,7 @@ def test_a_member_that_keeps_its_numbers_after_a_reset_runs_nothing_again(fold):
 
 
 def test_a_logon_that_resets_during_the_day_says_what_it_discards(fold):
+    FixMember(fold, "BANK").disconnect()
     fold.at(Member, "BANK").fill("a")
     bank = FoldedPeer(fold, TRANSLATOR)
 

@@ -120,8 +120,8 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "d1b7bc2bb3a34473",
-    "fix": "9e2bb80c02775bd2",
-    "fx": "3c5952c95fc6f1cf",
+    "fix": "f88fc0f5e453a11b",
+    "fx": "f01fd2f16d7f7073",
 }
 
 
@@ -157,4 +157,4 @@ def test_a_named_build_changes_with_the_fix_sessions_that_it_uses() -> None:
 
     from leftfold import App
 
-    assert build_of(App(actors=[Member], build="7")).names == ("7-fix2",)
+    assert build_of(App(actors=[Member], build="7")).names == ("7-fix3",)
