@@ -15,6 +15,7 @@ from typing import Any, BinaryIO
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.durable_files import create_private
+from .remembered_keys import split_keys
 
 SUFFIX = ".age"
 MAGICS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
@@ -35,7 +36,7 @@ def _pyrage() -> Any:
 def parse_recipients(keys: Sequence[str]) -> list[Any]:
     """The recipients for these public keys. Raises OperatorError, also if pyrage is missing."""
     recipients: list[Any] = []
-    for number, key in enumerate(keys, 1):
+    for number, key in enumerate(split_keys(keys), 1):
         pyrage = _pyrage()
         kind = pyrage.ssh if key.startswith("ssh-") else pyrage.x25519
         try:
@@ -56,7 +57,7 @@ def parse_recipients(keys: Sequence[str]) -> list[Any]:
 def encryption_text(keys: Sequence[str]) -> str:
     """Whether a backup is encrypted, and to which public keys. An SSH key is named as `ssh-keygen -l`
     does."""
-    return f"encrypted to {', '.join(map(_name_of, keys))}" if keys else "not encrypted"
+    return f"encrypted to {', '.join(map(_name_of, split_keys(keys)))}" if keys else "not encrypted"
 
 
 def _name_of(key: str) -> str:

@@ -37,7 +37,7 @@ from ...runtime.journal.segments import segment_name
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..backups.encryption import SUFFIX, encrypt, encryption_text, parse_recipients
-from ..backups.remembered_keys import remembered_keys
+from ..backups.remembered_keys import remembered_keys, split_keys
 from ..backups.schedule import Schedule, UnverifiedBackup
 from ..backups.series import Retention, StoredBackup, backups_among, describe_backup
 from ..backups.stores import Folder, Store, open_store
@@ -128,7 +128,7 @@ def backup(
                 "Each backup of a series reaches back to the one before it: omit --from."
             )
         retention = Retention.parse("all" if keep is None else keep, max_age)
-        _series(directory, target, every, retention, encrypt_to, json)
+        _series(directory, target, every, retention, split_keys(encrypt_to), json)
         return
     if target == STDOUT and sys.stdout.isatty():
         raise OperatorError(
@@ -150,7 +150,7 @@ def backup(
         "first": manifest.first,
         "last": manifest.last,
         "snapshot": manifest.snapshot,
-        "encrypted_to": encrypt_to,
+        "encrypted_to": split_keys(encrypt_to),
     }
     if json:
         print(msgspec.json.encode(fields).decode(), file=output)

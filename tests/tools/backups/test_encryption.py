@@ -168,19 +168,26 @@ def test_a_wrong_key_or_a_short_write_fails_the_backup(monkeypatch, capsys):
 
 
 @needs_pyrage
-def test_an_ssh_key_works_too():
+@pytest.mark.parametrize("gap", ["\n", "\r\n\n# the second\n", " ", ","])
+def test_every_ssh_key_in_one_text_can_restore(gap):
     from cryptography.hazmat.primitives import serialization as forms
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-    key = Ed25519PrivateKey.generate()
-    secret = key.private_bytes(
-        forms.Encoding.PEM, forms.PrivateFormat.OpenSSH, forms.NoEncryption()
-    )
-    Path("id").write_bytes(secret)
-    public = key.public_key().public_bytes(forms.Encoding.OpenSSH, forms.PublicFormat.OpenSSH)
+    lines = []
+    for name in ("ann", "bob"):
+        key = Ed25519PrivateKey.generate()
+        secret = key.private_bytes(
+            forms.Encoding.PEM, forms.PrivateFormat.OpenSSH, forms.NoEncryption()
+        )
+        Path(name).write_bytes(secret)
+        public = key.public_key().public_bytes(forms.Encoding.OpenSSH, forms.PublicFormat.OpenSSH)
+        lines.append(f"{public.decode()} {name}@host")
 
-    assert call(["backup", "data", "b.tar.age", "--encrypt-to", f"{public.decode()} ann@host"]) == 0
-    assert restores("b.tar.age", "--identity", "id")
+    unsupported = gap.join([lines[0], "ecdsa-sha2-nistp256 AAAAE2Vj"])
+    assert call(["backup", "data", "b.tar.age", "--encrypt-to", unsupported]) == 1
+    assert call(["backup", "data", "b.tar.age", "--encrypt-to", gap.join(lines)]) == 0
+    for name in ("ann", "bob"):
+        assert call(["restore", "b.tar.age", f"by-{name}", "--identity", name]) == 0
 
 
 @needs_pyrage
