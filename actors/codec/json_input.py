@@ -32,6 +32,7 @@ FRACTIONAL = re.compile(r"-?\d+(\.\d+|(\.\d+)?[eE][-+]?\d{1,9})")
 NEGATIVE_ZERO = re.compile(b'"-0"')
 """As a dict's key, msgspec reads it as the integer 0, even for a Decimal."""
 BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
+MEMBERS_LISTED_MAX = 32
 _TEXTS = tuple(row.info for row in FIELD_TYPES if row.group == "text")
 _FREE_TEXTS = (inspect.StrType, inspect.DecimalType)
 _ARRAYS = tuple(row.info for row in FIELD_TYPES if row.group == "array")
@@ -68,17 +69,15 @@ def _refuse_untyped_float(text: str) -> NoReturn:
 
 class _Reading(NamedTuple):
     strict: bool
-    has_hex_bytes: bool
+    is_typed: bool
 
 
-def from_plain(
-    data: object, cls: type[T], *, strict: bool = True, has_hex_bytes: bool = False
-) -> T:
+def from_plain(data: object, cls: type[T], *, strict: bool = True, is_typed: bool = False) -> T:
     """The message in parsed JSON. Unless `strict`, a scalar that fits none of its types is coerced,
-    so numbers and the like may be strings. With `has_hex_bytes`, bytes are written as in the format
-    STATE. Raises msgspec's errors."""
+    so numbers and the like may be strings. What `is_typed` by an operator is in the format STATE,
+    and may name the members of enums. Raises msgspec's errors."""
     data = _with_current_names(data, cls)
-    return _convert(_translated(data, _type_info(cls), _Reading(strict, has_hex_bytes)), cls)
+    return _convert(_translated(data, _type_info(cls), _Reading(strict, is_typed)), cls)
 
 
 def _with_current_names(data: object, cls: type) -> object:
@@ -144,12 +143,33 @@ def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = 
 
 
 def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> object:
-    if how.has_hex_bytes and type(scalar) is str and _find(members, inspect.BytesType):
+    if how.is_typed and type(scalar) is str and _find(members, inspect.BytesType):
         try:
             return bytes.fromhex(scalar)
         except ValueError:
             raise msgspec.ValidationError("Expected bytes in hexadecimal") from None
-    return scalar if how.strict else coerced(scalar, members)
+    if not how.strict:
+        scalar = coerced(scalar, members)
+    return _from_enum_name(scalar, members) if how.is_typed else scalar
+
+
+def _from_enum_name(scalar: object, members: list[inspect.Type]) -> object:
+    """The value of the enum's member that has this name. A member's value takes precedence."""
+    enum = _find(members, inspect.EnumType)
+    if enum is None or scalar is None or scalar in constants(members):
+        return scalar
+    named = enum.cls.__members__
+    if isinstance(scalar, str) and scalar in named and not _find(members, inspect.StrType):
+        return named[scalar].value
+    if all(member is enum or isinstance(member, inspect.NoneType) for member in members):
+        try:
+            msgspec.convert(scalar, enum.cls)  # It may be a combination of flags.
+        except msgspec.ValidationError:
+            listed = [f"{name} ({member.value!r})" for name, member in named.items()]
+            if len(listed) > MEMBERS_LISTED_MAX:
+                listed[MEMBERS_LISTED_MAX:] = ["..."]
+            raise msgspec.ValidationError(f"Expected one of {', '.join(listed)}") from None
+    return scalar
 
 
 def _from_scalar(data: object, members: list[inspect.Type]) -> object:
@@ -256,6 +276,10 @@ def _from_object(
 
 def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     """A dict's key. As in msgspec, it is a number if it can be, unless it can be a `str`."""
+    if how.is_typed and _may_be_text(name, members) and _may_be_number(name, members):
+        raise msgspec.ValidationError(
+            f'The key "{name}" may or may not be text: write this dict as pairs, [[KEY, VALUE], ...]'
+        )
     if _find(members, inspect.StrType):
         return name
     has_integers = _find(members, inspect.IntType)
@@ -267,7 +291,7 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     if _find(members, inspect.FloatType):
         with suppress(msgspec.ValidationError):
             return _number_of_name(name, float)
-    may_be_base64 = _find(members, inspect.BytesType) and not how.has_hex_bytes
+    may_be_base64 = _find(members, inspect.BytesType) and not how.is_typed
     if _find(members, _TEXTS) and (name not in BOOLEAN_KEYS or may_be_base64):
         return name
     if name in BOOLEAN_KEYS:
@@ -275,6 +299,26 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
         if _find(members, inspect.BoolType) or (literal and name not in literal.values):
             return BOOLEAN_KEYS[name]
     return _from_text(name, members)
+
+
+def _may_be_text(name: str, members: list[inspect.Type]) -> bool:
+    if _find(members, inspect.BytesType) and name.isdecimal() and len(name) % 2 == 0:
+        return True
+    if _find(members, inspect.DecimalType) and name not in BOOLEAN_KEYS:
+        return True
+    return bool(_find(members, inspect.StrType)) or name in constants(members)
+
+
+def _may_be_number(name: str, members: list[inspect.Type]) -> bool:
+    """Whether the format STATE gives this name to a number or a bool of these types."""
+    numbers: list[object] = [each for each in constants(members) if isinstance(each, int)]
+    if _find(members, inspect.BoolType):
+        numbers += [True, False]
+    for kind, parse in ((inspect.IntType, int), (inspect.FloatType, float)):
+        if _find(members, kind):
+            with suppress(ValueError):
+                numbers.append(parse(name))
+    return name in map(str, numbers)
 
 
 def _number_of_name(name: str, cls: Any) -> object:

@@ -1,7 +1,11 @@
 """`leftfold quarantined`: the actors that are out of service, and how an operator brings one back."""
 
 import json as json_module
+from contextlib import suppress
 
+import msgspec
+
+from ...actors.machine.requests.typed_keys import unquoted
 from ...actors.protocol.failure import Code
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.system_requests import (
@@ -56,11 +60,9 @@ def quarantined(
         raise OperatorError("Name the actor's class, and its key unless you mean all of them.")
     connect = find_cluster(directory, connect).address_list(changes=release or delete)
     with system_client(connect) as client:
-        rows = [
-            row
-            for row in _list(client)
-            if actor in (None, row.actor) and key in (None, row.key_text)
-        ]
+        rows = [row for row in _list(client) if actor in (None, row.actor)]
+        if key is not None:
+            rows = _with_key(rows, key) or _with_key(rows, _as_listed(key))
         if release or delete:
             _check(rows, may_differ=delete or force)
             count = sum(_release(client, row, delete) for row in rows)
@@ -78,6 +80,18 @@ def quarantined(
     else:
         for row in rows:
             print(f"{row.actor} {one_line(row.key_text)}\n    {one_line(row.reason)}")
+
+
+def _with_key(rows: list[QuarantinedRow], key: str) -> list[QuarantinedRow]:
+    return [row for row in rows if row.key_text == key]
+
+
+def _as_listed(key: str) -> str:
+    """A key without its quotes, or a tuple without its spaces."""
+    if key.startswith("["):
+        with suppress(ValueError):
+            return msgspec.json.format(key, indent=-1)
+    return unquoted(key)
 
 
 def _list(client: BlockingClient) -> list[QuarantinedRow]:

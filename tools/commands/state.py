@@ -17,6 +17,7 @@ import msgspec
 from ...actors import App
 from ...actors.fields.text_keys import Key
 from ...actors.machine.machine import Machine
+from ...actors.machine.requests.typed_keys import key_from_text, unquoted
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import ActorType, encode_key
@@ -106,15 +107,12 @@ def actor_named(app: App, name: str) -> ActorType:
 def parse_key(actor: ActorType, text: str) -> Key:
     """Convert a key from the command line to the actor's key type."""
     try:
-        if actor.key is int:
-            key: Key = int(text)
-        elif actor.key is bytes:
-            key = bytes.fromhex(text)
-        else:
-            key = actor.key(text)
+        key = key_from_text(actor, text)
         encode_key(actor.key, key)
         return key
-    except (ValueError, OverflowError):
+    except (ValueError, OverflowError) as error:
+        if actor.has_text_keys:
+            raise OperatorError(f"{text!r} is not a key of {actor.name}: {error}.") from None
         forms: dict[type, str] = {int: "a 64-bit integer", UUID: "a UUID"}
         wanted = forms.get(actor.key, "bytes in hexadecimal")
         raise OperatorError(f"{text!r} is not a key of {actor.name}: write {wanted}.") from None
@@ -144,6 +142,9 @@ def _replay(directory: Path | None, actor: str, key: str, at: str | None, app: s
     machine.warn()
     type_ = actor_named(machine.app, actor)
     parsed = parse_key(type_, key)
+    instances = machine.state.actors[type_.id]
+    if isinstance(parsed, str) and parsed.encode() not in instances and key.encode() in instances:
+        parsed = key  # The quotes are part of the key.
     try:
         described = machine.describe(type_.cls, parsed)
     except KeyError:
@@ -190,7 +191,9 @@ def _ask(address: Address, actor: str, key: str, app: App | None) -> Line:
         type_ = actor_named(app, actor)
         keys = [encode_key(type_.key, parse_key(type_, key))]
     else:
-        keys = _possible_keys(key)
+        keys = _possible_keys(unquoted(key))
+    if unquoted(key) != key:
+        keys.append(key.encode())  # The quotes may be part of the key.
     with AdminClient(address) as client:
         answer = client.inspect(actor, keys[0])
         for other in keys[1:]:

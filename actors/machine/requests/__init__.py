@@ -13,5 +13,6 @@ quarantined_actors.py  lists and releases quarantined actors
 operator_commands.py  corrections, calls of internal commands, and calls that name their caller
 terminal_queries.py   encodes what an operator has typed, and shows the replies
 places.py         follows a path into an actor, for those two
+typed_keys.py     reads a key that an operator has typed
 inspection.py     one actor as plain values, for people
 """

@@ -13,8 +13,9 @@ from ...codec.json_values import STATE, to_plain
 from ...codec.unions import TAG
 from ...machine_state.state import State
 from ...protocol.slot_layout import Status
-from ...schema.routes import ActorType, decode_key
+from ...schema.routes import ActorType, decode_key, encode_key
 from ...snapshot.actor_codec import ActorCodec
+from .typed_keys import key_from_text
 
 # As in execution.py: status, id of the reply's message, body.
 Answer = tuple[int, int, bytes]
@@ -43,6 +44,8 @@ def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> An
         return _no_such_actor(f"there is {which}; the App has {names}")
     actor = matches[0]
     try:
+        if actor.has_text_keys:
+            key = encode_key(actor.key, key_from_text(actor, key.decode()))
         shown = decode_key(actor.key, key)
     except ValueError as error:
         return _no_such_actor(f"no {actor.name} can have this key: {error}")

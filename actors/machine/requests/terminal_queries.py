@@ -37,6 +37,7 @@ from ..execution import Answer, Executor
 from . import places
 from .operator_commands import FORBIDDEN_BY_THE_APP, OperatorCommands
 from .places import MISSING, NoSuchPlace, Place
+from .typed_keys import key_from_text, unquoted
 
 ROWS_MAX, TEXT_MAX = 32, 400
 """This many methods, with texts of this length, fit in one answer."""
@@ -70,7 +71,7 @@ class TerminalQueries:
             raise Rejected(f"the key is missing: write {actor.name} KEY {rest[0]}")
         if len(rest) <= request.has_key:
             return requests.PreparedCall(None, actor.name)
-        key = _key_of(actor, rest.pop(0)) if request.has_key else NO_KEY
+        key = self._key(actor, rest.pop(0)) if request.has_key else NO_KEY
         by_class = {route.message.__name__: route for route in routes.values()}
         route = routes.get(rest[0]) or by_class.get(rest[0])
         if route is None:
@@ -116,7 +117,7 @@ class TerminalQueries:
         if not self.app.corrections:
             raise Rejected(FORBIDDEN_BY_THE_APP)
         actor = self._actor(request.actor, ())
-        key = _key_of(actor, request.key)
+        key = self._key(actor, request.key)
         instance = self.state.actors[actor.id].get(key)
         if instance is None:
             raise Rejected(f"there is no {actor.name} {request.key}")
@@ -126,6 +127,19 @@ class TerminalQueries:
         for removal in request.removals:
             edits.remove(removal)
         return requests.PreparedCorrection(actor.id, key, edits.in_order(), edits.rows)
+
+    def _key(self, actor: ActorType, text: str) -> bytes:
+        """A key in quotes is JSON, unless the quotes are part of an actor's key."""
+        key = _key_of(actor, text)
+        instances = self.state.actors[actor.id]
+        if actor.key is not str or unquoted(text) == text or text.encode() not in instances:
+            return key
+        if key in instances:
+            raise Rejected(
+                f"{text} may be either of two keys of {actor.name}: write {unquoted(text)} or "
+                f"{json.dumps(text)}"
+            )
+        return text.encode()
 
     def _routes(self) -> list[Route]:
         routes = [*self.app.commands.values(), *self.app.queries.values()]
@@ -165,8 +179,7 @@ def _short_name(route: Route) -> str:
 
 def _key_of(actor: ActorType, text: str) -> bytes:
     try:
-        key = encode_key(actor.key, bytes.fromhex(text) if actor.key is bytes else actor.key(text))
-        actor.decode_key(key)
+        key = encode_key(actor.key, key_from_text(actor, text))
     except (ValueError, OverflowError) as error:
         kind = "bytes in hexadecimal" if actor.key is bytes else actor.key.__name__
         problem = error if actor.has_text_keys else f"its keys are {kind}"
@@ -187,6 +200,10 @@ def _type_text(info: inspect.Type) -> str:
 
 def _readings(text: str, info: inspect.Type) -> Iterator[tuple[object, bool]]:
     """What the text may mean, the likeliest first, and whether to take that strictly."""
+    if (string := unquoted(text)) != text:
+        yield string, True
+        yield string, False  # As the name in an object, a number has quotes too.
+        return
     if not all(isinstance(member, inspect.StrType) for member in alternatives(info)):
         with suppress(msgspec.DecodeError):
             yield decode_exactly(text), True
@@ -204,7 +221,7 @@ def _value_of(text: str, info: inspect.Type, name: str) -> Any:
     try:
         for plain, is_strict in _readings(text, info):
             try:
-                (value,) = from_plain([plain], hint, strict=is_strict, has_hex_bytes=True)
+                (value,) = from_plain([plain], hint, strict=is_strict, is_typed=True)
             except Exception as error:  # noqa: BLE001 (a validator may raise anything)
                 errors.append(str(error).replace(" - at `$[0]`", "").replace("`$[0]", f"`{name}"))
                 continue
@@ -309,8 +326,6 @@ def _step_for(label: str, member: inspect.Type) -> Step:
         is_position = label.isdecimal() and isinstance(member, inspect.TupleType)
         return [*fields][int(label)] if is_position and int(label) < len(fields) else label
     info = member.key_type if isinstance(member, inspect.DictType) else inspect.IntType()
-    if label.startswith('"') and all(isinstance(m, inspect.StrType) for m in alternatives(info)):
-        label = json.loads(label)
     name = "its key" if isinstance(member, inspect.DictType) else "an index"
     return (encode([_value_of(label, info, name)]),)
 

@@ -22,7 +22,7 @@ from .findings import expect
 from .fix_orders import FIX, call_number, fix_can_carry, fix_field
 from .formats import STATE, parse_json
 from .programs import Program, leftfold
-from .readers.corrections import argument, can_be_typed
+from .readers.corrections import argument, typed_key
 from .replicas import READY
 from .routes import ROUTES, command_type
 from .values import source as source_of
@@ -85,13 +85,13 @@ def _for_a_caller(world, call):
 
 def _fits_a_command_line(call, field):
     is_short = len(source_of(call.value)) < 20_000
-    return is_short and "\0" not in f"{call.key}{call.value}" and can_be_typed(field.type)
+    return is_short and "\0" not in f"{call.key}{call.value}"
 
 
 @source("leftfold call", "client", USER, ("in-process", "replicas"), _fits_a_command_line)
 def _call(world, call):
     type_, message = world.model.message(call)
-    address = world.model.actors[call.actor].name, key_text(call.key)
+    address = world.model.actors[call.actor].name, typed_key(world, call.key)
     words = [*([] if ROUTES[call.route].is_function else address), web_name(type_)]
     pairs = zip(dict(type_.fields), type_.children(message), strict=True)
     words += [f"{name}={argument(world, *child)}" for name, child in pairs]
