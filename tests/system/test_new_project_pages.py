@@ -116,7 +116,8 @@ def test_the_react_project_passes_its_tests_and_its_type_check(react_project):
 @contextmanager
 def vite(project, web, log):
     """The development server, under which StrictMode runs each effect twice."""
-    replace(project / "vite.config.js", r"127\.0\.0\.1:\d+", f"127.0.0.1:{web.port}")
+    (project / "leftfold-data").mkdir(exist_ok=True)
+    (project / "leftfold-data/web-port").write_text(str(web.port))
     (port,) = free_ports("127.0.0.1", 1)
     command = ["node_modules/.bin/vite", "--host", "127.0.0.1", "--port", str(port), "--strictPort"]
     with log.open("wb") as output:

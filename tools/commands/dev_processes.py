@@ -10,6 +10,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -132,6 +133,8 @@ class Processes:
         self._web.environment = {TOKEN_VARIABLE: ""}
         self._web.inherited_fds = [pages.fileno()]
         self._web.start()
+        with suppress(OSError):  # The vite.config.js of `leftfold new --react` reads this.
+            (self.directory / "web-port").write_text(str(pages.getsockname()[1]))
 
     def _start_fix(self, connect: str) -> None:
         self._fix = fix = fix_sidecar(self.app, connect, self.directory, self._show)
