@@ -3,6 +3,7 @@
 Unlike a worker's client, this one waits only briefly before it reports an error.
 """
 
+import sys
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar
@@ -33,6 +34,14 @@ def system_client(addresses: str, cls: type[C] = BlockingClient) -> Generator[C]
     try:
         with client:
             yield client
+    except KeyboardInterrupt:
+        if client.last_request:  # Queries are not counted.
+            print(
+                "leftfold: Interrupted after the command was sent, so it may have run, or may still "
+                "run. Check before you repeat it.",
+                file=sys.stderr,
+            )
+        raise
     except (ClientError, Rejected) as error:
         raise OperatorError(f"{str(error).rstrip('.')}.") from None
 

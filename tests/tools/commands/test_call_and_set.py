@@ -4,12 +4,14 @@ import asyncio
 import json
 
 import pytest
-from apps.clinic import Overdrawn, Patient
+from apps.clinic import Overdrawn, Patient, owner_of
 from processes.command import leftfold
 from processes.replica import replica, wait_until
 
 from leftfold import BlockingClient, Client, Forbidden
 from leftfold.runtime.replica.token_file import ROLES, read_token_file
+from leftfold.tools import cli
+from leftfold.tools.replicas.operator_client import OperatorClient
 
 pytestmark = pytest.mark.campaign
 
@@ -157,3 +159,22 @@ def test_set_says_so_if_a_hook_replaces_the_value(clinic):
     assert not run(clinic, *words, 'bills.b={"cents": 5}').stderr
     done = run(clinic, *words, "bills.b.total=9")
     assert done.returncode == 0 and 'bills["b"].total is 5 now, not 9' in done.stderr
+
+
+@pytest.mark.parametrize(("step", "is_sent"), [("prepare", False), ("print_reply", True)])
+def test_ctrl_c_says_whether_the_command_may_have_run(clinic, step, is_sent, monkeypatch, capsys):
+    def interrupt(*arguments, **options):
+        raise KeyboardInterrupt
+
+    monkeypatch.setenv("LEFTFOLD_TOKEN", "client!")
+    monkeypatch.setattr(OperatorClient, step, interrupt)
+    words = ["call", "Patient", "hasty", "deposit", "1", "--dir", str(clinic.directory)]
+    clinic.wait_for("ready")
+    assert cli.call(words) == cli.EXIT_INTERRUPTED
+    assert ("may have run" in capsys.readouterr().err) == is_sent
+
+
+def test_a_function_can_be_queried_with_its_position(clinic):
+    with BlockingClient(port=clinic.port, token="read!") as client:
+        owners, position = client.query_with_position(owner_of("nobody"))
+    assert owners == [] and position[0] > 0
