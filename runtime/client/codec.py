@@ -41,7 +41,7 @@ from ...actors.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
-from .errors import Unreadable, failure_of
+from .errors import KeyOutOfRange, UnencodableText, Unreadable, failure_of
 from .key_checks import NAMED
 from .positions import ClusterPosition, position_class, position_in
 from .request import Request
@@ -208,8 +208,8 @@ class Codec:
 
     def _encode(self, key: Key, message: Command[Any], is_query: bool) -> Request:
         """Encode any message in Python, and add a route for the next one of its class."""
-        key = key_as_sent(type(message), key)
         encoded, cls = call(key, message), type(message)
+        key = key_as_sent(cls, key)
         id, version, key_type = encoded.message_id, encoded.version, encoded.key_type
         if key_type.startswith(NAMED) and (id := self.ids.get(key_type.removeprefix(NAMED), 0)):
             key_type = ""
@@ -230,12 +230,19 @@ def call(key: Key, message: Command[Any]) -> Call:
 
     Whatever is wrong with it is raised here, before it gets a number in the session.
     """
+    try:
+        return _encoded_call(key, message)
+    except UnicodeEncodeError as error:
+        raise UnencodableText(*error.args) from None
+
+
+def _encoded_call(key: Key, message: Command[Any]) -> Call:
     cls = type(message)
     id, version = _id_and_version(cls)
     key = key_as_sent(cls, key)
     kind = type(key)
     if isinstance(key, int) and not -(1 << 63) <= key < 1 << 63:
-        raise OverflowError(f"the key {key} does not fit into 64 bits")
+        raise KeyOutOfRange(f"the key {key} does not fit into 64 bits")
     key_type = ""
     if kind not in keys_of(cls):
         _check_key(cls, key)

@@ -193,6 +193,10 @@ static PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *ar
     if (!has_arguments(count, 4))
         return NULL;
     PyObject *request = new_encoded(arguments[0], arguments[1], arguments[2], arguments[3] == Py_True, 1);
+    if (!request && PyErr_ExceptionMatches(PyExc_UnicodeEncodeError)) {
+        PyErr_Clear(); /* Python raises it as a BadRequest. */
+        Py_RETURN_NONE;
+    }
     track(request);
     return request;
 }

@@ -173,3 +173,21 @@ def test_a_tunnel_to_a_follower_names_the_leader(members, firewall, monkeypatch,
             said = capsys.readouterr().err
             assert f"cannot be reached from here at {address_text(members.chief)}" in said
             assert "no leader" not in said
+
+
+def test_clients_with_a_token_outlive_the_only_member_that_they_were_given(members):
+    async def main():
+        with BlockingClient.connect([members.chief], **options) as blocking:
+            async with Client.connect([members.chief], **options) as client:
+                await client.ask("a", Add(1))
+                blocking.ask("a", Add(1))
+                members.kill(leader)
+                await client.ask("a", Add(1))
+                blocking.ask("a", Add(1))
+
+    options = {"token": TOKEN, "deadline_s": DEADLINE_S}
+    leader = members.leader()
+    asyncio.run(main())
+    members.start(leader)
+    members.wait_ready(leader)
+    members.transfer(leader)
