@@ -11,6 +11,7 @@ from random import Random
 from attrs import frozen
 
 from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
+from leftfold.actors.machine.upgrade.way_back import rollback_conditions
 from leftfold.actors.protocol.build_record import dropping_values
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import Scenario, UpgradeRefused
@@ -63,8 +64,9 @@ class History:
         for key in KEYS:
             self.model.create(key)
             self.scenario.ask(key, self.module.Account.put("total", 0))
-        steps = self.put, self.note, self.wait, self.advance, self.restart, self.deploy, self.back
-        for step in self.rng.choices(steps, (5, 2, 2, 1, 1, 5, 2), k=STEPS):
+        steps = self.put, self.mark, self.note, self.wait, self.advance
+        steps += self.restart, self.deploy, self.back
+        for step in self.rng.choices(steps, (4, 2, 2, 2, 1, 1, 5, 3), k=STEPS):
             self.told.append(step.__name__)
             step()
             self.check_state()
@@ -76,6 +78,7 @@ class History:
         for key, expected in self.model.accounts.items():
             actor = self.scenario.actor(self.module.Account, key)
             shown = {name: getattr(actor, name) for name in expected}
+            shown["status"] = actor.status.value
             expect("state", shown | {"notes": [*map(dataclasses.asdict, actor.notes)]}, expected)
         expect("number of timers", len(self.scenario.timers), len(self.model.timers))
 
@@ -86,6 +89,11 @@ class History:
             key, name = self.rng.choice(KEYS), self.rng.choice([*fields])
             value = self.model.accounts[key][name] = self.rng.choice(VALUES[fields[name].type])
             self.scenario.ask(key, self.module.Account.put(name, value))
+
+    def mark(self):
+        key, status = self.rng.choice(KEYS), self.rng.choice([*self.module.Status])
+        self.model.accounts[key]["status"] = status.value
+        self.scenario.ask(key, self.module.Account.mark(status))
 
     def note(self):
         key, fields = self.rng.choice(KEYS), self.model.release.note_fields.items()
@@ -130,7 +138,10 @@ class History:
 
     def back(self):
         if (number := self.previous) is not None:
-            self.switch(number, lambda drop: self.scenario.roll_back(drop_values=drop), True)
+            apps = self.modules[number].app, self.module.app
+            conditions = rollback_conditions(*(app.schema() for app in apps))
+            if self.switch(number, lambda drop: self.scenario.roll_back(drop_values=drop), True):
+                expect("forecast of a refused rollback", bool(conditions), True)
             self.previous = None if self.active == number else number
 
     def switch(self, number, activate, is_rollback=False):

@@ -21,16 +21,20 @@ VALUES = {
 class Field:
     type: str
     default: object
+    was: tuple = ()
+    """Its former names, oldest last."""
 
 
 @frozen
 class Upcaster:
-    """It moves `old` to `new`; without `new` it removes the field, or only `leaves` it."""
+    """It moves `old` to `new`; without `new` it removes the field, or only `leaves` it. With
+    `inserted`, it makes room for the status of that number instead."""
 
     old: str
     new: str = ""
     leaves: bool = False
     after: str | None = None
+    inserted: int = 0
 
 
 @frozen
@@ -52,17 +56,20 @@ class Release:
     arguments: tuple = ()
     upcasters: tuple = ()
     migrations: tuple = ()
+    statuses: tuple = ("HELD", "PAID", "SENT")
+    """The members of an enum, whose values count from 1."""
     change: str = "the first release"
 
 
 # Drawing
 
-MISTAKES = ("misspell", "rename a migration badly")
+MISTAKES = ("misspell", "rename a migration badly", "insert a status badly")
 """No later release builds on one of these."""
 CHANGES = (
     *("add", "add", "add", "drop", "drop", "upcast", "rename", "merge", "scale", "scale"),
     *("add nested", "drop nested", "add an argument", "drop an argument", "remove the timer"),
     *("move the timer", "rename a migration", "remove a migration", *MISTAKES),
+    *("declare a rename", "declare a rename", "rename nested", "add a status", "insert a status"),
 )
 
 
@@ -72,16 +79,27 @@ def draw_releases(rng):
     base = Release(fields, {"detail": _field(rng)}, arguments=("tone",))
     releases, length = [base], rng.randint(5, 10)
     while len(releases) < length:
-        change = rng.choice(CHANGES)
-        if changes := _changed(base, change, rng, next(numbers)):
-            releases.append(evolve(base, change=change, **changes))
-            base = base if change in MISTAKES else releases[-1]
+        release, made = base, []
+        drawn = rng.choices(CHANGES, k=rng.randint(1, 3))
+        for change in sorted(drawn, key=MISTAKES.__contains__):
+            if changes := _changed(release, change, rng, next(numbers)):
+                made.append(change)
+                release = evolve(release, change=", ".join(made), **changes)
+                if change not in MISTAKES:
+                    base = release
+        if made:
+            releases.append(release)
     return releases
 
 
 def _field(rng):
     type_ = rng.choice([*VALUES])
     return Field(type_, rng.choice(VALUES[type_]))
+
+
+def _declaring_rename(fields, old, new):
+    rest = {name: field for name, field in fields.items() if name != old}
+    return rest | {new: evolve(fields[old], was=(old, *fields[old].was))}
 
 
 def _changed(base, change, rng, number):
@@ -107,9 +125,22 @@ def _changed(base, change, rng, number):
             return {"fields": rest, "upcasters": upcast(leaves=rng.random() < 0.5, after=after)}
         case "rename" | "misspell" if name:
             written = new if change == "rename" else new.replace("ie", "ei")
-            return {"fields": rest | {new: base.fields[name]}, "upcasters": upcast(new=written)}
+            moved = evolve(base.fields[name], was=())
+            return {"fields": rest | {new: moved}, "upcasters": upcast(new=written)}
         case "merge" if name:
             return {"fields": rest, "migrations": (*migrations, Migration(named, "merge", name))}
+        case "declare a rename" if name:
+            return {"fields": _declaring_rename(base.fields, name, new)}
+        case "rename nested" if base.note_fields:
+            old = rng.choice([*base.note_fields])
+            return {"note_fields": _declaring_rename(base.note_fields, old, new)}
+        case "add a status":
+            return {"statuses": (*base.statuses, f"NEW_{number}")}
+        case "insert a status" | "insert a status badly":
+            at = rng.randrange(1, len(base.statuses))
+            statuses = (*base.statuses[:at], f"NEW_{number}", *base.statuses[at:])
+            steps = [] if change in MISTAKES else [Upcaster("status", inserted=at + 1)]
+            return {"statuses": statuses, "upcasters": (*base.upcasters, *steps)}
         case "scale":
             return {"migrations": (*migrations, Migration(named, "scale", number))}
         case "add nested":
@@ -138,7 +169,11 @@ def _changed(base, change, rng, number):
 SOURCE = """
 from dataclasses import dataclass, field
 from datetime import timedelta
+from enum import Enum
+from typing import Annotated
 from leftfold import *
+
+Status = Enum("Status", {statuses})
 
 @dataclass
 class Note:
@@ -147,12 +182,17 @@ class Note:
 
 class Account(Actor[str], version={version}):
     total: int = 0
+    status: Status = Status.HELD
     notes: list[Note] = []
 {fields}
 {upcasters}
     @command
     def put(self, name: str, values: list[int] | dict[str, int] | str | int | bool) -> None:
         setattr(self, name, values)
+
+    @command
+    def mark(self, status: Status) -> None:
+        self.status = status
 
     @command
     def note(self, note: Note) -> None:
@@ -177,7 +217,7 @@ UPCASTER = """
         return fields
 """
 MIGRATION = """
-@migration(was={was!r})
+@migration(was={was!r}, repeatable=True)
 def {name}() -> None:
     for each in Account.all():  # {name}
         {action}
@@ -191,13 +231,18 @@ ACTIONS = {
 
 
 def source_of(release):
+    def hint(field):
+        return f"Annotated[{field.type}, Was{field.was}]" if field.was else field.type
+
     def declared(fields):
         line = "    {}: {} = field(default_factory=lambda: {!r})"
-        return "\n".join(line.format(name, f.type, f.default) for name, f in fields.items())
+        return "\n".join(line.format(name, hint(f), f.default) for name, f in fields.items())
 
     def upcaster(version, each):
         action = f"fields[{each.new!r}] = " * bool(each.new) + f"fields.pop({each.old!r})"
         action = "pass" if each.leaves else action
+        if each.inserted:
+            action = f"fields['status'] += fields['status'] >= {each.inserted}"
         return UPCASTER.format(version=version, after=each.after, old=each.old, action=action)
 
     def migration(each):
@@ -209,6 +254,7 @@ def source_of(release):
         fields=declared(release.fields),
         note_fields=declared(release.note_fields),
         upcasters="".join(upcaster(*numbered) for numbered in enumerate(release.upcasters)),
+        statuses=release.statuses,
         timer=release.timer,
         parameters="".join(f", {name}: str = ''" for name in release.arguments),
         arguments=", ".join(release.arguments),
@@ -229,9 +275,15 @@ class Installation:
     timers: list = Factory(list)
     """The key, the method and the arguments of each."""
     applied: set = Factory(lambda self: set(self.release.migrations), takes_self=True)
+    undone: set = Factory(set)
+    """The names of the migrations whose timers a rollback has dropped."""
+    unchanged: dict | None = None
+    """The accounts right after an upgrade whose upcasters have changed none of them."""
 
     def create(self, key):
-        self.accounts[key] = {"total": 0, "notes": []} | _read(self.release.fields, {})
+        self.accounts[key] = {"total": 0, "status": 1, "notes": []} | _read(
+            {}, self.release.fields, {}
+        )
 
     def fire_timers(self):
         for key, _, arguments in self.timers:
@@ -242,29 +294,52 @@ class Installation:
     def switched(self, new, *, is_rollback=False):
         """The installation under another release, the words by which a refusal would name the faults
         of that release, and the same for the values that it drops without consent."""
-        old, after = self.release, evolve(deepcopy(self), release=new)
-        names = {each.name for each in self.applied}
+        old, after = self.release, evolve(deepcopy(self), release=new, unchanged=None)
+        names = {each.name for each in self.applied} - self.undone
         pending = [each for each in new.migrations if names.isdisjoint((each.name, *each.was))]
-        faults, losses = [], []
-        if len(new.upcasters) < len(old.upcasters):
-            return after, ["version"], []
-        if len(new.upcasters) > len(old.upcasters):
-            faults += after._upcast(old, names)
-        else:
-            vouching = () if is_rollback else (*self.applied, *pending)
-            read = {each.subject for each in vouching if each.kind == "merge"}
-            notes = [note for account in self.accounts.values() for note in account["notes"]]
-            losses += _held(old.fields, {*new.fields, *read}, self.accounts.values())
-            losses += _held(old.note_fields, new.note_fields, notes)
-        for account in after.accounts.values():
-            notes = [{"id": 0} | _read(new.note_fields, note) for note in account["notes"]]
-            kept = {"total": account["total"], "notes": notes} | _read(new.fields, account)
-            account.clear()
-            account |= kept
+        steps = new.upcasters[len(old.upcasters) :]
+        is_lowered = len(new.upcasters) < len(old.upcasters)
+        if is_lowered and not (is_rollback and self.accounts == self.unchanged):
+            return after, ["version", "tatus", "field_"], []
+        faults = after._upcast(old, names) + after._misread_statuses(self, is_rollback)
+        is_unchanged = steps and after.accounts == self.accounts
+
+        vouching = () if is_rollback else (*self.applied, *pending)
+        seen_to = {each.subject for each in vouching if each.kind == "merge"}
+        seen_to |= {name for step in steps for name in (step.old, step.new)}
+        notes = [note for account in self.accounts.values() for note in account["notes"]]
+        losses = _held(old.fields, new.fields, self.accounts.values())
+        losses += _held(old.note_fields, new.note_fields, notes)
+        losses = [name for name in losses if name not in seen_to]
+        for key, account in after.accounts.items():
+            notes = [
+                {"id": 0} | _read(old.note_fields, new.note_fields, n) for n in account["notes"]
+            ]
+            kept = {"total": account["total"], "status": account["status"], "notes": notes}
+            after.accounts[key] = kept | _read(old.fields, new.fields, account)
+        if is_unchanged:
+            after.unchanged = deepcopy(after.accounts)
+
         faults += after._migrate(self, pending)
-        losses += after._lose_timers(old)
+        lost_timers = after._lose_timers(old, is_rollback)
         after.applied |= set(new.migrations)
-        return after, faults, losses
+        after.undone -= {name for each in pending for name in (each.name, *each.was)}
+        if is_rollback and lost_timers:
+            moves = _moves(old) - _moves(new)
+            after.undone |= {each.name for each in after.applied if each.subject in moves}
+        return after, faults, losses + lost_timers
+
+    def _misread_statuses(self, before, is_rollback):
+        """The word that it returns is in both `Status` and `status`."""
+        old, new = (dict(enumerate(each.release.statuses, 1)) for each in (before, self))
+        pairs = [(before.accounts[key]["status"], a["status"]) for key, a in self.accounts.items()]
+        if not is_rollback and len(self.release.upcasters) == len(before.release.upcasters):
+            names = {*new.values()}  # The types are compared too.
+            pairs += [(value, value) for value in old if old[value] in names or value not in new]
+        is_wrong = any(
+            now not in new or (was == now and old[was] != new[now]) for was, now in pairs
+        )
+        return ["tatus"] if is_wrong else []
 
     def _upcast(self, old, applied_names):
         new = self.release
@@ -275,10 +350,13 @@ class Installation:
         for account in self.accounts.values():
             stored = {*account}
             for step in steps:
-                if step.old in account and not step.leaves:
+                if step.inserted:
+                    account["status"] += account["status"] >= step.inserted
+                elif step.old in account and not step.leaves:
                     value = account.pop(step.old)
                     account |= {step.new: value} if step.new else {}
-            faults += account.keys() - stored - new.fields.keys()
+            former = {name for field in new.fields.values() for name in field.was}
+            faults += account.keys() - stored - new.fields.keys() - former
         return faults
 
     def _migrate(self, before, pending):
@@ -299,21 +377,33 @@ class Installation:
         self.timers += moved
         return faults
 
-    def _lose_timers(self, old):
+    def _lose_timers(self, old, is_rollback):
         """A moved timer has None for its arguments, until here."""
         new, left = self.release, [timer for timer in self.timers if timer[2] is not None]
         gone = [name for name in old.arguments if name not in new.arguments]
         is_renamed = gone and any(name not in old.arguments for name in new.arguments)
-        if old.timer != new.timer or is_renamed:
+        if old.timer != new.timer or (is_renamed and not is_rollback):
             self.timers = [(key, method, {}) for key, method, a in self.timers if a is None]
             return [old.timer] if left else []
         return [name for name in gone if any(arguments.get(name) for _, _, arguments in left)]
 
 
-def _read(fields, stored):
-    return {name: stored.get(name, deepcopy(field.default)) for name, field in fields.items()}
+def _moves(release):
+    return {each.subject for each in release.migrations if each.kind == "move"}
 
 
-def _held(fields, kept, objects):
-    gone = {name: field for name, field in fields.items() if name not in kept}
+def _heir(name, old, new):
+    """The new field that takes the value with this name. Either side may declare the rename."""
+    former = old[name].was if name in old else ()
+    heirs = (heir for heir, field in new.items() if name in (heir, *field.was) or heir in former)
+    return next(heirs, None)
+
+
+def _read(old, new, stored):
+    values = {_heir(name, old, new): value for name, value in stored.items()}
+    return {name: values.get(name, deepcopy(field.default)) for name, field in new.items()}
+
+
+def _held(old, new, objects):
+    gone = {name: field for name, field in old.items() if _heir(name, old, new) is None}
     return [name for name in gone if any(each[name] != gone[name].default for each in objects)]
