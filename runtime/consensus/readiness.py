@@ -39,7 +39,7 @@ BOOTSTRAP_NOTICE = (
 
 @define(eq=False)
 class Readiness:
-    """See the module docstring."""
+    """Follows a replica from its start until it may serve."""
 
     election_timeout: ElectionTimeout
     identity: Identity
