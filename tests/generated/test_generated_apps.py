@@ -29,6 +29,12 @@ def test_histories_of_releases():
     check("0-4" if SHORT else "0-299", "releases")
 
 
+@pytest.mark.campaign
+@pytest.mark.timeout(900)
+def test_a_prepared_conversion_equals_a_direct_one():
+    check("0-2" if SHORT else "0-199", "conversions")
+
+
 @needs_programs
 @pytest.mark.campaign
 @pytest.mark.timeout(3_600)

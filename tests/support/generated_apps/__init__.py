@@ -16,6 +16,9 @@ app_source.py       writes the app's module
 fix_orders.py       writes its FIX messages and their session
 model.py            the oracle
 release_model.py    a line of releases, their sources, and the oracle for them
+awkward_apps.py     apps and releases whose state is hard to convert
+payout_releases.py  a marketplace and its releases, for the cluster simulator
+payout_model.py     the oracle for its payments
 findings.py         what is reported
 
 Running a case:
@@ -29,6 +32,7 @@ worlds.py           what the two modes share
 in_process.py       on a `Scenario`
 replicas.py         on real replicas
 release_histories.py  takes an installation through those releases, in a mode of its own
+conversions.py      compares prepared upgrades with direct ones, in another
 web_clients.py      HTTP, server-sent events and the JavaScript client, with page.mjs
 programs.py         leftfold's commands, in forks
 

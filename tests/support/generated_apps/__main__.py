@@ -22,7 +22,11 @@ def parse_arguments():
     parser = argparse.ArgumentParser("python -m generated_apps", description=__doc__)
     add = parser.add_argument
     add("--seeds", type=seeds, default="0-99", help="one seed, or FIRST-LAST (default: 0-99)")
-    add("--mode", choices=["in-process", "replicas", "releases"], default="in-process")
+    add(
+        "--mode",
+        choices=["in-process", "replicas", "releases", "conversions"],
+        default="in-process",
+    )
     add("--cases", type=argparse.FileType(), help="run the list of cases in this file instead")
     add("--readers", type=re.compile, help="use all readers that match this, and no others")
     add("--without", type=re.compile, help="leave out the readers that match this")

@@ -10,7 +10,8 @@ from . import pasted
 from .drawing import draw_case
 from .open_bugs import OPEN_BUGS
 from .readers import READERS
-from .release_histories import MODE, ReleaseCase
+from .release_histories import ReleaseCase
+from .running import SEEDED_MODES
 from .shrinking import as_test, shrink
 
 SEEDS_SHOWN_MAX = 8
@@ -19,8 +20,8 @@ SEEDS_SHOWN_MAX = 8
 def cases_for(options):
     if options.cases:
         return eval(options.cases.read(), vars(pasted))
-    if options.mode == MODE:
-        return [*map(ReleaseCase, options.seeds)]
+    if options.mode in SEEDED_MODES:
+        return [ReleaseCase(seed, options.mode) for seed in options.seeds]
     cases = [draw_case(seed, options.mode) for seed in options.seeds]
     if options.readers:
         usable = (name for name, row in READERS.items() if row.shares[options.mode])
@@ -43,7 +44,7 @@ def report_on(campaign, cases, to_shrink):
         case, finding = min(found, key=lambda pair: len(repr(pair[0])))
         seeds = [case.seed, *(other.seed for other, _ in found if other is not case)]
         group = {"signature": signature, "seeds": seeds, "detail": finding.detail}
-        if to_shrink and to_shrink.search(signature) and case.mode != MODE:
+        if to_shrink and to_shrink.search(signature) and case.mode not in SEEDED_MODES:
             group |= _shrunk(campaign, case, finding)
         is_open = any(re.search(pattern, signature) for pattern in OPEN_BUGS)
         report["open_bugs" if is_open else "findings"].append(group)

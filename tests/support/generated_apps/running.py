@@ -3,23 +3,26 @@
 from attrs import evolve
 
 from .cases import Call
+from .conversions import run_conversions
 from .findings import Refused, expect
 from .in_process import InProcess
 from .interruptions import INTERRUPTIONS
 from .readers import READERS
-from .release_histories import MODE, run_releases
+from .release_histories import run_releases
 from .replicas import Replicas
 from .routes import refusal_type
 from .sources import SOURCES
 
 WORLDS = {"in-process": InProcess, "replicas": Replicas}
+SEEDED_MODES = {"releases": run_releases, "conversions": run_conversions}
+"""In these, a case is only a seed."""
 
 
 def run_case(case, servers):
     """The findings, one for each signature. It fills the current directory and imports the app, so
     it needs a process of its own."""
-    if case.mode == MODE:
-        return run_releases(case)
+    if case.mode in SEEDED_MODES:
+        return SEEDED_MODES[case.mode](case)
     with WORLDS[case.mode](case, servers) as world:
         if _passes(world, "start", world.start) and run_history(world):
             for name in sorted(case.readers, key=lambda name: READERS[name].is_last):
