@@ -1,17 +1,17 @@
 """Random faults find nothing in the product, reach every rare path, and find each planted bug."""
 
 import os
+import re
 import subprocess
 import sys
-from collections import Counter
 
 import pytest
 from campaign_length import rounds
 from paths import ROOT
-from simulated_cluster.campaign import RARE_PATHS, run_seed
+from simulated_cluster.campaign import run_seed
 from simulated_cluster.planted import PLANTED
 
-SEEDS_FOR_A_BUG_MAX = 100
+SEEDS_FOR_A_BUG_MAX = 200
 FINDINGS = {
     "ready_too_early": "was committed before it started",
     "commit_without_quorum": "have on disk",
@@ -20,7 +20,15 @@ FINDINGS = {
     "vote_not_persisted": "votes for",
     "emptied_member_counts_early": "counts toward a quorum",
     "sessions_left_out_of_snapshots": "I7|[Ss]ession",
+    "slower_disk_never_ready": "is not ready after",
 }
+PAYOUT_FINDINGS = {
+    "slice_ends_by_count": "one slice of a preparation|has stopped preparing|a client waits",
+    "batch_sized_by_the_last_one": "waiting for one entry|a client waits",
+    "ended_jobs_not_checked": "meaning of a stored call",
+    "effect_keys_depend_on_the_job": "paid twice",
+}
+"""These bugs need the marketplace and its operator. The tallies find the others sooner."""
 
 
 def passed(seed):
@@ -30,6 +38,13 @@ def passed(seed):
     return outcome
 
 
+def campaign(*options):
+    """The output of the command, in which each seed has a process of its own."""
+    command = [sys.executable, "-m", "simulated_cluster", *options]
+    variables = {**os.environ, "PYTHONPATH": str(ROOT / "tests/support"), "PYTHONHASHSEED": "1"}
+    return subprocess.run(command, env=variables, text=True, stdout=subprocess.PIPE, check=False)
+
+
 @pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(rounds(100)))
 def test_a_seed_finds_nothing(seed):
@@ -37,23 +52,24 @@ def test_a_seed_finds_nothing(seed):
 
 
 @pytest.mark.campaign
-def test_a_seed_repeats_exactly_in_another_process():
-    command = [sys.executable, "-m", "simulated_cluster", "--seeds", "3"]
-    variables = {**os.environ, "PYTHONPATH": str(ROOT / "tests/support"), "PYTHONHASHSEED": "1"}
-    assert passed(3).fingerprint in subprocess.check_output(command, env=variables, text=True)
+@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in (0, 3, 4))])
+def test_a_seed_repeats_exactly_in_another_process(seed):
+    assert passed(seed).fingerprint in campaign("--seeds", str(seed)).stdout
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_five_hundred_seeds_take_every_rare_path():
+    done = campaign("--seeds", "100-599", "--jobs", "2")
+    assert done.returncode == 0, done.stdout
+    counts = re.search("each rare path: (.*)", done.stdout)[1].split(", ")
+    assert [count for count in counts if count.endswith(" 0")] == []
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_three_hundred_seeds_take_every_rare_path():
-    reached = sum((passed(seed).reached for seed in range(100, 400)), Counter())
-    assert [path for path in RARE_PATHS if not reached[path]] == []
-
-
-@pytest.mark.long
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("bug", PLANTED)
 def test_a_planted_bug_is_found(bug):
-    with PLANTED[bug](), pytest.raises(Exception, match=FINDINGS[bug]):
-        for seed in range(SEEDS_FOR_A_BUG_MAX):
-            passed(seed)
+    app = "payouts" if bug in PAYOUT_FINDINGS else "tallies"
+    done = campaign("--plant", bug, "--app", app, "--seeds", f"0-{SEEDS_FOR_A_BUG_MAX}", "--first")
+    assert re.search(f"FAILED: .*({(FINDINGS | PAYOUT_FINDINGS)[bug]})", done.stdout), done.stdout

@@ -15,6 +15,7 @@ HARMLESS = (
     "code",
     "append a member",
     "add an argument",
+    "declare a rename",
     "add a field",
     "upcast",
     "upcast",
@@ -35,8 +36,8 @@ class Release:
     slow_sellers: range = range(0)
     """Those for which an upcaster takes time."""
     members: tuple = KINDS
-    amount: str = "cents"
-    """The name of an argument."""
+    amount: tuple = ("cents",)
+    """The name of an argument, and then those that it is declared to have had."""
     arguments: tuple = ()
     fields: tuple = ()
     upcasters: tuple = ()
@@ -47,7 +48,7 @@ class Release:
     @property
     def meaning(self):
         """Two releases read a stored call alike if this is equal."""
-        return self.amount, self.members.index(KINDS[0])
+        return self.amount[-1], self.members.index(KINDS[0])
 
     @property
     def is_harmless(self):
@@ -73,7 +74,9 @@ def _changed(release, change, rng):
         case "add an argument":
             return evolve(release, arguments=(*release.arguments, name))
         case "rename an argument":
-            return evolve(release, amount=f"cents_{release.number}")
+            return evolve(release, amount=(f"cents_{release.number}",))
+        case "declare a rename":
+            return evolve(release, amount=(f"amount_{release.number}", *release.amount))
         case "add a field":
             return evolve(release, fields=(*release.fields, f"{name}: {rng.choice(NEW_FIELDS)}"))
         case "upcast":
@@ -86,6 +89,7 @@ def _changed(release, change, rng):
 SOURCE = """
 from decimal import Decimal
 from enum import Enum, auto
+from typing import Annotated
 
 from leftfold import *
 from simulated_cluster.costs import spend, work
@@ -200,7 +204,9 @@ def source_of(release):
     if release.stores_kind:
         fields.append("last_kind: Kind | None = None")
         store_kind = "self.last_kind = kind"
-    optional = [f"{name}: int = 0" for name in (release.amount, *release.arguments)]
+    amount, *former_names = release.amount
+    hint = f"Annotated[int, Was(*{former_names})]" if former_names else "int"
+    optional = [f"{amount}: {hint} = 0", *(f"{name}: int = 0" for name in release.arguments)]
     upcasters = (
         UPCASTER.format(version=version, duration_ns=duration_ns, sellers=release.slow_sellers)
         for version, duration_ns in enumerate(release.upcasters)
@@ -212,7 +218,7 @@ def source_of(release):
         fields="\n".join(f"    {field}" for field in fields),
         upcasters="".join(upcasters),
         parameters=", ".join(["order: int", "kind: Kind", *optional]),
-        amount=release.amount,
+        amount=amount,
         store_kind=store_kind,
         regions=REGIONS,
         migrations="".join(MIGRATION.format(order=order) for order in release.backfills),

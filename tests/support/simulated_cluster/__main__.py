@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import multiprocessing
+import signal
 import sys
 import traceback
 from collections import Counter
@@ -34,7 +35,10 @@ def run(options, seed):
 
 def outcomes(options, seeds):
     """Each seed runs in a fork, since the apps that it imports are never freed."""
-    with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=1) as pool:
+    # The pool ends its forks with SIGTERM, and they have directories to remove.
+    on_termination = signal.SIGTERM, lambda *_: sys.exit()
+    forks = multiprocessing.get_context("fork")
+    with forks.Pool(options.jobs, signal.signal, on_termination, maxtasksperchild=1) as pool:
         yield from pool.imap(partial(run, options), seeds)
 
 
@@ -45,6 +49,7 @@ def main():
     parser.add_argument("--plant", choices=PLANTED, help="put this bug into the product first")
     parser.add_argument("--app", choices=APPS, help="default: the seeds take turns")
     parser.add_argument("--jobs", type=int, default=1, help="how many seeds run at once")
+    parser.add_argument("--first", action="store_true", help="stop at the first seed that fails")
     options = parser.parse_args()
     seeds, failed, reached = list(seeds_in(options.seeds)), [], Counter()
     cpu_s = simulated_s = 0
@@ -61,6 +66,8 @@ def main():
             verdict = f"an open bug: {outcome.error}"
         name = f"seed {outcome.seed} ({outcome.app})"
         print(f"{name}: {outcome.fingerprint}, {outcome.cpu_s:.1f} s, {verdict}", flush=True)
+        if failed and options.first:
+            return 1
     print("Seeds that took each rare path:", ", ".join(f"{p} {reached[p]}" for p in RARE_PATHS))
     print(f"{len(seeds)} seeds simulated {simulated_s:.0f} s in {cpu_s:.0f} s of CPU time.")
     if failed:

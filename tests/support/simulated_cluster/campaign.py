@@ -47,6 +47,7 @@ REPORTED_PATHS = {
     "wrong clock": "clock disagrees",
     "damaged journal": "The journal was damaged",
     "damaged last batch": "has a damaged last batch",
+    "damaged snapshot": "has a damaged snapshot",
     "connection reset": "has a connection to",
     "prepared build": "Preparing the state",
     "emptied disk": "loses its disk",

@@ -1,11 +1,13 @@
 """What a campaign does to a cluster: faults, and the operator's everyday work.
 
 Each is a coroutine in FAULTS or OPERATIONS, which undoes its own harm after a while. They keep to what
-the manual promises to survive: for example, a disk is lost only while all others are intact.
+the manual promises to survive: for example, a disk is lost only while a majority stays intact.
 """
 
 import asyncio
 import contextlib
+
+from leftfold.tools.history.log_reader import open_history
 
 from .cluster import Refused
 from .hardware import HOSTS
@@ -88,7 +90,8 @@ class Chaos:
         return [voter for voter in voters if voter.has_served and not voter.is_in_doubt]
 
     def may_lose_a_disk(self):
-        return len(self.intact()) == len(self.voters) >= 3 and not self.is_changing_members
+        others = len(self.intact()) - 1
+        return 2 * others > len(self.voters) and not self.is_changing_members
 
     async def a_while(self):
         await asyncio.sleep(self.rng.random() * self.rng.choice((0.1, 1, 1, 4)))
@@ -282,6 +285,15 @@ async def damaged_journal(chaos):
     replica = chaos.victim()
     if chaos.may_lose_a_disk():
         replica.damage_journal()
+        await chaos.start_later(replica)
+
+
+@fault
+async def damaged_snapshot(chaos):
+    """It costs only a longer replay, if the log reaches back to the snapshot before."""
+    replica = chaos.victim()
+    if replica.is_ready and len(open_history(replica.directory).snapshots) > 1:
+        replica.damage_snapshot()
         await chaos.start_later(replica)
 
 

@@ -2,11 +2,17 @@
 
 from unittest import mock
 
+from leftfold.actors.context import JobSteps
+from leftfold.actors.machine.jobs import pacing
+from leftfold.actors.machine.upgrade import inventory
+from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX
 from leftfold.actors.snapshot import writer
 from leftfold.raft import core, repair
 from leftfold.runtime.consensus.fast_path.leader import LeaderLoop
 from leftfold.runtime.consensus.leader_commit import LeaderCommit
+from leftfold.runtime.consensus.readiness import Readiness
 from leftfold.runtime.journal.journal import Journal
+from leftfold.runtime.logic import preparer
 from leftfold.runtime.protocol import slots
 
 
@@ -62,6 +68,44 @@ def sessions_left_out_of_snapshots():
     return mock.patch.object(writer.Writer, "_items", without_sessions)
 
 
+# Bugs of release 0.3.0
+
+
+def slower_disk_never_ready():
+    """A follower must also have applied what the others have committed since it started."""
+    has_caught_up = Readiness.has_caught_up
+
+    def is_level(self, now_ns, applied, serve_from):
+        is_behind = serve_from is None and applied < self.raft.commit
+        return has_caught_up(self, now_ns, applied, serve_from) and not is_behind
+
+    return mock.patch.object(Readiness, "has_caught_up", is_level)
+
+
+def slice_ends_by_count():
+    return mock.patch.object(preparer, "SLICE_NS", 1 << 60)
+
+
+def batch_sized_by_the_last_one():
+    return mock.patch.object(pacing, "PACE_MAX", BATCH_STEPS_MAX)
+
+
+def ended_jobs_not_checked():
+    """A release may change what the command of a job means before that is retried."""
+    job_items = inventory._job_items
+    return mock.patch.object(
+        inventory, "_job_items", lambda jobs: job_items(job for job in jobs if not job.ended_ns)
+    )
+
+
+def effect_keys_depend_on_the_job():
+    """A timer that fires again after a restore starts a job with another id."""
+    identity = JobSteps.identity
+    return mock.patch.object(
+        JobSteps, "identity", lambda self, ordinal: (self.job.id, identity(self, ordinal))
+    )
+
+
 PLANTED = {
     bug.__name__: bug
     for bug in (
@@ -72,5 +116,10 @@ PLANTED = {
         vote_not_persisted,
         emptied_member_counts_early,
         sessions_left_out_of_snapshots,
+        slower_disk_never_ready,
+        slice_ends_by_count,
+        batch_sized_by_the_last_one,
+        ended_jobs_not_checked,
+        effect_keys_depend_on_the_job,
     )
 }

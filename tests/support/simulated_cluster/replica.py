@@ -192,6 +192,13 @@ class Replica:
         self.cluster.checks.emptied(self)
         return path, offset
 
+    def damage_snapshot(self):
+        """Kill it, and flip a bit in its newest snapshot."""
+        self.kill()
+        _, path = max(list_snapshots(self.directory / "snapshots"))
+        self._flip_bit(path, self.rng.randrange(path.stat().st_size))
+        self.note("has a damaged snapshot")
+
     def damage_last_batch(self, *, in_header=False):
         """Kill it, and flip a bit in the last batch of its journal."""
         self.kill()
