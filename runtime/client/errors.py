@@ -329,6 +329,9 @@ class UnencodableText(UnicodeEncodeError, BadRequest):
     index = 0
     ordinal = 0
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), self.args  # Only its constructor sets the fields of a UnicodeError.
+
 
 class WindowExceeded(RequestRefused):
     """The session has too many requests in flight.

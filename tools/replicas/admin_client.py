@@ -40,6 +40,8 @@ REFUSALS = {
     3: "its disk is full",
     4: "it is stopping",
 }
+LOOPBACKS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+"""Where to reach a replica that listens on all addresses. No certificate names those."""
 Address = tuple[str, int]
 
 
@@ -74,9 +76,9 @@ def recorded_address(directory: Path) -> Address | None:
     if options.tls_certificate and options.peer_address:
         # The certificate is for the name that peers use, not for the address it resolves to.
         name, _ = host_and_port(options.peer_address)
-        if options.host == name or record["address"] in ("0.0.0.0", "::"):
+        if options.host == name or record["address"] in LOOPBACKS:
             return name, record["port"]
-    return record["address"], record["port"]
+    return LOOPBACKS.get(record["address"], record["address"]), record["port"]
 
 
 @define

@@ -70,7 +70,7 @@ def create(name, port, *, is_running):
         directory = replica.directory
     open_identity(directory, APP)
     pids = {"supervisor": RUNNING_PID if is_running else RUNNING_PID + 1}
-    record = {"state": "ready", "address": "127.0.0.1", "port": port, "pids": pids}
+    record = {"state": "ready", "address": "0.0.0.0", "port": port, "pids": pids}
     (directory / "replica.json").write_text(json.dumps(record))
 
 
