@@ -164,7 +164,7 @@ def test_kubernetes_accepts_the_manifests(registry: str) -> None:
         shell(command.replace("registry.example", registry))
 
     stateful_set = json.loads(shell("kubectl get statefulset bank --output json"))["spec"]
-    (container,) = stateful_set["template"]["spec"]["containers"]
+    container, _ = stateful_set["template"]["spec"]["containers"]
     assert (stateful_set["replicas"], container["image"]) == (3, f"{registry}/bank:1")
     shell(f"docker rmi {container['image']}")
     shell(f"docker run --rm --entrypoint python {container['image']} -c 'import bank'")

@@ -117,7 +117,7 @@ def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_
     backups.mkdir()
 
     def install(name: str) -> Machine:
-        files = ["bank.py", "deploy/bank.service", f"deploy/{name}"]
+        files = ["bank.py", "deploy/bank.service", "deploy/bank-metrics.service", f"deploy/{name}"]
         mounts = {f"/copied/{Path(file).name}": tmp_path / file for file in files}
         lines = [line.replace("bank-1", name) for line in manual("Install them")]
         if wheels is None:
@@ -284,7 +284,7 @@ def of_kubernetes(deploy: Path, number: int) -> Container:
     *_, stateful_set = yaml.safe_load_all((deploy / "kubernetes.yaml").read_text())
     generators = yaml.safe_load((deploy / "kustomization.yaml").read_text())
     pod, name = stateful_set["spec"]["template"]["spec"], f"bank-{number}"
-    (container,) = pod["containers"]
+    container, _ = pod["containers"]
     variables = {
         one["name"]: one.get("value", name).replace("$(POD)", name) for one in container["env"]
     }

@@ -13,6 +13,7 @@ memory.py       bytes for each item of state      export.py       events into Je
 records.py      records in a dict and in a Table
 cluster.py      three replicas, against etcd and PySyncObj
 failover.py     a client's wait when the leader is killed or frozen
+far.py          replicas in distant zones and regions, against etcd
 exchange.py     where the time of an order goes   placement.py    the profiles of --placement
 connections.py  ten thousand connections          idle.py         a replica that no client uses
 snapshot.py     writing and reading a snapshot    large_state.py  a million accounts

@@ -32,7 +32,7 @@ NO_MEMBERS = '# The acceptors reload this file when it changes.\n# [BANK]\n# pas
 NEXT_STEPS = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
     "application goes to /opt/{name}, with {requirement} in /opt/{name}/venv; then install and start "
-    "{name}.service.",
+    "{name}.service and {name}-metrics.service.",
     "compose": "With leftfold's wheels in dist: docker compose -f {to}/compose.yaml up --build -d",
     "kubernetes": "With leftfold's wheels in dist, build and push the image of {to}/Containerfile; "
     "then: kubectl apply -k {to}",

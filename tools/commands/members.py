@@ -2,6 +2,7 @@
 
 import json as json_module
 import time
+from collections.abc import Iterator
 from typing import Any, Literal
 
 from rich.table import Table
@@ -21,6 +22,11 @@ from ..terminal.spellings import Connect, Directory
 POLL_S = 0.1
 STATES = {"replicate": "follower", "probe": "syncing", "snapshot": "receiving a snapshot"}
 """How the table words the leader's view of a peer."""
+MEASUREMENTS = (
+    ("round_trip_ms", "round trip", "{value:.1f} ms to replica {id}"),
+    ("sync_ms", "sync", "{value:.1f} ms on replica {id}"),
+    ("priority", "priority", "{value} for replica {id}"),
+)
 
 
 def members(
@@ -129,6 +135,8 @@ def _show(membership: dict[str, Any]) -> None:
     for member in membership["members"]:
         is_leader = member["id"] == membership["leader"]
         state = STATES.get(member["state"], member["state"]) if member["heard"] else "unreachable"
+        if member["heard"] and member.get("snapshot_percent") is not None:
+            state += f" ({member['snapshot_percent']}%)"
         lag = "" if member["lag"] is None else f"{member['lag']:,}"
         offers = member.get("offers", "")
         same = ("", str(Build()), membership.get("build"))
@@ -144,6 +152,21 @@ def _show(membership: dict[str, Any]) -> None:
         )
         table.add_row(*row)
     console = stdout_console()
-    console.print(table, *release_lines(membership["members"]), sep="\n")
+    console.print(
+        table, *_measurements(membership), *release_lines(membership["members"]), sep="\n"
+    )
     settled = "" if membership["settled"] else "; a change is under way"
     console.print(f"term {membership['term']}, committed {membership['commit']:,}{settled}")
+
+
+def _measurements(membership: dict[str, Any]) -> Iterator[str]:
+    """A line for each thing that the leader knows about its peers. Older releases know none."""
+    members = membership["members"]
+    if len(members) == 1:
+        return
+    for key, title, layout in MEASUREMENTS:
+        values = [
+            layout.format(id=each["id"], value=each[key]) for each in members if each.get(key)
+        ]
+        if values:
+            yield f"{title}: {', '.join(values)}"

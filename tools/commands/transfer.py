@@ -21,12 +21,13 @@ def transfer(
     directory: Directory = None,
     address: Connect = None,
 ) -> int:
-    """Transfer leadership to another replica; by default, to the one with the longest log.
+    """Transfer leadership to another replica; by default, to the best placed one that is up to date.
 
     Parameters
     ----------
     to
-        The new leader's id. Default: the replica with the longest log.
+        The new leader's id. It stays for ten minutes even if another member is better placed, unless
+        the former leader is stopped.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address

@@ -80,6 +80,7 @@ class Live:
                     for directory in cluster
                     if (row := self._replica(directory, window)) is not None
                 ],
+                "members": [attrs.asdict(row) for row in window.after.members],
                 "recent": is_busy,
                 "jobs": [*job_lines(status.get("jobs"))],
                 "history_s": HISTORY_S,

@@ -84,11 +84,14 @@ class Deployment:
         return any(service.name == FIX.name for service in self.services)
 
     def systemd(self) -> dict[str, str]:
-        """A unit, and the settings of each machine."""
+        """The units of the replica and its metrics, and the settings of each machine."""
         writable = "# A folder for backups outside of the state directory needs ReadWritePaths=."
         if self.backup.startswith("/"):
             writable = f"ReadWritePaths=-{self.backup}"
         files = {f"{self.name}.service": self._fill("unit.service", writable=writable)}
+        files[f"{self.name}-metrics.service"] = self._fill(
+            "metrics.service", any_host=self._any_host
+        )
         state = f"/var/lib/{self.name}"
         for host in self.hosts:
             per_host = (
@@ -188,7 +191,12 @@ class Deployment:
             shared=_toml_lines({**BACKUP_DEFAULTS, **self.run_settings}),
             app_settings=_toml_lines(self.app_settings),
         )
-        return text.replace('"0.0.0.0"', '"::"') if ":" in "".join(self.hosts) else text
+        return text.replace('"0.0.0.0"', f'"{self._any_host}"')
+
+    @property
+    def _any_host(self) -> str:
+        """The address that stands for all of a machine's."""
+        return "::" if ":" in "".join(self.hosts) else "0.0.0.0"
 
     def _fill(self, template: str, **values: str) -> str:
         text = (HERE / "templates" / template).read_text()

@@ -11,6 +11,34 @@ groups:
         annotations:
           summary: "The replica at {{ $labels.instance }} is not running."
           runbook: docs/operations/monitoring.md#leftfolddown
+      # Metrics die with their machine, so the next two look for those that were there within a day.
+      - alert: LeftfoldMachineSilent
+        expr: up == 0 and on (job, instance) last_over_time(leftfold_up[1d])
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The metrics at {{ $labels.instance }} do not answer."
+          runbook: docs/operations/monitoring.md#leftfoldmachinesilent
+      - alert: LeftfoldClusterSilent
+        expr: count by (job) (last_over_time(leftfold_up[1d])) unless on (job) leftfold_up
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No replica of {{ $labels.job }} reports metrics any more."
+          runbook: docs/operations/monitoring.md#leftfoldclustersilent
+      - alert: LeftfoldMemberUnreachable
+        expr: count by (job, member) (leftfold_member_linked == 0)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} replicas of {{ $labels.job }} cannot reach replica {{ $labels.member }}."
+          runbook: docs/operations/monitoring.md#leftfoldmemberunreachable
+      - alert: LeftfoldFrequentElections
+        expr: delta(max by (job) (leftfold_consensus_term > 0)[15m:1m]) > 8
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster {{ $labels.job }} has had more than eight elections in 15 minutes."
+          runbook: docs/operations/monitoring.md#leftfoldfrequentelections
       - alert: LeftfoldNotReady
         expr: leftfold_up == 1 and leftfold_ready == 0
         for: 10m

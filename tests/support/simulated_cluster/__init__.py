@@ -27,6 +27,7 @@ builds.py      an app's successive builds
 services.py    workers and exporters
 loop.py        the clock, and the queue of events, which is also an asyncio loop
 network.py     connections, distances, bandwidth and partitions
+regions.py     clusters whose replicas are far apart
 disk.py        lost and torn writes, and a full disk
 checks.py      the invariants
 interpreter.py what it takes to run many replicas in one interpreter

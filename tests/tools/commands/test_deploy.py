@@ -30,13 +30,24 @@ def checked(*command: str) -> str:
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
-def test_systemd_finds_nothing_wrong_with_the_unit(capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("name", ["bank.service", "bank-metrics.service"])
+def test_systemd_finds_nothing_wrong_with_the_unit(name, capsys) -> None:
     assert call(["deploy", "systemd", "bank:app", "--backup", "/mnt/b", "--json"]) == 0
-    unit = json.loads(capsys.readouterr().out)["files"]["bank.service"]
+    unit = json.loads(capsys.readouterr().out)["files"][name]
     assert os.listdir() == []
-    Path("bank.service").write_text(unit.replace("/opt/bank/venv", sys.prefix))
+    Path(name).write_text(unit.replace("/opt/bank/venv", sys.prefix))
 
-    assert "bank.service" not in checked("systemd-analyze", "verify", "./bank.service")
+    assert name not in checked("systemd-analyze", "verify", f"./{name}")
+
+
+@pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
+def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) -> None:
+    assert call(["deploy", platform, "bank:app", "--json"]) == 0
+    text = "\n".join(json.loads(capsys.readouterr().out)["files"].values())
+    command = re.search(r"metrics,? /[^]\n]*", text)[0].replace(",", "").split()
+
+    options = cli.parse_args(command)[1].arguments
+    assert f'dir = "{options["directory"]}"' in text and options["host"] == "0.0.0.0"
 
 
 @pytest.mark.campaign

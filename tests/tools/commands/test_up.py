@@ -416,6 +416,7 @@ def test_a_learner_is_added_catches_up_is_promoted_and_votes(tmp_path: Path) -> 
         replica = layout.add(4, 0)
         notice = leftfold("members", "add", replica.peer_address, *options)
         assert f"--peer-address {replica.peer_address}" in notice
+        assert "round trip: " in notice and "sync: " in notice
         assert members()[4]["kind"] == "joining"
         assert 4 not in members("remove", "4")
         assert members("add", replica.peer_address, "--learner")[5]["kind"] == "learner"

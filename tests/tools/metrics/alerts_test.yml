@@ -84,3 +84,26 @@ tests:
         eval_time: 4m
         exp_samples:
           - {labels: '{alertname="LeftfoldStartsAgainAndAgain", instance="3"}', value: 1}
+  - name: silence and elections fire, but a rolling restart and a removed member do not
+    interval: 30s
+    input_series:
+      - {series: 'leftfold_up{job="one dead", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_up{job="one dead", instance="2"}', values: "1x10 stale"}
+      - {series: 'up{job="one dead", instance="2"}', values: "1x10 0x30"}
+      - {series: 'leftfold_up{job="all dead", instance="1"}', values: "1x10 stale"}
+      - {series: 'leftfold_member_linked{job="cut off", instance="1", member="3"}', values: "1x10 0x30"}
+      - {series: 'leftfold_consensus_term{job="unsteady", instance="1"}', values: "1+1x40"}
+      - {series: 'leftfold_consensus_term{job="restarted", instance="1"}', values: "0x10 50x10 50+1x4 54x20"}
+      - {series: 'leftfold_member_linked{job="restarted", instance="1", member="3"}', values: "1x34 0 0 1x5"}
+      - {series: 'leftfold_up{job="removed", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_up{job="removed", instance="2"}', values: "1x10 stale"}
+      - {series: 'leftfold_member_linked{job="removed", instance="1", member="2"}', values: "1x10 0x10 stale"}
+      - {series: 'up{job="another program", instance="1"}', values: "0x40"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="LeftfoldMachineSilent", job="one dead"}', value: 1}
+          - {labels: '{alertname="LeftfoldClusterSilent", job="all dead"}', value: 1}
+          - {labels: '{alertname="LeftfoldMemberUnreachable", job="cut off"}', value: 1}
+          - {labels: '{alertname="LeftfoldFrequentElections", job="unsteady"}', value: 1}

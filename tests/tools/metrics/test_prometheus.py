@@ -10,9 +10,11 @@ import pytest
 from paths import ROOT
 
 from leftfold.runtime.metrics.definitions import schema
-from leftfold.runtime.replica.topology import LOGIC, PROCESSES
+from leftfold.runtime.metrics.member_rows import MemberRow, write_rows
+from leftfold.runtime.replica.topology import CONSENSUS, LOGIC, PROCESSES
 from leftfold.shm import Counters, Schema
 from leftfold.tools.metrics.prometheus import NS_BITS, Collector, buckets_of, help_of
+from leftfold.tools.metrics.sample import Reading
 from leftfold.tools.replicas.backup_record import BackupRecord
 
 FILES = ROOT / "tools/metrics"
@@ -69,6 +71,22 @@ def test_alerts_fire_when_they_should(tmp_path: Path) -> None:
     )
 
     assert process.returncode == 0, process.stdout + process.stderr
+
+
+def test_each_member_has_its_link_until_it_is_removed(directory: Path, monkeypatch) -> None:
+    monkeypatch.setattr(Reading, "alive", True)
+    words = Counters.attach(directory / "counters", CONSENSUS).words["members"]
+    rows = [MemberRow(2, True, 70_000_000, 2_000_000), MemberRow(3, False, 0, 0)]
+    write_rows(words, [*rows, MemberRow(4, False, 0, 0)])
+    write_rows(words, rows)
+
+    samples = [sample for family in Collector(directory).collect() for sample in family.samples]
+    assert {(s.name, s.labels["member"], s.value) for s in samples if "member" in s.labels} == {
+        ("leftfold_member_linked", "2", 1),
+        ("leftfold_member_linked", "3", 0),
+        ("leftfold_member_round_trip_seconds", "2", 0.07),
+        ("leftfold_member_sync_seconds", "2", 0.002),
+    }
 
 
 def test_every_metric_has_a_description() -> None:

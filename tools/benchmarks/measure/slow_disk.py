@@ -25,13 +25,20 @@ def slower_syncs(delay_ms: float, directory: Path) -> Generator[None]:
         return
     folder = directory.absolute() / "slow_disk"
     folder.mkdir()
-    library, source = str(folder / "slow_disk.so"), Path(__file__).with_suffix(".c")
+    library = build_library(delay_ms, folder)
+    (folder / "sitecustomize.py").write_text(PRELOADING.format(library=library))
+    path = os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH"))))
+    with patch.dict(os.environ, LD_PRELOAD=library, PYTHONPATH=path):
+        yield
+
+
+def build_library(delay_ms: float, folder: Path) -> str:
+    """Compile the library that delays each sync, and return its path. Raises OperatorError."""
+    library = str(folder / "slow_disk.so")
+    source = Path(__file__).with_suffix(".c")
     delay = f"-DDELAY_NS={round(delay_ms * 1e6)}"
     try:
         subprocess.run(["cc", "-shared", "-fPIC", delay, "-o", library, source], check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         raise OperatorError(f"A slow disk is simulated in C: install gcc. ({error})") from error
-    (folder / "sitecustomize.py").write_text(PRELOADING.format(library=library))
-    path = os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH"))))
-    with patch.dict(os.environ, LD_PRELOAD=library, PYTHONPATH=path):
-        yield
+    return library

@@ -15,6 +15,7 @@ import shutil
 import socket
 import subprocess
 import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +31,7 @@ POLL_S = 0.05
 STALLED_S = 30.0
 KEYS = 1000
 PUT = "/v3/kv/put"
+STATUS = "/v3/maintenance/status"
 HEADERS = {"Content-Type": "application/json"}
 
 
@@ -50,6 +52,10 @@ class Etcd:
     """Three nodes; `start` waits until they serve."""
 
     directory: Path
+    reached_at: Callable[[tuple[str, int]], tuple[str, int]] = lambda address: address
+    """Maps the address at which a node listens for its peers to the one that they dial."""
+    wrapper: Sequence[str] = ()
+    """A command that executes etcd."""
     processes: list[subprocess.Popen[bytes]] = field(
         factory=list[subprocess.Popen[bytes]], init=False
     )
@@ -62,7 +68,8 @@ class Etcd:
         hosts = [f"127.0.0.{number + 2}" for number in range(NODES)]
         ports = [free_ports(host, 2) for host in hosts]
         self.addresses = [(host, client) for host, (client, _) in zip(hosts, ports, strict=True)]
-        peers = [f"http://{host}:{peer}" for host, (_, peer) in zip(hosts, ports, strict=True)]
+        listening = [(host, peer) for host, (_, peer) in zip(hosts, ports, strict=True)]
+        peers = [f"http://{host}:{port}" for host, port in map(self.reached_at, listening)]
         members = ",".join(f"n{number}={peer}" for number, peer in enumerate(peers))
         self.directory.mkdir(parents=True)
         for number, (host, port) in enumerate(self.addresses):
@@ -70,7 +77,7 @@ class Etcd:
             arguments = [
                 *("--name", f"n{number}", "--data-dir", str(self.directory / f"n{number}")),
                 *("--listen-client-urls", client, "--advertise-client-urls", client),
-                *("--listen-peer-urls", peers[number]),
+                *("--listen-peer-urls", f"http://{host}:{listening[number][1]}"),
                 *("--initial-advertise-peer-urls", peers[number]),
                 *("--initial-cluster", members, "--initial-cluster-state", "new"),
                 *("--log-level", "error"),
@@ -78,7 +85,7 @@ class Etcd:
             with (self.directory / f"n{number}.txt").open("wb") as output:
                 self.processes.append(
                     subprocess.Popen(
-                        tied_to_parent([etcd, *arguments]),
+                        tied_to_parent([*self.wrapper, etcd, *arguments]),
                         stdin=subprocess.DEVNULL,
                         stdout=output,
                         stderr=output,
@@ -92,11 +99,25 @@ class Etcd:
         deadline = time.monotonic() + READY_S
         while time.monotonic() < deadline:
             for host, port in self.addresses:
-                status = _ask(host, port, "/v3/maintenance/status", b"{}")
+                status = _ask(host, port, STATUS, b"{}")
                 if status is not None and status.get("leader") == status["header"]["member_id"]:
                     return host, port
             time.sleep(POLL_S)
         raise OperatorError(f"etcd has no leader within {READY_S:.0f} s: see {self.directory}.")
+
+    def term(self) -> int:
+        """The highest term of any node that answers."""
+        statuses = (_ask(host, port, STATUS, b"{}") for host, port in self.addresses)
+        return max(int(status["raftTerm"]) for status in statuses if status)
+
+    def failover_s(self) -> float:
+        """Kill the leader, and return how long it takes to find the next and get a put answered."""
+        process = self.processes[self.addresses.index(self.leader())]
+        process.kill()
+        process.wait()
+        began_s = time.monotonic()
+        self.latencies_ns(1, warm_up=0)
+        return time.monotonic() - began_s
 
     def latencies_ns(self, commands: int, warm_up: int) -> list[int]:
         """The times of puts that are sent one at a time, to the leader."""

@@ -368,6 +368,7 @@ const drawLive = pane("#live", async () => {
     card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections", "Pages", "Live queries"],
       live.replicas.map((replica) => [replica.name, replica.state, replica.role || "–", replica.term,
         count(replica.commands_per_s), count(replica.entries_per_s), count(replica.connections), count(replica.pages), count(replica.live_queries)]))),
+    ...(live.members.length > 1 ? [membersCard(live.members)] : []),
     ...(live.jobs.length ? [card("Jobs", live.jobs.map((line) => h("p", {}, line)))] : []),
     card(`Latency of a batch, median, ${since}`, table("table.grid", ["Process", "Step", "", "Queued", "Working", "p99"],
       live.hops.map((hop) => [hop.process, hop.name, bar(hop), duration(hop.wait_p50_ns), duration(hop.work_p50_ns), duration(hop.work_p99_ns)]))),
@@ -378,6 +379,16 @@ const drawLive = pane("#live", async () => {
       ? table("table.grid", ["Position", "Actor", "Error"], failures.rows.slice(0, 8).map(failure)) : empty("None.")),
   ];
 });
+
+function membersCard(members) {
+  const measured = (ns) => (ns ? duration(ns) : "–");
+  const rows = members.map((member) => [
+    member.id,
+    member.is_linked ? measured(member.round_trip_ns) : "unreachable",
+    measured(member.sync_ns),
+  ]);
+  return card("Members, as this replica sees them", table("table.grid", ["Replica", "Round trip", "Sync"], rows));
+}
 
 // The frame
 

@@ -14,3 +14,11 @@
       # Mount folders: with a single file, the container would not see it being replaced.
       - ./certificates/replicas/@host:/etc/leftfold/tls:ro,z
       - ./certificates/access:/etc/leftfold/access:ro,z
+  @host-metrics:
+    <<: *replica
+    command: [metrics, /data/replica, --host, 0.0.0.0]
+    # It looks at the replica's processes to see whether they run.
+    pid: service:@host
+    healthcheck: {disable: true}
+    volumes:
+      - @host:/data:ro

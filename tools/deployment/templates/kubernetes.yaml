@@ -11,6 +11,7 @@ spec:
   ports:
     - {name: clients, port: 7700}
     - {name: replicas, port: 7800}
+    - {name: metrics, port: 9464}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -42,6 +43,8 @@ spec:
     spec:
       # 10 s for the commands that were accepted, and 600 s for a snapshot.
       terminationGracePeriodSeconds: 630
+      # The metrics container looks at the replica's processes to see whether they run.
+      shareProcessNamespace: true
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
@@ -103,6 +106,20 @@ spec:
             - {name: data, mountPath: /data}
             - {name: settings, mountPath: /etc/leftfold, readOnly: true}
             - {name: shm, mountPath: /dev/shm}
+        - name: metrics
+          image: @image
+          args: [metrics, /data/replica, --host, 0.0.0.0]
+          ports:
+            - {name: metrics, containerPort: 9464}
+          resources:
+            requests: {cpu: 10m, memory: 256Mi}
+            limits: {memory: 256Mi}
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data, readOnly: true}
       volumes:
         - name: settings
           projected:
