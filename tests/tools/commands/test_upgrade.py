@@ -268,7 +268,7 @@ def test_an_operator_rolls_a_build_back_and_forward(
         assert sold(running.port) == 60
         assert report_of("--now")["build"] == second
     gone = upgrade(tmp_path, "--dir", directory, code=1)
-    assert "is not running" in gone.stderr
+    assert "No replica runs in" in gone.stderr
     assert shm_leftovers(directory) == []
 
 
