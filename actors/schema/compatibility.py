@@ -12,7 +12,7 @@ A snapshot's header holds the schema that it was written with, so a class that w
 reported before any actor is decoded.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
 from attrs import frozen
@@ -40,12 +40,20 @@ class Incompatibility:
         return {"kind": self.kind, "id": self.id, "breaks": self.breaks, "sentence": self.sentence}
 
 
-def compare(old: Schema, new: Schema, guesses_renames: bool = True) -> list[Incompatibility]:
+Selection = Mapping[str, Collection[int]]
+"""The ids to look at, under "actor" and "message". Few of an app's messages are ever stored."""
+
+
+def compare(
+    old: Schema, new: Schema, guesses_renames: bool = True, *, only: Selection | None = None
+) -> list[Incompatibility]:
     """All effects of the change from the old schema to the new one: actors first, by id. Without
     `guesses_renames`, no field of an actor counts as renamed."""
     problems: list[Incompatibility] = []
     for kind, table, rules in (("actor", "actors", _actor), ("message", "messages", _message)):
         for id in sorted(old[table], key=int):
+            if only is not None and int(id) not in only[kind]:
+                continue
             was, now = old[table][id], new[table].get(id)
             if "keyless" in was or ("boxed" in was and now is None):
                 continue  # Its functions, or its method, are reported.
@@ -94,7 +102,7 @@ def of_stored(
     It compares the types, not the values, because a value may decode and yet mean something else.
     """
     held = {"actor": actors, "message": messages}
-    problems = compare(decode_schema(written), new, guesses_renames)
+    problems = compare(decode_schema(written, only=held), new, guesses_renames, only=held)
     return [problem for problem in problems if problem.id in held[problem.kind]]
 
 
@@ -275,13 +283,13 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
         yield Fault(f"its class is called {name} now, which is only a name", False)
 
 
-def decode_schema(text: bytes) -> Schema:
+def decode_schema(text: bytes, *, only: Selection | None = None) -> Schema:
     """Decode a schema from JSON. Raises ValueError if it is invalid or of a later format."""
     schema: Schema = {}
     try:
         schema = msgspec.json.decode(text, type=Schema)
-        # This reads every part of it.
-        is_valid = kept(schema, schema) == schema and not compare(schema, schema)
+        # This reads every part that is of interest.
+        is_valid = kept(schema, schema) == schema and not compare(schema, schema, only=only)
     except (KeyError, TypeError, ValueError, AttributeError, msgspec.MsgspecError):
         is_valid = False
     form = schema.get("format")

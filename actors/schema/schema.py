@@ -29,6 +29,7 @@ The schema does not depend on where, or in what order, the classes are defined a
 
 from collections.abc import Iterable, Mapping
 from enum import EnumType
+from functools import lru_cache
 from typing import Any, cast
 
 import attrs
@@ -69,7 +70,7 @@ def schema_of(
     """The schema of the App of this name. Messages, actor types and routes are given by id, and
     `results` as (actor type, message)."""
     classes = [*message_classes.values(), *(actor.cls for actor in actor_types.values())]
-    infos = dict(zip(classes, msgspec.inspect.multi_type_info(classes), strict=True))
+    infos = _type_infos(tuple(classes))
     described = Description()
     messages: dict[str, Any] = {}
     for id, cls in sorted(message_classes.items()):
@@ -99,6 +100,12 @@ def schema_of(
         "enums": described.enums,
         **({"ids": dict(ids)} if ids else {}),
     }
+
+
+@lru_cache(4)
+def _type_infos(classes: tuple[type, ...]) -> dict[type, msgspec.inspect.Type]:
+    """The slow part of a schema. An upgrade needs it for both builds, while clients wait."""
+    return dict(zip(classes, msgspec.inspect.multi_type_info(classes), strict=True))
 
 
 def _head(cls: type, versions: Versions) -> dict[str, Any]:
