@@ -451,7 +451,7 @@ def compare_actors(
     recording: tuple[Any, ...], actors: Iterable[tuple[int, bytes]], step: int, is_touched: bool, /
 ) -> None: ...
 def encode_request(
-    routes: dict[type, Any], key: object, message: object, is_query: bool, /
+    routes: dict[type, Any], key: object, message: object, is_query: bool, caller: str | None, /
 ) -> Request | None: ...
 def submit_pairs(
     routes: dict[type, Any],
@@ -459,6 +459,7 @@ def submit_pairs(
     append: Callable[[Request], None],
     submit: Callable[[Request], None],
     fail: Callable[[Exception], None],
+    caller: str | None,
     /,
 ) -> tuple[Any, ...]: ...
 def take_replies(requests: Iterable[Request], replies: list[Any], /) -> None: ...

@@ -7,8 +7,6 @@
 #include "msgpack_writer.h"
 
 enum { ASK_AS = 100, QUERY_AS = 101, NAMED_CALLER_BYTES_MAX = 256 };
-/* More than the names of the fields, their heads and the two numbers take. */
-enum { FOR_CALLER_OVERHEAD_BYTES = 96 };
 
 struct byte_run {
     const uint8_t *bytes;

@@ -35,7 +35,7 @@ pickling.py             how a client is passed to another process
 history.py              a record of all calls, for consistency checkers
 tracing.py              OpenTelemetry spans that carry a position in the log
 
-session.c, request.c and subscriptions.c do the work that is needed for every message.
+session.c, request.c, request_encoding.c and subscriptions.c do the work for every message.
 """
 
 from importlib import import_module

@@ -281,10 +281,11 @@ class Client(ClusterClient):
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._running_loop()
+        if caller == self.caller:
+            caller = None
+        routes = self._codec.routes if caller is None else self._codec.routes_for_callers
         request = (  # The common case of `_request`, without the cost of two calls.
-            not self._is_observed
-            and caller is None
-            and encode_request(self._codec.routes, key, message, is_query)
+            not self._is_observed and encode_request(routes, key, message, is_query, caller)
         ) or self._request(key, message, is_query, True, caller)
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
         self.session.submit_timed(request, loop, due_s)

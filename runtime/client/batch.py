@@ -40,6 +40,8 @@ class Batch:
     routes: dict[type, Any]
     """Messages of these classes need nothing but the encoder in C (codec.py)."""
     is_traced: bool = False
+    caller: str | None = None
+    """For whom the commands are sent, unless that is the caller of the session."""
     _span: Any = field(default=None, init=False)
     """The span of the batch, until it has the position of the first reply."""
     requests: deque[Request] = field(factory=deque[Request], init=False)
@@ -82,10 +84,11 @@ class Batch:
         An error of the input ends it, and is kept in `input_error`."""
         encode, submit, append = self.encode, self.session.submit, self.requests.append
         before, routes, unread = len(self.requests), self.routes, islice(pairs, count)
-        while unusual := submit_pairs(routes, unread, append, submit, self._end_input):
+        while unusual := submit_pairs(routes, unread, append, submit, self._end_input, self.caller):
             key, command = (*unusual, None) if isinstance(unusual[0], Command) else unusual[0]
             try:
-                request = encode_request(routes, key, command, False) or encode(key, command, False)
+                request = encode_request(routes, key, command, False, self.caller)
+                request = request or encode(key, command, False)
             except Exception as error:
                 if not _repeats(error, encode, key, command, False):
                     raise

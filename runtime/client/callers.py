@@ -8,9 +8,10 @@ from typing import Any
 
 from attrs import frozen
 
+from ...actors._native import encode_request
 from ...actors.access import check_caller
 from ...actors.fields.text_keys import Key, key_as_sent
-from ...actors.message import Command, message_version
+from ...actors.message import Command, message_id, message_names, message_version
 from ...actors.post import KEY_TYPES, EncodedCommand, by_name
 from ...actors.protocol import error_texts
 from ...actors.protocol.slot_layout import Status
@@ -19,7 +20,7 @@ from ...actors.system_messages.operator_requests import AskAs, QueryAs
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import CALLER_BYTES_MAX
-from .codec import Call, call
+from .codec import Call, Codec, Route, add_route, call
 from .errors import failure_of
 from .request import Request
 
@@ -42,8 +43,19 @@ class _CallFor(Call):
         return Call.result(self, reply)
 
 
-def request_for(caller: str, key: Key, message: Command[Any], is_query: bool) -> Request:
+def request_for(
+    codec: Codec, caller: str, key: Key, message: Command[Any], is_query: bool
+) -> Request:
     """Encode a message. Whatever is wrong with it is raised here, before it gets a number."""
+    routes = codec.routes_for_callers
+    request = encode_request(routes, key, message, is_query, caller)
+    return request or _encode(routes, caller, key, message, is_query)
+
+
+def _encode(
+    routes: dict[type, Route], caller: str, key: Key, message: Command[Any], is_query: bool
+) -> Request:
+    """Encode any message in Python, and add a route for the next one of its class."""
     encoded_caller(caller)
     cls, inner = type(message), call(key, message)
     sent = key_as_sent(cls, key)
@@ -51,4 +63,6 @@ def request_for(caller: str, key: Key, message: Command[Any], is_query: bool) ->
     command = EncodedCommand(kind, inner.key, inner.message_id, inner.version, inner.body)
     wrapper = QueryAs if is_query else AskAs
     body = encode_body(wrapper(caller, by_name(command, cls)))
+    name = message_names(cls)[0] if message_id(cls) is None else ""
+    add_route(routes, key, _CallFor(inner.message_id, b"", b"", cls, inner.version, kind), name)
     return _CallFor(SYSTEM, NO_KEY, body, cls, message_version(wrapper)).request(is_query)

@@ -1,4 +1,4 @@
-/* What the C files of the clients share: request.c, session.c and subscriptions.c.
+/* What the C files of the clients share: request.c, request_encoding.c, session.c and subscriptions.c.
  *
  * They are compiled into leftfold.actors._native, because they use its message codec. None of them does I/O.
  */
@@ -41,17 +41,46 @@ static inline int has_arguments(Py_ssize_t count, Py_ssize_t expected)
     return count == expected;
 }
 
+struct span {
+    const void *bytes; /* NULL: there is none */
+    Py_ssize_t length;
+};
+
+static inline struct span span_of(PyObject *bytes)
+{
+    struct span span = {0};
+    span.bytes = bytes_of(bytes, &span.length);
+    return span;
+}
+
+static inline int call_with(PyObject *function, PyObject *argument)
+{
+    PyObject *result = PyObject_Vectorcall(function, &argument, 1, NULL);
+    Py_XDECREF(result);
+    return result != NULL;
+}
+
 /* session.c: add all that these files define to the module. */
 int add_client(PyObject *module);
 
 /* request.c */
 
+/* The garbage collector does not track it until `track_request`. `key_type` may be NULL. */
+struct request *new_request(struct span key, struct span body, PyObject *key_type);
+void track_request(PyObject *request);
+/* 0 with an exception if a message id or a version does not. */
+int fits_16_bits(long number);
 /* NULL with TypeError if the object is not a Request. */
 struct request *as_request(PyObject *object);
 /* Decode a body with the reader for its message id (`Readers` in codec.py); a new reference. NULL without an exception
  * leaves the body to Python. */
 PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long version, const uint8_t *body, size_t length);
 int add_request(PyObject *module);
+
+/* request_encoding.c */
+
+PyObject *encode_request(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
+PyObject *submit_pairs(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
 
 /* subscriptions.c */
 

@@ -265,7 +265,7 @@ class ClusterClient:
         if caller is None or caller == self.caller:
             request = self._codec.request(key, message, is_query)
         else:
-            request = request_for(caller, key, message, is_query)
+            request = request_for(self._codec, caller, key, message, is_query)
         if self._recorder is not None:
             request.recording = self._recorder.invoke(key, message)
         if self._is_traced and is_single:
@@ -273,9 +273,15 @@ class ClusterClient:
         return request
 
     def _batch(self, caller: str | None) -> Batch:
-        routes = self._codec.routes if self._recorder is None and caller is None else {}
+        if caller == self.caller:
+            caller = None
+        routes = self._codec.routes if caller is None else self._codec.routes_for_callers
+        if self._recorder is not None:
+            routes = {}
         encode = partial(self._request, is_single=False, caller=caller)
-        return Batch(self.session, encode, self._outcome, self._withdraw, routes, self._is_traced)
+        return Batch(
+            self.session, encode, self._outcome, self._withdraw, routes, self._is_traced, caller
+        )
 
     def _outcome(self, request: Request) -> Any:
         """The wait is over: return the reply or raise the error, and record it."""

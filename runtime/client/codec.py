@@ -9,9 +9,12 @@ This is the only place where the clients interpret messages. `call`, `Call.decod
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from enum import Enum
 from functools import lru_cache
 from itertools import chain, islice
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
+from uuid import UUID
 
 import msgspec
 from attrs import define, evolve, field, frozen
@@ -184,6 +187,37 @@ class Route(NamedTuple):
     readers: Readers
     call: Call
     """Decodes what `readers` cannot."""
+    encode_key: Callable[[Any], bytes] | None = None
+    """Encodes a key that is not a str, an int or bytes."""
+    name: str = ""
+    """In a call for a caller: the name of a message without a fixed id."""
+
+
+def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = "") -> None:
+    """Let C encode the next calls like this one."""
+    cls = encoded.message
+    if len(routes) >= ROUTES_MAX:
+        routes.clear()
+    routes[cls] = Route(
+        key.__class__,
+        encoded.message_id,
+        encoded.version,
+        encoded.key_type,
+        _native_codec(cls),
+        encode_request if "__record_types__" in vars(cls) else encode_body,
+        _reply_readers(cls),
+        evolve(encoded, key=b"", body=b""),
+        _key_encoder(cls, key),
+        name,
+    )
+
+
+def _key_encoder(cls: type, key: Any) -> Callable[[Any], bytes] | None:
+    if type(key) is UUID:
+        return attrgetter("bytes")
+    if isinstance(key, tuple | Enum) and isinstance(key_as_sent(cls, key), str):
+        return lambda key: key_as_sent(cls, key).encode()
+    return None
 
 
 @define(eq=False)
@@ -194,10 +228,12 @@ class Codec:
     """By message class, for those that were sent before. It is a cache, and may be cleared."""
     ids: dict[str, int] = field(factory=dict[str, int])
     """The ids of names, as far as the session has learned them (key_checks.py)."""
+    routes_for_callers: dict[type, Route] = field(factory=dict[type, Route])
+    """Like `routes`, for the calls that name a caller (callers.py)."""
 
     def request(self, key: Key, message: Command[Any], is_query: bool) -> Request:
         """Encode a message. Whatever is wrong with it is raised here, before it gets a number."""
-        request = _native.encode_request(self.routes, key, message, is_query)
+        request = _native.encode_request(self.routes, key, message, is_query, None)
         return request or self._encode(key, message, is_query)
 
     def drop_routes_without_ids(self) -> None:
@@ -208,20 +244,13 @@ class Codec:
 
     def _encode(self, key: Key, message: Command[Any], is_query: bool) -> Request:
         """Encode any message in Python, and add a route for the next one of its class."""
-        encoded, cls = call(key, message), type(message)
-        key = key_as_sent(cls, key)
+        encoded = call(key, message)
         id, version, key_type = encoded.message_id, encoded.version, encoded.key_type
         if key_type.startswith(NAMED) and (id := self.ids.get(key_type.removeprefix(NAMED), 0)):
             key_type = ""
         request = Request(id, encoded.key, encoded.body, None, version, key_type, is_query)
         request.call = encoded
-        if len(self.routes) >= ROUTES_MAX:
-            self.routes.clear()
-        readers, blank = _reply_readers(cls), evolve(encoded, key=b"", body=b"")
-        encode = encode_request if "__record_types__" in vars(cls) else encode_body
-        self.routes[cls] = Route(
-            type(key), id, version, key_type, _native_codec(cls), encode, readers, blank
-        )
+        add_route(self.routes, key, evolve(encoded, message_id=id, key_type=key_type))
         return request
 
 

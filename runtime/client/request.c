@@ -1,4 +1,4 @@
-/* `Request`: one command or query of a client. It is encoded here, holds its outcome, and can be awaited.
+/* `Request`: one command or query of a client. It is made by request_encoding.c, holds its outcome, and can be awaited.
  *
  * Only the common case is handled here. codec.py describes it for each message class (a `Route`), and gets every
  * message and reply that is unusual in any way, so this file never has to say what is wrong with one.
@@ -9,8 +9,6 @@
 #include "client_request.h"
 
 #include <math.h>
-
-enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ROUTE_FIELDS };
 
 PyTypeObject *request_type;
 static PyObject *empty_string, *run_name, *outcome_name, *rejection_name, *call_soon_name, *popleft_name, *context_keyword;
@@ -23,20 +21,7 @@ struct request *as_request(PyObject *object)
     return NULL;
 }
 
-struct span {
-    const void *bytes; /* NULL: there is none */
-    Py_ssize_t length;
-};
-
-static struct span span_of(PyObject *bytes)
-{
-    struct span span = {0};
-    span.bytes = bytes_of(bytes, &span.length);
-    return span;
-}
-
-/* The garbage collector does not track it yet. */
-static struct request *new_request(struct span key, struct span body, PyObject *key_type)
+struct request *new_request(struct span key, struct span body, PyObject *key_type)
 {
     struct request *request = PyObject_GC_NewVar(struct request, request_type, key.length + body.length);
     if (!request)
@@ -45,7 +30,7 @@ static struct request *new_request(struct span key, struct span body, PyObject *
     request->key_length = key.length;
     memcpy(request->content, key.bytes, (size_t)key.length);
     memcpy(request->content + key.length, body.bytes, (size_t)body.length);
-    request->key_type = Py_NewRef(key_type);
+    request->key_type = Py_NewRef(key_type ? key_type : empty_string);
     request->reason = Py_NewRef(empty_string);
     request->full = Py_NewRef(empty_string);
     request->deadline_s = INFINITY;
@@ -54,13 +39,13 @@ static struct request *new_request(struct span key, struct span body, PyObject *
 
 /* The thousands of requests of `ask_many` would make every collection slow. They cannot be in a reference cycle until
  * one is awaited or gets its outcome from Python, so they are tracked only from then on. */
-static void track(PyObject *request)
+void track_request(PyObject *request)
 {
     if (request && Py_IS_TYPE(request, request_type) && !PyObject_GC_IsTracked(request))
         PyObject_GC_Track(request);
 }
 
-static int fits_16_bits(long number)
+int fits_16_bits(long number)
 {
     if (number >= 0 && number <= UINT16_MAX)
         return 1;
@@ -86,7 +71,7 @@ static PyObject *request_new(PyTypeObject *Py_UNUSED(type), PyObject *arguments,
         request->is_query = (char)is_query;
         request->settle = settle == Py_None ? NULL : Py_NewRef(settle);
     }
-    track((PyObject *)request);
+    track_request((PyObject *)request);
     return (PyObject *)request;
 }
 
@@ -115,145 +100,6 @@ static void request_dealloc(struct request *self)
     PyObject_GC_UnTrack(self);
     request_clear(self);
     end_instance((PyObject *)self);
-}
-
-/* Encoding */
-
-/* The bytes are in the key itself or in `number`. None, with or without an exception, if the key is unusual. */
-static struct span key_span(PyObject *key, int64_t *number)
-{
-    struct span span = {0};
-    int overflow = 1;
-    if (PyUnicode_CheckExact(key))
-        span.bytes = PyUnicode_AsUTF8AndSize(key, &span.length);
-    else if (PyBytes_CheckExact(key))
-        span = span_of(key);
-    else if (PyLong_CheckExact(key))
-        *number = PyLong_AsLongLongAndOverflow(key, &overflow);
-    return overflow ? span : (struct span){number, sizeof *number};
-}
-
-/* The bytes are in `buffer`. None if the codec in C cannot encode the message. */
-static struct span body_span(PyObject *route, PyObject *message, uint8_t buffer[CODEC_TEXT_BYTES])
-{
-    PyObject *codec = PyTuple_GetItem(route, CODEC);
-    if (!Py_IS_TYPE(codec, message_codec_type) || !Py_IS_TYPE(message, ((struct message_codec *)codec)->type))
-        return (struct span){0};
-    size_t length = codec_encode((struct message_codec *)codec, message, buffer);
-    return (struct span){length ? buffer : NULL, (Py_ssize_t)length};
-}
-
-static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, int is_query, int may_call_python)
-{
-    long message_id = PyLong_AsLong(PyTuple_GetItem(route, MESSAGE_ID));
-    if (!fits_16_bits(message_id))
-        return NULL;
-    long version = PyLong_AsLong(PyTuple_GetItem(route, VERSION));
-    if (!fits_16_bits(version))
-        return NULL;
-    int64_t number;
-    struct span encoded_key = key_span(key, &number);
-    if (!encoded_key.bytes)
-        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
-    uint8_t buffer[CODEC_TEXT_BYTES];
-    struct span body = body_span(route, message, buffer);
-    PyObject *new_body = NULL;
-    if (!body.bytes && may_call_python && (new_body = PyObject_Vectorcall(PyTuple_GetItem(route, ENCODE), &message, 1, NULL)))
-        body = span_of(new_body);
-    struct request *request = body.bytes ? new_request(encoded_key, body, PyTuple_GetItem(route, KEY_TYPE)) : NULL;
-    if (request) {
-        request->message_id = (unsigned short)message_id;
-        request->version = (unsigned short)version;
-        request->is_query = (char)is_query;
-        request->readers = Py_NewRef(PyTuple_GetItem(route, READERS));
-        request->call = Py_NewRef(PyTuple_GetItem(route, CALL));
-    }
-    Py_XDECREF(new_body);
-    return request || PyErr_Occurred() ? (PyObject *)request : Py_NewRef(Py_None);
-}
-
-/* A Request, or None if the message is left to Python. */
-static PyObject *new_encoded(PyObject *routes, PyObject *key, PyObject *message, int is_query, int may_call_python)
-{
-    PyObject *route = PyDict_GetItemWithError(routes, (PyObject *)Py_TYPE(message));
-    if (!route)
-        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
-    if (!PyTuple_Check(route) || Py_SIZE(route) != ROUTE_FIELDS)
-        return PyErr_Format(PyExc_TypeError, "expected a Route");
-    if (PyTuple_GetItem(route, KEY_CLASS) != (PyObject *)Py_TYPE(key))
-        Py_RETURN_NONE;
-    Py_INCREF(route); /* Another thread may replace it while the body is encoded. */
-    PyObject *request = new_routed(route, key, message, is_query, may_call_python);
-    Py_DECREF(route);
-    return request;
-}
-
-static PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
-{
-    if (!has_arguments(count, 4))
-        return NULL;
-    PyObject *request = new_encoded(arguments[0], arguments[1], arguments[2], arguments[3] == Py_True, 1);
-    if (!request && PyErr_ExceptionMatches(PyExc_UnicodeEncodeError)) {
-        PyErr_Clear(); /* Python raises it as a BadRequest. */
-        Py_RETURN_NONE;
-    }
-    track(request);
-    return request;
-}
-
-/* The Request for an item of `ask_many`, or None. No Python runs, so an error cannot come from a signal handler. */
-static PyObject *new_encoded_pair(PyObject *routes, PyObject *item)
-{
-    if (!PyTuple_CheckExact(item) || Py_SIZE(item) != 2)
-        Py_RETURN_NONE;
-    PyObject *request = new_encoded(routes, PyTuple_GetItem(item, 0), PyTuple_GetItem(item, 1), 0, 0);
-    if (request || !PyErr_ExceptionMatches(PyExc_UnicodeError))
-        return request;
-    PyErr_Clear();
-    Py_RETURN_NONE;
-}
-
-static int call_with(PyObject *function, PyObject *argument)
-{
-    PyObject *result = PyObject_Vectorcall(function, &argument, 1, NULL);
-    Py_XDECREF(result);
-    return result != NULL;
-}
-
-/* Clear the current exception, and pass it to the function. */
-static void hand_over_error(PyObject *function)
-{
-    PyObject *type, *error, *traceback;
-    PyErr_Fetch(&type, &error, &traceback);
-    PyErr_NormalizeException(&type, &error, &traceback);
-    if (traceback)
-        PyException_SetTraceback(error, traceback);
-    call_with(function, error);
-    Py_XDECREF(type);
-    Py_XDECREF(error);
-    Py_XDECREF(traceback);
-}
-
-static PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
-{
-    if (!has_arguments(count, 5))
-        return NULL;
-    if (!PyIter_Check(arguments[1]))
-        return PyErr_Format(PyExc_TypeError, "expected an iterator");
-    for (PyObject *item; (item = PyIter_Next(arguments[1]));) {
-        PyObject *request = new_encoded_pair(arguments[0], item);
-        int submitted = request && request != Py_None && call_with(arguments[2], request) && call_with(arguments[3], request);
-        PyObject *unhandled = request == Py_None ? PyTuple_Pack(1, item) : NULL;
-        PyObject *message = submitted ? Py_NewRef(PyTuple_GetItem(item, 1)) : NULL;
-        Py_XDECREF(request);
-        Py_DECREF(item);
-        if (!submitted)
-            return unhandled;
-        release_message(message);
-    }
-    if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_Exception))
-        hand_over_error(arguments[4]);
-    return PyErr_Occurred() ? NULL : PyTuple_New(0);
 }
 
 /* Decoding */
@@ -425,7 +271,7 @@ static PyObject *request_call(struct request *self, PyObject *arguments, PyObjec
         return NULL;
     if (error != Py_None && !PyExceptionInstance_Check(error))
         return PyErr_Format(PyExc_TypeError, "expected an exception");
-    track((PyObject *)self);
+    track_request((PyObject *)self);
     if (!self->settled) {
         self->settled = 1;
         self->reply = reply == Py_None ? NULL : Py_NewRef(reply);
@@ -448,7 +294,7 @@ static PyObject *add_done_callback(struct request *self, PyObject *const *argume
         return NULL;
     if (self->callback)
         return PyErr_Format(PyExc_RuntimeError, "another task already awaits this request");
-    track((PyObject *)self);
+    track_request((PyObject *)self);
     self->callback = Py_NewRef(arguments[0]);
     self->context = Py_NewRef(arguments[1]);
     return (self->settled || self->overdue) && !wake_soon(self) ? NULL : Py_NewRef(Py_None);
@@ -565,9 +411,9 @@ static PyType_Spec spec = {"leftfold.actors._native.Request", offsetof(struct re
                            Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE, slots};
 
 static PyMethodDef functions[] = {
-    {"encode_request", FASTCALL(encode_request), "(routes, key, message, is_query): a Request; None leaves it to Python."},
+    {"encode_request", FASTCALL(encode_request), "(routes, key, message, is_query, caller or None): a Request; None leaves it to Python."},
     {"submit_pairs", FASTCALL(submit_pairs),
-     "(routes, iterator, append, submit, fail): pass the Request of each (key, command) to `append` and `submit`, and an "
+     "(routes, iterator, append, submit, fail, caller or None): pass the Request of each (key, command) to `append` and `submit`, and an "
      "Exception of the iterator to `fail`. Returns a tuple with the first item that is left to Python, or an empty one."},
     {"take_replies", FASTCALL(take_replies),
      "(deque of requests, list): move replies and rejections to the list, up to a request that is unanswered or left "

@@ -38,6 +38,8 @@ from leftfold.actors.protocol.slot_layout import (
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.operator_requests import AskAs, QueryAs
 from leftfold.actors.testing import _session, slots_of
+from leftfold.runtime.client.callers import request_for
+from leftfold.runtime.client.codec import Codec
 from leftfold.runtime.logic.culprits import entry_for
 from leftfold.runtime.protocol.digests import AskCulprit, Difference
 
@@ -199,6 +201,23 @@ def test_c_and_python_agree(key_type, guard, rules):
     statuses = {REPLY.unpack_from(slots_of(outputs)[-1])[-2] for outputs in expected}
     assert statuses >= {Status.OK, Status.FORBIDDEN}
     assert in_c.events
+
+
+@pytest.mark.parametrize("key_type", KEYS)
+def test_a_client_names_a_caller_with_the_bytes_of_msgspec(key_type):
+    cls = actor_class(key_type, "users")
+    app = App(actors=[cls])
+    codec = Codec()
+    messages = [cls.add(1), cls.add(2**3000), cls.add(2**40_000), cls.leave(), cls.read()]
+    for message, key, caller in product(messages, KEYS[key_type], [*CALLERS, "é" * 128]):
+        is_query = app.is_query(type(message))
+        request = request_for(codec, caller, key, message, is_query)
+        assert request.body == named_body(app, caller, key, message)
+        assert (request.message_id, request.key, request.key_type) == (0, b"", "")
+        assert request.version == message_version(QueryAs if is_query else AskAs)
+    for wrong in 7, b"ann", "é" * 129, "\ud800":
+        with pytest.raises((TypeError, ValueError)):
+            request_for(codec, wrong, key, message, is_query)
 
 
 def test_a_divergence_in_a_call_for_a_caller_is_blamed_on_its_actor():

@@ -173,7 +173,7 @@ def test_c_encodes_a_plain_command_before_its_id_is_known_and_asks_for_the_id_on
     command, session = plain_command(method)(), opened()
     requests = BlockingClient(session=session)._codec
     session.submit(requests.request(b"", command, False))
-    early = encode_request(requests.routes, b"", command, False)
+    early = encode_request(requests.routes, b"", command, False, None)
     session.submit(early)
     assert session.outgoing() == ids_query(session.id, 1, ["method"])
 

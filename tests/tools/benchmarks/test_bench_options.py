@@ -2,6 +2,8 @@
 
 import pytest
 
+from leftfold.runtime.client.callers import request_for
+from leftfold.runtime.client.codec import Codec
 from leftfold.tools.benchmarks import options
 
 CALLS_MAX = {
@@ -32,6 +34,16 @@ def test_an_option_calls_no_more_python_than_it_needs(name):
         calls -= 1  # `Machine.query`, which a replica calls only for what C leaves to it.
 
     assert 0 <= calls <= CALLS_MAX.get(name, 0)
+
+
+@pytest.mark.parametrize("name", ["plain", "a Decimal", "caller=, a UUID key", "query"])
+def test_a_client_encodes_a_call_in_c_with_and_without_a_caller(name):
+    case = options.CASES[name]
+    call = case.key, case.message, name == "query"
+    codec = Codec()
+    for encode in lambda: codec.request(*call), lambda: request_for(codec, "ann", *call):
+        encode()
+        assert options.python_calls(encode) == 1
 
 
 @pytest.mark.long

@@ -1,0 +1,202 @@
+/* Makes the Request for a key and a message, by the `Route` of its class (codec.py).
+ *
+ * It does the same as `Codec._encode`, and for a call that names a caller, as callers.py. Those get every message that is
+ * unusual in any way, so this file never has to say what is wrong with one.
+ */
+#include "client_request.h"
+#include "for_callers.h"
+
+enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ENCODE_KEY, NAME, ROUTE_FIELDS };
+
+struct call {
+    PyObject *key, *message;
+    PyObject *caller; /* None: the session's */
+    int is_query, may_call_python;
+};
+
+/* The bytes are in the key itself or in `number`. None, with or without an exception, if the key is unusual. */
+static struct span key_span(PyObject *key, int64_t *number)
+{
+    struct span span = {0};
+    int overflow = 1;
+    if (PyUnicode_CheckExact(key))
+        span.bytes = PyUnicode_AsUTF8AndSize(key, &span.length);
+    else if (PyBytes_CheckExact(key))
+        span = span_of(key);
+    else if (PyLong_CheckExact(key))
+        *number = PyLong_AsLongLongAndOverflow(key, &overflow);
+    return overflow ? span : (struct span){number, sizeof *number};
+}
+
+/* The bytes are in `buffer`. None if the codec in C cannot encode the message. */
+static struct span body_span(PyObject *route, PyObject *message, uint8_t buffer[CODEC_TEXT_BYTES])
+{
+    PyObject *codec = PyTuple_GetItem(route, CODEC);
+    if (!Py_IS_TYPE(codec, message_codec_type) || !Py_IS_TYPE(message, ((struct message_codec *)codec)->type))
+        return (struct span){0};
+    size_t length = codec_encode((struct message_codec *)codec, message, buffer);
+    return (struct span){length ? buffer : NULL, (Py_ssize_t)length};
+}
+
+static struct byte_run utf8_of(PyObject *text)
+{
+    Py_ssize_t length = 0;
+    const char *bytes = PyUnicode_CheckExact(text) ? PyUnicode_AsUTF8AndSize(text, &length) : NULL;
+    return (struct byte_run){(const uint8_t *)bytes, (uint64_t)length};
+}
+
+/* The AskAs or QueryAs that holds this message. NULL, with or without an exception, if it is unusual. */
+static struct request *new_for_caller(PyObject *route, const struct call *call, struct for_caller *parts)
+{
+    parts->key_type = utf8_of(PyTuple_GetItem(route, KEY_TYPE));
+    parts->name = utf8_of(PyTuple_GetItem(route, NAME));
+    parts->caller = utf8_of(call->caller);
+    if (!parts->key_type.bytes || !parts->name.bytes || !parts->caller.bytes)
+        return NULL;
+    uint8_t buffer[8 * CODEC_TEXT_BYTES], *at = buffer; /* next to a larger message, Python costs little */
+    if (!write_for_caller(&at, buffer + sizeof buffer, parts))
+        return NULL;
+    struct request *request = new_request((struct span){"", 0}, (struct span){buffer, at - buffer}, NULL);
+    if (request)
+        request->version = call->is_query ? QUERY_AS : ASK_AS;
+    return request;
+}
+
+static struct request *new_with_bytes(PyObject *route, const struct call *call, struct span key, struct span body)
+{
+    long message_id = PyLong_AsLong(PyTuple_GetItem(route, MESSAGE_ID));
+    if (!fits_16_bits(message_id))
+        return NULL;
+    long version = PyLong_AsLong(PyTuple_GetItem(route, VERSION));
+    if (!fits_16_bits(version))
+        return NULL;
+    if (call->caller != Py_None) {
+        struct for_caller parts = {
+            .key = {key.bytes, (uint64_t)key.length},
+            .body = {body.bytes, (uint64_t)body.length},
+            .message_id = (uint64_t)message_id,
+            .version = (uint64_t)version,
+        };
+        return new_for_caller(route, call, &parts);
+    }
+    struct request *request = new_request(key, body, PyTuple_GetItem(route, KEY_TYPE));
+    if (request) {
+        request->message_id = (unsigned short)message_id;
+        request->version = (unsigned short)version;
+    }
+    return request;
+}
+
+/* The bytes are in `*new_bytes`. None, with or without an exception, if the function is None or may not be called. */
+static struct span encode_in_python(const struct call *call, PyObject *function, PyObject *value, PyObject **new_bytes)
+{
+    if (call->may_call_python && function != Py_None)
+        *new_bytes = PyObject_Vectorcall(function, &value, 1, NULL);
+    return *new_bytes ? span_of(*new_bytes) : (struct span){0};
+}
+
+static PyObject *new_routed(PyObject *route, const struct call *call)
+{
+    PyObject *new_key = NULL, *new_body = NULL;
+    int64_t number;
+    struct span key = key_span(call->key, &number);
+    if (!key.bytes)
+        key = encode_in_python(call, PyTuple_GetItem(route, ENCODE_KEY), call->key, &new_key);
+    struct request *request = NULL;
+    if (key.bytes) {
+        uint8_t buffer[CODEC_TEXT_BYTES];
+        struct span body = body_span(route, call->message, buffer);
+        if (!body.bytes)
+            body = encode_in_python(call, PyTuple_GetItem(route, ENCODE), call->message, &new_body);
+        if (body.bytes)
+            request = new_with_bytes(route, call, key, body);
+    }
+    if (request) {
+        request->is_query = (char)call->is_query;
+        request->readers = Py_NewRef(PyTuple_GetItem(route, READERS));
+        request->call = Py_NewRef(PyTuple_GetItem(route, CALL));
+    }
+    Py_XDECREF(new_key);
+    Py_XDECREF(new_body);
+    return request || PyErr_Occurred() ? (PyObject *)request : Py_NewRef(Py_None);
+}
+
+/* A Request, or None if the message is left to Python. */
+static PyObject *new_encoded(PyObject *routes, const struct call *call)
+{
+    PyObject *route = PyDict_GetItemWithError(routes, (PyObject *)Py_TYPE(call->message));
+    if (!route)
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    if (!PyTuple_Check(route) || Py_SIZE(route) != ROUTE_FIELDS)
+        return PyErr_Format(PyExc_TypeError, "expected a Route");
+    if (PyTuple_GetItem(route, KEY_CLASS) != (PyObject *)Py_TYPE(call->key))
+        Py_RETURN_NONE;
+    Py_INCREF(route); /* Another thread may replace it while the body is encoded. */
+    PyObject *request = new_routed(route, call);
+    Py_DECREF(route);
+    return request;
+}
+
+PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (!has_arguments(count, 5))
+        return NULL;
+    struct call call = {
+        .key = arguments[1], .message = arguments[2], .is_query = arguments[3] == Py_True, .caller = arguments[4], .may_call_python = 1};
+    PyObject *request = new_encoded(arguments[0], &call);
+    if (!request && PyErr_ExceptionMatches(PyExc_UnicodeEncodeError)) {
+        PyErr_Clear(); /* Python raises it as a BadRequest. */
+        Py_RETURN_NONE;
+    }
+    track_request(request);
+    return request;
+}
+
+/* The Request for an item of `ask_many`, or None. No Python runs, so an error cannot come from a signal handler. */
+static PyObject *new_encoded_pair(PyObject *routes, PyObject *item, PyObject *caller)
+{
+    if (!PyTuple_CheckExact(item) || Py_SIZE(item) != 2)
+        Py_RETURN_NONE;
+    struct call call = {.key = PyTuple_GetItem(item, 0), .message = PyTuple_GetItem(item, 1), .caller = caller};
+    PyObject *request = new_encoded(routes, &call);
+    if (request || !PyErr_ExceptionMatches(PyExc_UnicodeError))
+        return request;
+    PyErr_Clear();
+    Py_RETURN_NONE;
+}
+
+/* Clear the current exception, and pass it to the function. */
+static void hand_over_error(PyObject *function)
+{
+    PyObject *type, *error, *traceback;
+    PyErr_Fetch(&type, &error, &traceback);
+    PyErr_NormalizeException(&type, &error, &traceback);
+    if (traceback)
+        PyException_SetTraceback(error, traceback);
+    call_with(function, error);
+    Py_XDECREF(type);
+    Py_XDECREF(error);
+    Py_XDECREF(traceback);
+}
+
+PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (!has_arguments(count, 6))
+        return NULL;
+    if (!PyIter_Check(arguments[1]))
+        return PyErr_Format(PyExc_TypeError, "expected an iterator");
+    for (PyObject *item; (item = PyIter_Next(arguments[1]));) {
+        PyObject *request = new_encoded_pair(arguments[0], item, arguments[5]);
+        int submitted = request && request != Py_None && call_with(arguments[2], request) && call_with(arguments[3], request);
+        PyObject *unhandled = request == Py_None ? PyTuple_Pack(1, item) : NULL;
+        PyObject *message = submitted ? Py_NewRef(PyTuple_GetItem(item, 1)) : NULL;
+        Py_XDECREF(request);
+        Py_DECREF(item);
+        if (!submitted)
+            return unhandled;
+        release_message(message);
+    }
+    if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_Exception))
+        hand_over_error(arguments[4]);
+    return PyErr_Occurred() ? NULL : PyTuple_New(0);
+}
