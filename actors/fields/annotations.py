@@ -149,7 +149,7 @@ def _prepare(cls: type) -> dict[str, Contents]:
     return fields
 
 
-def _without_was(owner: Any, name: str, hint: Any) -> Any:
+def _without_was(owner: type, name: str, hint: Any) -> Any:
     """Record a field's former names on its class. Without that note, the field keeps its fast paths."""
     if get_origin(hint) is not Annotated:
         return hint
@@ -157,7 +157,8 @@ def _without_was(owner: Any, name: str, hint: Any) -> Any:
     former = tuple(name for note in notes if isinstance(note, Was) for name in note.names)
     if not former:
         return hint
-    owner.__former_names__ = {**vars(owner).get("__former_names__", {}), name: former}
+    known: dict[str, tuple[str, ...]] = vars(owner).get("__former_names__", {})
+    cast(Any, owner).__former_names__ = known | {name: former}
     Renamer.is_needed = True
     others = [note for note in notes if not isinstance(note, Was)]
     return cast(Any, Annotated)[(inner, *others)] if others else inner

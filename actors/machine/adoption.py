@@ -34,6 +34,13 @@ def adopt_all(app: App, state: State) -> None:
                 adopt(app, state, actor, key)
 
 
+def convert_all(app: App, state: State) -> None:
+    """Give values their declared types. Unlike `adopt_all`, it leaves an invalid actor as it is."""
+    for id, actor in app.actor_types.items():
+        if id in state.actors:
+            app.shapes.classes[actor.cls].adopt_all(state.actors[id])
+
+
 def adopt_upgraded(app: App, state: State) -> None:
     """Adopt what a new build's hooks and defaults have put into the actors that it has decoded.
     Raises SnapshotRefused if no snapshot could hold that."""

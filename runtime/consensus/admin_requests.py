@@ -12,6 +12,7 @@ from typing import Any
 
 from attrs import asdict, define, field, frozen
 
+from ...actors.protocol.build_record import dropping_actors
 from ...raft import Change, Progress, Raft, Refused, Role
 from ..errors import OperatorError
 from ..protocol import slots
@@ -109,6 +110,7 @@ class AdminRequests:
             "digest": digest,
             "offers": str(offered),
             "build_refusal": active.refusal,
+            "build_dropped": active.dropped,
             "rules": active.rules,
             "needs_earlier_build": active.since > self.snapshots.taken,
             "clock": self.log_clock.status(),
@@ -129,6 +131,11 @@ class AdminRequests:
         body = b"" if back else self.upgrades.now()
         if request.get("drop_values") is True:
             body = self.upgrades.dropping_values(body)
+        if classes := request.get("drop_actors"):
+            if reason := self.upgrades.refusal_to_drop(classes, back=back):
+                self._refuse(control, reason)
+                return None
+            body = dropping_actors(body, classes)
         refused = self.raft.refusal(len(body))
         reason = refused.sentence if refused else self.upgrades.refusal(back=back)
         if reason:

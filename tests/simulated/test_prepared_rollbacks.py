@@ -86,8 +86,8 @@ class Operator:
         self.cluster.run(seconds)
         self.meanwhile()
 
-    def switch(self, operation, drop_values=False):
-        return command._switch([], *self.find_leader(), operation, drop_values)[1]
+    def switch(self, operation, drop_values=False, drop_actors=None):
+        return command._switch([], *self.find_leader(), operation, drop_values, drop_actors)[1]
 
 
 @pytest.fixture
@@ -163,6 +163,25 @@ def test_a_rollback_that_cannot_load_the_state_is_refused_without_an_entry(opera
     cluster.ask(2, tally.sit(8))
     operator.switch("back")
     assert is_active(cluster, operator.first) and operator.unprepared == [0]
+
+
+def test_a_rollback_drops_the_actors_of_a_named_class_and_counts_them(operator):
+    cluster = operator.cluster
+    lamp = "class Lamp(Actor[int]):\n    @command\n    def light(self) -> None: ...\n"
+    third = cluster.upgrade(SECOND.replace("app = App(actors=[", f"{lamp}app = App(actors=[Lamp, "))
+    cluster.run_until(
+        lambda: all(r.is_ready and r.machine.app.written is third.app for r in cluster)
+    )
+    cluster.ask(1, third.Lamp.light())
+    with pytest.raises(OperatorError, match=r"has 1 actor.*--drop-actors Lamp"):
+        operator.switch("back", drop_values=True)
+    with pytest.raises(OperatorError, match="names of their classes"):
+        operator.switch("back", drop_actors="Lamp")
+
+    operator.switch("back", drop_actors=["Lamp"])
+
+    assert is_active(cluster, operator.second) and operator.unprepared[-1] == 0
+    assert cluster.control(cluster.leader(), "status")["build_dropped"] == "1 Lamp actor"
 
 
 def test_a_small_state_rolls_back_at_once(operator, monkeypatch):

@@ -151,7 +151,7 @@ def _untrack_containers(switch: Switch) -> None:
 def _repair_types(switch: Switch) -> None:
     # An earlier upgrade may have left a default of another type, such as the 0 of a Decimal.
     if switch.old_rules.transactions:
-        adoption.adopt_all(switch.app, switch.state)
+        adoption.convert_all(switch.app, switch.state)
 
 
 def _forget_fingerprints(switch: Switch) -> None:

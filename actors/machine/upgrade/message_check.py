@@ -4,6 +4,7 @@ A part is searched only if one of its classes has changed in a way that could ha
 """
 
 from collections.abc import Iterator
+from functools import cached_property
 from typing import Any
 
 from attrs import Factory, define
@@ -24,7 +25,7 @@ REMEMBERED_MAX = 10_000
 """Many timers and events have the same message, so this many verdicts are kept."""
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class MessageCheck:
     """The check of all message classes, from one App to another."""
 
@@ -35,6 +36,8 @@ class MessageCheck:
     remedies: dict[Problem, str] = Factory(dict[Problem, str])
     """Advice for the problems that are a matter of an upcaster, and not of a part of the state."""
     _meanings: dict[int, Meanings | None] = Factory(dict[int, Meanings | None])
+    _first_errors: dict[int, str] = Factory(dict[int, str])
+    """One error stands for all of a class, so that a refusal does not grow with the data."""
     _verdicts: dict[Message, set[Problem]] = Factory(dict[Message, set[Problem]])
 
     def harmed(self, state: State, part: Part, harms: frozenset[Harm]) -> Iterator[Harmed]:
@@ -49,12 +52,22 @@ class MessageCheck:
             if problems := {problem for each in found for problem in each if problem.harm in harms}:
                 yield thing, problems
 
+    @cached_property
+    def _keeps_nested_types(self) -> bool:
+        old = self.old_classes.schema
+        new = self.new_classes.schema
+        return old["classes"] == new["classes"] and old["enums"] == new["enums"]
+
     def _may_harm(self, id: int, harms: frozenset[Harm]) -> bool:
+        before = self.old_classes.schema["messages"][str(id)]
+        after = self.new_classes.schema["messages"].get(str(id), {})
+        # An app may have thousands of messages, and a release leaves most of them as they are.
+        is_flat = all(isinstance(field["type"], str) for field in before["fields"])
+        if before == after and (is_flat or self._keeps_nested_types):
+            return False
         meanings = self._meanings_of(id)
         if meanings is not None and any(risk.harm in harms for risk in meanings.risks):
             return True
-        before = self.old_classes.schema["messages"][str(id)]
-        after = self.new_classes.schema["messages"].get(str(id), {})
         has_other_versions = any(before[key] != after.get(key) for key in ("version", "oldest"))
         return Harm.UNREADABLE in harms and (meanings is None or has_other_versions)
 
@@ -104,7 +117,8 @@ class MessageCheck:
         except Exception as error:  # noqa: BLE001 (an upcaster or a validator may raise anything)
             # What even the active build cannot read is no fault of the new one.
             if stored is not None and all(problem.is_loss for problem in problems):
-                problems.add(Problem(name, "", f"cannot be read ({error})", Harm.UNREADABLE))
+                reason = self._first_errors.setdefault(message.id, str(error))
+                problems.add(Problem(name, "", f"cannot be read ({reason})", Harm.UNREADABLE))
             return problems
         return {problem for problem in problems if problem.harm is not Harm.UNREADABLE}
 

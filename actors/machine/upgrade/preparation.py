@@ -265,7 +265,7 @@ class Preparation:
     load: reader.LoadBuild
     copies: dict[int, Copy] = Factory(dict[int, Copy])
     failure: str = ""
-    """Why the last slice could not go on. Commands may yet correct that."""
+    """Why the last slice could not go on."""
     _is_checked: bool = False
     _decimal_context: decimal.Context = Factory(lambda: decimal.getcontext().copy())
     """The `decimal` context of the new build, which is loaded when the preparation begins."""

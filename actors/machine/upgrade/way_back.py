@@ -1,7 +1,8 @@
 """What could prevent the rollback of a release, as far as the two schemas tell.
 
 This is the check of meanings.py in reverse, over the actors and the inventory, and without any data.
-Unless one of these conditions has come about, the stored values allow the rollback.
+A schema does not show unique indexes, validators or hooks. If only the old build has one of those, it
+can refuse a rollback too.
 """
 
 from collections.abc import Iterator
@@ -46,6 +47,8 @@ def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condi
             continue
         if was is None:
             yield Condition(f"once there is an actor of {name}", f"--drop-actors {name}")
+        elif was.body["key"] != actor["key"]:
+            yield Condition(f"once there is an actor of {name}, whose keys have a new type")
         elif was.body["version"] < actor["version"]:
             yield Condition(
                 f"once an upcaster or a command has changed an actor of {name}, whose version rises"
@@ -60,6 +63,7 @@ def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Con
     parts = {part: part.classes(active.schema) for part in PARTS if part.stake is not Stake.SPARE}
     events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}
     parts[EFFECTS] -= events - effect_classes(active.schema)  # An event is rarely also a result.
+    new_messages: dict[tuple[str, str | None], list[str]] = {}
     for id in active.schema["messages"]:
         for risk in sorted(_risks_of_message(active, previous, id)):
             nouns: dict[str | None, list[str]] = {}
@@ -67,7 +71,13 @@ def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Con
                 if int(id) in classes and risk.harm in part.harms_of_rollback:
                     nouns.setdefault(_flag_for(part, risk), []).append(part.noun)
             for flag, listed in nouns.items():
-                yield Condition(f"while any {' or '.join(listed)} {_has(risk)}", flag)
+                holder = " or ".join(listed)
+                if risk.name:
+                    yield Condition(f"while any {holder} {_has(risk)}", flag)
+                else:
+                    new_messages.setdefault((holder, flag), []).append(risk.owner)
+    for (holder, flag), names in new_messages.items():
+        yield Condition(f"while any {holder} holds the new {' or '.join(sorted({*names}))}", flag)
 
 
 def _risks_of_message(active: StoredClasses, previous: StoredClasses, id: str) -> set[Problem]:
@@ -84,8 +94,6 @@ def _flag_for(part: Part, risk: Problem) -> str | None:
 
 
 def _has(risk: Problem) -> str:
-    if not risk.name:
-        return f"holds the new {risk.owner}"
     if risk.is_loss:
         return f"holds a value in the new field {risk.owner}.{risk.name}"
     return f"does not fit the old build, in which {risk}"

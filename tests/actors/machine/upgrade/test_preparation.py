@@ -306,6 +306,17 @@ def test_a_failure_lasts_only_as_long_as_its_data(change, cents, reason):
     assert not begun.failure and not begun.backlog
 
 
+def test_a_slice_ends_when_its_time_is_up():
+    fold = folded("upcaster")
+    for key in range(20):
+        fold.ask(key, shop("").Account.buy(1))
+    begun = fold.machine.begin_preparing(BUILD)
+
+    fold.machine.prepare_slice(1_000, lambda: True)
+
+    assert begun.backlog == 19
+
+
 THIRD = "len(str(Decimal(1) / 3)) - 2"
 """The precision of the `decimal` context."""
 

@@ -9,7 +9,7 @@ from samples.accounts import account, act, errors, migration, started, try_again
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Rejected
-from leftfold.actors.machine.upgrade import inventory
+from leftfold.actors.machine.upgrade import inventory, preparation
 from leftfold.actors.machine.upgrade.way_back import rollback_conditions
 from leftfold.actors.machine_state.jobs import Jobs
 from leftfold.actors.machine_state.receipts import Receipt
@@ -440,3 +440,66 @@ def test_a_default_gets_its_declared_type_or_is_repaired(release, rules, path):
     assert [*map(type, (actor.fees, actor.rate, actor.level))] == [Decimal, float, new.Level]
     assert fold.machine.read(lambda: new.Account.count(fees=Decimal(0))) == 1
     assert list(fold.machine.snapshot(verify=True))
+
+
+@pytest.mark.parametrize("is_same_code", [False, True])
+@pytest.mark.filterwarnings("ignore:W303")
+def test_the_repair_leaves_other_values_as_they_are(release, is_same_code):
+    hook = "n: int = field(init=False, default=0)\n    def __post_init__(self): self.n = 1"
+    head = "from annotated_types import Le\n" + line(hook).replace("frozen=True", "")
+    old = release(head + account("x: list[int] = []; y: Line | None = None"))
+    source = head + account("x: list[Annotated[int, Le(5)]] = []; y: Line | None = None")
+    new = release(source)
+    fold = started(old, rules=8, a="self.x = [9]; self.y = Line()")
+    act(fold, old, "a", "self.y.n = 7")
+    upgrade_under_version_8(fold, new)
+    new = new if is_same_code else release(source)
+    fold.upgrade(new.app)
+    with pytest.raises(Rejected):
+        act(fold, new, "a", "self.x.append(1); raise Rejected('no')")
+    actor = fold.actor(new.Account, "a")
+    assert (actor.x, actor.y.n) == ([9], 7)
+
+
+# Preparations
+
+
+@pytest.mark.parametrize("is_corrected", [False, True])
+@pytest.mark.parametrize(
+    ("source", "spoil", "correct"),
+    [
+        (LONGER + account(FIELD), "self.x = Status.DISPUTED", "self.x = Status.PAID"),
+        (
+            LONGER + account("y: Annotated[Status, Was('x')] = Status.HELD"),
+            "self.y = Status.DISPUTED",
+            "self.context.delete()",
+        ),
+        (STATUS + account(FIELD, upcaster("pass"), V1), "self.cents += 1", "self.cents -= 1"),
+    ],
+    ids=["member", "rename", "version"],
+)
+def test_a_preparation_changes_no_verdict(
+    release, monkeypatch, source, spoil, correct, is_corrected
+):
+    monkeypatch.setattr(preparation, "SMALL_ACTORS", 0)
+    old, new = release(STATUS + account(FIELD)), release(source)
+
+    def outcomes(prepares):
+        fold = started(old, a="pass", b="self.x = Status.PAID", c="pass")
+        fold.upgrade(old.app)  # It gives the machine a way to load builds.
+        fold._offered.append(new.app)
+        machine = fold.machine
+        upgrade = BuildRecord("2", 9).encode(), old, ["self.cents = 3"]
+        rollback = b"", new, [spoil, correct][: 1 + is_corrected]
+        for body, module, actions in upgrade, rollback:
+            assert not prepares or machine.begin_preparing(body or machine.state.previous_build)
+            for action in actions:
+                if prepares:
+                    machine.prepare_slice(9)
+                    machine.preparation.check()
+                act(fold, module, "a", action)
+            fold.apply(EntryKind.UPGRADE, body)
+            yield machine.refused_build, machine.state_digest()
+        assert (fold.app.written is old.app) == is_corrected
+
+    assert list(outcomes(True)) == list(outcomes(False))
