@@ -161,8 +161,8 @@ def test_up_starts_a_cluster_that_supports_transfer_kill_pause_and_restart(
 
         assert call(["up", LEDGER, "--dir", str(directory)]) == 1
         assert "is already running, with replica 1, 2, 3" in capsys.readouterr().err
-        assert call(["status", str(directory)]) == 1
-        assert f"name one of {directory}/replica-1, " in capsys.readouterr().err
+        assert call(["status", str(directory)]) == 0
+        assert f"Using {directory}/replica-" in capsys.readouterr().err
 
         target = next(
             member["id"] for member in first["replicas"] if member["id"] != listed["leader"]
