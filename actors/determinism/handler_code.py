@@ -162,15 +162,17 @@ def _refusal_message(where: str, name: str, remedy: str) -> str:
     return f"{where} uses {name}, which differs on each replica and at each replay: {remedy}"
 
 
-HARMLESS_BASES = (Exception, _native.Message, _native.ActorBase)
-"""Most globals that a handler names are such classes, and none of them is in REFUSED."""
+def _is_harmless_class(value: object) -> bool:
+    """Most globals that a handler names are such classes, and none of them is in REFUSED."""
+    bases = Exception, _native.Message, _native.ActorBase
+    return isinstance(value, type) and issubclass(value, bases)
 
 
 def _needs_inspection(value: object) -> bool:
     """Whether this global may lead to something that handlers may not use."""
     if isinstance(value, ModuleType):
         return value.__name__ in ("datetime", "urllib", *REFUSED)
-    if value is None or (isinstance(value, type) and issubclass(value, HARMLESS_BASES)):
+    if value is None or _is_harmless_class(value):
         return False
     is_function = isinstance(value, FunctionType)
     return is_function or _is_calendar(value) or refused(value) is not None

@@ -178,13 +178,15 @@ def _is_only_fields(cls: type) -> bool:
 
 
 def _written_order(cls: type) -> list[str]:
-    """The fields of a record, in the order in which msgspec writes them."""
+    """The fields of a record, in the order in which msgspec writes them; empty if it repeats one."""
     if not attrs.has(cls):
         return field_names(cls)
     empty = cast(Any, object).__new__(cls)
     for name in field_names(cls):
         object.__setattr__(empty, name, None)
-    return list(msgspec.msgpack.decode(encode_64_bits(empty)))
+    body = encode_64_bits(empty)
+    written = msgspec.msgpack.decode(body)
+    return list(written) if encode_64_bits(written) == body else []
 
 
 def _items_of_table(table: Table[Any, Any]) -> dict[Any, Any]:

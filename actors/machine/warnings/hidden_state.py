@@ -119,7 +119,9 @@ class HiddenState:
     def _find_variables(self) -> Iterator[Variable]:
         for cls in self._classes:
             if not issubclass(cls, Enum):
-                yield Variable(f"the class {cls.__qualname__}", "", _Attributes(cls).read)
+                yield Variable(
+                    f"the class {cls.__qualname__}", "", _Attributes(cast(object, cls)).read
+                )
         for function in self._functions:
             names, where = dict.fromkeys(names_in(function.__code__)), function.__qualname__
             spaces = [function.__globals__]

@@ -24,6 +24,8 @@ from leftfold import (
     timer,
 )
 
+A_DAY = timedelta(days=1)
+
 
 @event
 class Paid:
@@ -161,7 +163,7 @@ class Account(Actor[str]):
     @command
     def rejected_with_fields(self, to: str, cents: int) -> None:
         self._pay(to, cents)
-        raise Overdrawn(cents)
+        raise Overdrawn(cents=cents)
 
     @query
     def balance(self) -> int:
@@ -282,5 +284,4 @@ def pay(source: str, to: str, cents: int) -> None:
     Account.at(to).cents += cents
 
 
-A_DAY = timedelta(days=1)
 app = App(actors=[Account, Wallet, Club, Card, Seat, Order])
