@@ -1,35 +1,82 @@
 """When a leader proposes the next batch of jobs, which logic has chosen (runtime/logic/jobs.py).
 
-One batch is in the log at a time, so clients' commands come in between, and each is chosen with the
-outcome of the one before. Followers keep the offer too, for when they come to lead.
+A client's command waits for every batch that is ahead of it in the log. So among nearby replicas, one
+batch is in flight at a time. Over a distance that would leave logic idle for most of each round trip.
+There the leader repeats the offer at a steady pace, with as many copies in flight as one round trip
+needs. They reach logic one by one, each after the previous one has ended.
+
+Followers keep the offer too, for when they come to lead.
 """
+
+from collections import deque
 
 from attrs import define, field
 
 from ..protocol.job_slots import Offer, unpack_offer
+from .memory_room import MemoryRoom
+
+NEARBY_NS = 5_000_000
+"""Replicas with a shorter round trip count as nearby. Busy ones on one machine measure a few ms."""
+IN_FLIGHT_MAX = 48
+"""This many are enough for 300,000 visits a second at 70 ms. More would lengthen the clients' wait
+when visits suddenly become slow."""
+LOGIC_SHARE = 0.8
+"""Batches are spaced so that they take this share of logic's time. The rest is for clients."""
 
 
 @define(eq=False)
 class JobBatches:
-    """Decides when the leader proposes a batch of jobs."""
+    """The latest offer, and the batches of this leader that logic has not applied."""
 
     is_offered: bool = field(default=False, init=False)
+    wake_ns: int | None = field(default=None, init=False)
+    """When the next batch is due, if it waits for nothing but that time."""
     _offer: Offer = field(default=Offer(), init=False)
-    _offered_at: int = field(default=0, init=False)
-    _proposed: tuple[int, int] = field(default=(0, 0), init=False)
-    """The term and the index of the last batch. One of an earlier term may never be applied."""
+    _term: int = field(default=0, init=False)
+    _in_flight: deque[int] = field(factory=deque[int], init=False)
+    """The indexes of the batches that were proposed in `_term`, and that the offer does not reflect."""
+    _next_ns: int = field(default=0, init=False)
 
     def take(self, slot: memoryview) -> None:
-        """A JOBS slot of logic."""
-        self._offered_at, self._offer = unpack_offer(slot)
+        """Take a JOBS slot, which a leader's logic sends after each run of entries with a batch."""
+        applied, self._offer = unpack_offer(slot)
         self.is_offered = bool(self._offer.batch)
+        self.wake_ns = None
+        while self._in_flight and self._in_flight[0] <= applied:
+            self._in_flight.popleft()
 
-    def due(self, term: int, *, is_memory_full: bool) -> bytes:
-        """The body of the TIME entry to propose now; empty if there is none."""
-        if (term, self._offered_at) < self._proposed:
+    def due(self, term: int, now_ns: int, round_trip_ns: int, memory: MemoryRoom) -> bytes:
+        """Return the body of the TIME entry to propose now; empty if there is none."""
+        self.wake_ns = None
+        if term != self._term:  # The batches of an earlier term may never be applied.
+            self._term = term
+            self._in_flight.clear()
+        if not self._in_flight:
+            return self._offer.freeing_batch if memory.refusal else self._offer.batch
+        # Near the end of memory, what each batch has used is measured before the next is sent.
+        if round_trip_ns < NEARBY_NS or memory.refusal or memory.is_paced:
             return b""
-        return self._offer.freeing_batch if is_memory_full else self._offer.batch
+        on_the_network = round_trip_ns // self._interval_ns(round_trip_ns)
+        needed = on_the_network + 2  # One more is being synced, and one applied.
+        if len(self._in_flight) >= min(needed, self._offer.copies_max, IN_FLIGHT_MAX):
+            return b""
+        if now_ns < self._next_ns:
+            self.wake_ns = self._next_ns
+            return b""
+        return self._offer.batch
 
-    def proposed(self, term: int, index: int) -> None:
-        """Logic offers again once it has applied this entry."""
-        self._proposed = term, index
+    def pause(self) -> None:
+        """Note that this replica may not propose for now, so that no time is worth waking for."""
+        self.wake_ns = None
+
+    def proposed(self, index: int, now_ns: int, round_trip_ns: int) -> None:
+        """Note that the batch which was due has become the entry with this index."""
+        self._in_flight.append(index)
+        self._next_ns = now_ns + self._interval_ns(round_trip_ns)
+        if round_trip_ns >= NEARBY_NS:
+            self.wake_ns = self._next_ns
+
+    def _interval_ns(self, round_trip_ns: int) -> int:
+        for_logic_ns = round(self._offer.time_ns / LOGIC_SHARE)
+        for_even_spacing_ns = round_trip_ns // IN_FLIGHT_MAX
+        return max(for_logic_ns, for_even_spacing_ns)

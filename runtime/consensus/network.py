@@ -47,10 +47,11 @@ class Network:
             sample_ns = min([sample_ns, *samples])
         samples.append(sample_ns)
 
-    def poll(self) -> None:
-        """Take extra samples of new links, and of all while elections may be failing for lack of them."""
+    def poll(self, *, paces_job: bool) -> None:
+        """Take extra samples of new links, and of all while elections may be failing for lack of them,
+        or while the pace of a job depends on them."""
         for replica, samples in self._samples.items():
-            if len(samples) < SAMPLES or not self.raft.leader_id:
+            if len(samples) < SAMPLES or not self.raft.leader_id or paces_job:
                 self.clocks.ask(replica)
 
     def round_trip_ns(self, replica: int) -> int:

@@ -222,15 +222,17 @@ class Consensus:
         if housekeeping:
             self._housekeeping(now_ns)
         # Housekeeping takes whatever is in `ingress`: operators must get an answer even while the
-        # disk or logic hangs.
-        takes_all = housekeeping or self.skips.is_stalled
+        # disk or logic hangs. Clients also go before each batch of jobs, since a stream of those
+        # never lets the disk fall idle.
+        job_batch = self._due_job_batch(now_ns) if self.jobs.is_offered else b""
+        takes_all = housekeeping or self.skips.is_stalled or bool(job_batch)
         self.ingress.ring.want(self.ingress.wanted_bytes(now_ns, takes_all=takes_all))
         if self.inputs.ready() & INGRESS and self._takes_clients:
             done += self._take_ingress(now_ns)
         if now_ns >= self.timer_due_ns:
             done += self._propose_time(now_ns)
-        if self.jobs.is_offered:
-            done += self._propose_job_batch(now_ns)
+        if job_batch:
+            done += self._propose_job_batch(job_batch, now_ns)
         done += self._process_ready()
         pending = self.feed.pending
         if pending or self.draining or not self.skips_given:
@@ -280,7 +282,7 @@ class Consensus:
 
     def _fit_to_network(self, now_ns: int) -> None:
         """Adjust timeouts and windows to the measurements, and publish those."""
-        self.network.poll()
+        self.network.poll(paces_job=self.leader and self.jobs.is_offered)
         self.election_timeout.poll(now_ns)
         self.lag_handover.fit(self.election_timeout.current_ms * NS_PER_MS)
         self.windows.poll()
@@ -311,13 +313,18 @@ class Consensus:
             return self.watched_full
         return self.watched_serving if self._takes_clients else self.watched_replay
 
+    @property
+    def python_due_ns(self) -> int:
+        """When the next work is due that the fast path leaves to Python: housekeeping, or a job."""
+        return min(self.next_housekeeping_ns, self.jobs.wake_ns or NEVER_NS)
+
     def sleep_ns(self) -> int:
         """The time until the next tick, housekeeping, timer of an actor or group commit.
 
         Everything else that the process waits for comes through a ring, such as logic's report that
         it has applied a TIME entry.
         """
-        until_ns = min(self.next_tick_ns, self.next_housekeeping_ns)
+        until_ns = min(self.next_tick_ns, self.python_due_ns)
         until_ns = min(until_ns, self.ingress.wait_until_ns or NEVER_NS)
         if (
             self.timer_due_ns < until_ns
@@ -520,13 +527,19 @@ class Consensus:
         self.time_entry = self.propose(EntryKind.TIME, b"", now_ns)
         return 1
 
-    def _propose_job_batch(self, now_ns: int) -> int:
+    def _due_job_batch(self, now_ns: int) -> bytes:
         """Jobs wait while the disk is full, and most of them while memory is."""
-        term, memory = self.raft.term, self.memory
-        body = self.jobs.due(term, is_memory_full=bool(memory.refusal))
-        if not (body and self._may_propose_time() and self._has_room_for(len(body))):
+        if not self._may_propose_time():
+            self.jobs.pause()
+            return b""
+        return self.jobs.due(self.raft.term, now_ns, self.network.quorum_round_trip_ns, self.memory)
+
+    def _propose_job_batch(self, body: bytes, now_ns: int) -> int:
+        # What was just taken from `ingress` may have used the room, or begun a drain.
+        if not (self._may_propose_time() and self._has_room_for(len(body))):
             return 0
-        self.jobs.proposed(term, self.propose(EntryKind.TIME, body, now_ns))
+        index = self.propose(EntryKind.TIME, body, now_ns)
+        self.jobs.proposed(index, now_ns, self.network.quorum_round_trip_ns)
         self._measure_memory(now_ns)  # Jobs may fill it long before the next housekeeping.
         return 1
 

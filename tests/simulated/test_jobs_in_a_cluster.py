@@ -7,10 +7,48 @@ import pytest
 from apps import betting
 from apps.betting import Bet, Market
 from simulated_cluster import Cluster, build_of
+from simulated_cluster.loop import MS
+from simulated_cluster.regions import apart
 
 from leftfold.actors.system_messages.system_requests import NO_KEY, KeepHold, ReleaseHold
 
 SOURCE = Path(betting.__file__).read_text()
+STATEMENTS = """
+from simulated_cluster.costs import spend
+from leftfold import Actor, App, command, timer
+
+class Account(Actor[int]):
+    cost_ns: int = 0
+
+    @command
+    def write_statement(self) -> None:
+        spend(self.cost_ns)
+
+class Bank(Actor[str]):
+    accounts: int = 0
+    is_closed: bool = False
+
+    @command
+    def open(self, count: int, cost_ns: int) -> None:
+        for key in range(self.accounts, self.accounts + count):
+            Account.at(key).cost_ns = cost_ns
+        self.accounts += count
+
+    @command
+    def close_month(self) -> None:
+        self.is_closed = False
+        self.context.for_each(Account.write_statement(), then=Bank.closed())
+
+    @timer
+    def closed(self) -> None:
+        self.is_closed = self.context.job.is_complete
+
+    @command
+    def touch(self) -> bool:
+        return self.is_closed
+
+app = App(actors=[Account, Bank])
+"""
 
 
 def payments(replica):
@@ -27,6 +65,7 @@ def progress(replica):
 @pytest.mark.parametrize("seed", range(2))
 def test_each_bet_is_paid_once_through_faults_snapshots_and_an_upgrade(seed, monkeypatch):
     monkeypatch.setattr("leftfold.actors.machine.jobs.pacing.PACE_MAX", 3)
+    monkeypatch.setattr("simulated_cluster.checks.STRUCTURE_CHECK_ENTRIES", 500)
     rng, first, bets = random.Random(seed), build_of(SOURCE), 6_000
     with Cluster(first, seed=seed) as cluster:
         cluster.ask("cup", first.Market.place(0, bets))
@@ -115,3 +154,59 @@ def test_a_job_waits_while_the_disk_is_full():
         compaction.refusal = None
 
         cluster.run_until(lambda: not progress(cluster[1])[0].left)
+
+
+def close_month(accounts, round_trip_ms=0, *, kills_leader=False):
+    """Run a job over groups of (count, cost). Return its duration, and another client's longest wait."""
+    build = build_of(STATEMENTS)
+    with apart(round_trip_ms, build) as cluster:
+        for count, cost_ns in accounts:
+            cluster.ask("", build.Bank.open(count, cost_ns))
+        cluster.ask("", build.Bank.touch())  # The first call of a method also asks for its id.
+        cluster.ask("", build.Bank.close_month())
+        if kills_leader:
+            cluster.run(0.3)
+            assert progress(cluster.leader())[0].left
+            cluster.leader().kill()
+        waits_ns = []
+        is_closed = False
+        while not is_closed:
+            sent_ns = cluster.loop.now_ns
+            is_closed = cluster.ask("", build.Bank.touch())
+            waits_ns.append(cluster.loop.now_ns - sent_ns)
+            assert sum(waits_ns) < 60_000 * MS, "the job does not end"
+        return sum(waits_ns), max(waits_ns)
+
+
+@pytest.mark.campaign
+def test_no_client_waits_for_over_500_visits_when_they_become_slow():
+    _, longest_wait_ns = close_month([(10_096, 100), (700, MS)])
+    assert longest_wait_ns < 500 * MS
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    "accounts",
+    [
+        [(10_000, 50_000)],
+        [(10_000, 1_000)] * 6,
+        pytest.param([(10_000, 1_000)] * 100, marks=pytest.mark.long),
+    ],
+    ids=["slow visits", "quick visits", "a million"],
+)
+def test_distance_slows_neither_a_job_nor_the_clients_beside_it_much(accounts, monkeypatch):
+    monkeypatch.setattr("simulated_cluster.checks.STRUCTURE_CHECK_ENTRIES", 10_000)
+    nearby_ns, _ = close_month(accounts)
+    distant_ns, longest_wait_ns = close_month(accounts, 70)
+
+    print(
+        f"{nearby_ns / MS:.0f} ms nearby, {distant_ns / MS:.0f} ms at 70 ms, waits {longest_wait_ns / MS:.0f} ms"
+    )
+    assert distant_ns <= 2 * nearby_ns
+    assert longest_wait_ns < (70 + 25) * MS
+
+
+@pytest.mark.campaign
+def test_a_new_leader_does_not_wait_for_the_batches_that_were_in_flight():
+    duration_ns, _ = close_month([(10_000, 50_000)], 70, kills_leader=True)
+    assert duration_ns < 5_000 * MS

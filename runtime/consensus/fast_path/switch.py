@@ -53,7 +53,7 @@ class FastPath:
         loop = self.enter()
         if loop is None:
             return False
-        loop.run(self.consensus.next_housekeeping_ns, self.spin_ns)
+        loop.run(self.consensus.python_due_ns, self.spin_ns)
         self.leave(loop)
         return True
 

@@ -173,7 +173,7 @@ class ConsensusProcess(Process):
 
     def _run_c(self):
         """Returns how long C sleeps, or None if it has given the state back."""
-        reason = self._c_loop.run(self.consensus.next_housekeeping_ns, 0)
+        reason = self._c_loop.run(self.consensus.python_due_ns, 0)
         if self.consensus.leader and self.consensus.raft.progress:
             self.replica.reached["query held in C"] += self._c_loop._lead.read_count > 0
         if reason == (lib.LEADER_SIGNAL if self.consensus.leader else lib.FOLLOWER_SIGNAL):
