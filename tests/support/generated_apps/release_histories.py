@@ -5,6 +5,7 @@ import dataclasses
 import importlib
 import sys
 import warnings
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -34,9 +35,12 @@ class ReleaseCase:
 def run_releases(case):
     """The findings. It writes the releases to the current directory, and imports them."""
     warnings.simplefilter("ignore")
+    sys.path.insert(0, str(Path.cwd()))
     history = History(Random(case.seed))
     try:
-        history.run()
+        scenario = Scenario(history.module.app)
+        history.run(scenario, STEPS)
+        scenario.check_replay(every=5)
     except Exception as error:  # noqa: BLE001 (every kind is a finding)
         what = error.what if isinstance(error, Wrong) else gist(repr(error))
         detail = getattr(error, "detail", repr(error))
@@ -47,32 +51,34 @@ def run_releases(case):
 class History:
     def __init__(self, rng):
         self.rng, self.releases, self.told = rng, draw_releases(rng), []
-        for number, release in enumerate(self.releases):
-            Path(f"release_{number}.py").write_text(source_of(release))
-        sys.path.insert(0, str(Path.cwd()))
-        self.modules = [importlib.import_module(f"release_{n}") for n in range(len(self.releases))]
+        self.modules = [self.load(*numbered) for numbered in enumerate(self.releases)]
         self.active, self.previous = rng.choice((0, 0, 1)), None
         self.model = Installation(self.releases[self.active])
-        self.scenario = Scenario(self.module.app)
+        self.scenario = None
         self.frozen = to_freeze(None, self.module.app)
+
+    def load(self, number, release):
+        Path(f"release_{number}.py").write_text(source_of(release))
+        importlib.invalidate_caches()
+        return importlib.import_module(f"release_{number}")
 
     @property
     def module(self):
         return self.modules[self.active]
 
-    def run(self):
+    def run(self, scenario, length):
+        self.scenario = scenario
         for key in KEYS:
             self.model.create(key)
             self.scenario.ask(key, self.module.Account.put("total", 0))
         steps = self.put, self.mark, self.note, self.wait, self.advance
         steps += self.restart, self.deploy, self.back
-        for step in self.rng.choices(steps, (4, 2, 2, 2, 1, 1, 5, 3), k=STEPS):
+        for step in self.rng.choices(steps, (4, 2, 2, 2, 1, 1, 5, 3), k=length):
             self.told.append(step.__name__)
             step()
             self.check_state()
         self.advance()
         self.check_state()
-        self.scenario.check_replay(every=5)
 
     def check_state(self):
         for key, expected in self.model.accounts.items():
@@ -122,15 +128,7 @@ class History:
             return
         app = self.modules[number].app
         findings = findings_for(self.frozen, app.numbered(self.frozen["ids"]))
-
-        def activate(drop_values):
-            if not drop_values:
-                return self.scenario.upgrade(app)
-            self.scenario.apply(EntryKind.UPGRADE, dropping_values(self.scenario.log[-1].body))
-            if reason := self.scenario.machine.refused_build:
-                raise UpgradeRefused(reason)
-
-        before, refusal = self.active, self.switch(number, activate)
+        before, refusal = self.active, self.switch(number, partial(self.upgrade, number))
         if refusal and "failed:" not in refusal and not any(each.breaks for each in findings):
             # It cannot know which timers a migration takes, and only warns of them.
             expect("verdict of `schema check`", "pending timer" in refusal and bool(findings), True)
@@ -140,9 +138,20 @@ class History:
         if (number := self.previous) is not None:
             apps = self.modules[number].app, self.module.app
             conditions = rollback_conditions(*(app.schema() for app in apps))
-            if self.switch(number, lambda drop: self.scenario.roll_back(drop_values=drop), True):
+            if self.switch(number, partial(self.roll_back, number), True):
                 expect("forecast of a refused rollback", bool(conditions), True)
             self.previous = None if self.active == number else number
+
+    def upgrade(self, number, drop_values):
+        if not drop_values:
+            self.scenario.upgrade(self.modules[number].app)
+            return
+        self.scenario.apply(EntryKind.UPGRADE, dropping_values(self.scenario.log[-1].body))
+        if reason := self.scenario.machine.refused_build:
+            raise UpgradeRefused(reason)
+
+    def roll_back(self, number, drop_values):
+        self.scenario.roll_back(drop_values=drop_values)
 
     def switch(self, number, activate, is_rollback=False):
         """Try a release, and perhaps again with consent. Returns the first refusal."""

@@ -25,14 +25,16 @@ from .hardware import Hardware
 from .loop import MS
 from .trials.generated import GeneratedApp
 from .trials.payouts import Payouts
+from .trials.releases import Releases
 from .trials.tallies import Tallies
 from .weather import Weather
 
-APPS = {"tallies": Tallies, "payouts": Payouts, "generated": GeneratedApp}
-TURNS = ("tallies", "payouts", "tallies", "generated", "payouts")
+APPS = {"tallies": Tallies, "payouts": Payouts, "generated": GeneratedApp, "releases": Releases}
+TURNS = ("tallies", "payouts", "tallies", "generated", "payouts", "tallies", "releases")
 """The apps of consecutive seeds."""
 SIZES = (1, 2, 3, 3, 3, 3, 3, 4, 5, 5)
 COMMITS_PER_ELECTION = 5
+"""An election takes a pre-vote, a vote and a first entry, and its timeout needs some room."""
 EXPECTED_FAILURES = ("The disk is full", "no longer a member", "was removed")
 
 REPORTED_PATHS = {
@@ -120,6 +122,8 @@ def _draw_cluster(seed, rng, trial):
         "snapshot_log_bytes": rng.choice((1, 4, 4, 32, 1024)) * KIB,
         "snapshot_at_stop": rng.random() < 0.7,
     }
+    if rng.random() < 0.5:
+        del settings["heartbeat_ms"], settings["election_ms"]  # The replicas derive them.
     if size == 1 and rng.random() < 0.5:
         settings["peer_address"] = ""
     settings |= trial.settings

@@ -67,6 +67,8 @@ class Cluster:
         self.hardware = hardware
         if hardware is not None:
             hardware.connect(self.network)
+        self.skipped_ns = 0
+        """How far all wall clocks have been set forward."""
         self.costs = Costs()
         self.reached = Counter()
         """How often the run has taken each rare path."""

@@ -34,6 +34,14 @@ class Deployment:
     def wait(self, condition, what):
         return self.cluster.run_until(condition, what, self._within_s)
 
+    def attempts(self, goal, pause_s=RETRY_S):
+        """For a loop that ends at its goal. It lets time pass in between, and raises if that runs out."""
+        deadline_s = self.cluster.now_s + self._within_s
+        while True:
+            yield
+            require(self.cluster.now_s < deadline_s, f"not within {self._within_s:.0f} s: {goal}")
+            self.cluster.run(pause_s)
+
     def pause(self):
         """Let some time pass before the next step. In a storm, a fault often strikes during it."""
         self.cluster.run(self.rng.choice((0, 0.02, 0.6)) * self.rng.random())
@@ -84,10 +92,9 @@ class Deployment:
 
     def advance(self, *, seconds):
         """Run until no job is left, and no timer is due within this time."""
-        deadline_s = self.cluster.now_s + self._within_s
-        while _has_work(self.machine.state, int(seconds * SECOND)):
-            require(self.cluster.now_s < deadline_s, "the jobs and the timers never end")
-            self.cluster.run(0.02)
+        for _ in self.attempts("the jobs and the timers end", pause_s=0.02):
+            if not _has_work(self.machine.state, int(seconds * SECOND)):
+                return
 
     # The operator
 
@@ -106,12 +113,11 @@ class Deployment:
         """Have any member take a snapshot. The weather must be calm."""
         replica = self.rng.choice(self.weather.members)
         applied = replica.applied
-        deadline_s = self.cluster.now_s + self._within_s
-        while replica.counter("snapshot_index") < applied:
-            require(self.cluster.now_s < deadline_s, f"replica {replica.id} takes no snapshot")
+        for _ in self.attempts(f"replica {replica.id} takes a snapshot"):
+            if replica.counter("snapshot_index") >= applied:
+                return
             with contextlib.suppress(Refused, OSError):  # It may be writing one already.
                 self.cluster.control(replica, "snapshot")
-            self.cluster.run(RETRY_S)
 
     def roll_out(self, build):
         """Restart each replica in turn with this build."""
@@ -125,41 +131,37 @@ class Deployment:
     def upgrade(self, build):
         """Roll a build out, and wait for it to take effect by itself. Raises UpgradeRefused."""
         self.roll_out(build)
-        deadline_s = self.cluster.now_s + self._within_s
-        while not self.is_active(build):
-            require(self.cluster.now_s < deadline_s, "a build is neither activated nor refused")
+        for _ in self.attempts("a build is activated or refused", pause_s=0.05):
+            if self.is_active(build):
+                return
             if self._is_held_back():
                 self.activate(build)
-            self.cluster.run(0.05)
 
     def _is_held_back(self):
         """Whether the leader has said that it will not activate the build that it offers."""
         leader = self.cluster.current_leader()
         if leader is None:
             return False
-        offered, machine = leader.logic.offered, leader.machine
-        if offered.is_called(machine.refused_name) or offered.is_called(
-            machine.state.withdrawn_build
-        ):
+        names = leader.machine.refused_name, leader.machine.state.withdrawn_build
+        if any(map(leader.logic.offered.is_called, names)):
             return True
         stopped = leader.said("has stopped preparing")
         require(not stopped, f"no upcaster hangs, but replica {leader.id} says {stopped}")
         with contextlib.suppress(Refused, OSError):
-            return bool(
-                self.cluster.control(leader, "members", operation="list")["preparation_failure"]
-            )
+            listed = self.cluster.control(leader, "members", operation="list")
+            return bool(listed["preparation_failure"])
         return False
 
     def activate(self, build, operation="now", **consent):
         """Do what `leftfold upgrade --now` or `--back` does, until this build is active. Raises
         UpgradeRefused."""
-        deadline_s = self.cluster.now_s + self._within_s
-        while not self.is_active(build):
+        for _ in self.attempts(f"--{operation} is accepted or refused"):
+            if self.is_active(build):
+                break
             try:
                 self._switch(operation, consent)
             except Refused as refused:
-                require(self.cluster.now_s < deadline_s, f"--{operation} is refused: {refused}")
-                self.cluster.run(RETRY_S)
+                self.cluster.note(f"the operator is told: {refused}")
             except OSError:
                 self._wait_out_lost_request()
         self.cluster.reached["rollback"] += operation == "back"
@@ -168,8 +170,9 @@ class Deployment:
         cluster = self.cluster
         leader = self.wait(cluster.current_leader, "a leader serves")
         generation, term = leader.generation, leader.counter("term")
-        while not cluster.control(leader, "upgrade", prepare=operation, **consent)["is_over"]:
-            cluster.run(0.1)
+        for _ in self.attempts("the preparation ends"):
+            if cluster.control(leader, "upgrade", prepare=operation, **consent)["is_over"]:
+                break
         index = cluster.control(leader, "upgrade", operation=operation, **consent)["index"]
 
         def is_replaced():
@@ -205,8 +208,9 @@ class Deployment:
     def _join(self):
         cluster = self.cluster
         cluster.wait_until_ready(cluster.join())
-        while not cluster.control(cluster.leader(), "members", operation="list")["settled"]:
-            cluster.run(RETRY_S)
+        for _ in self.attempts("a new member votes"):
+            if cluster.control(cluster.leader(), "members", operation="list")["settled"]:
+                return
 
     def close(self):
         if self._client is not None:

@@ -79,7 +79,7 @@ class Replica:
         return self.loop.now_ns
 
     def wall_ns(self):
-        return EPOCH_NS + self.loop.now_ns + self.wall_offset_ns
+        return EPOCH_NS + self.cluster.skipped_ns + self.loop.now_ns + self.wall_offset_ns
 
     # What a test looks at
 

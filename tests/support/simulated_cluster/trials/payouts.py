@@ -286,10 +286,9 @@ class Operator:
 
     def wait(self):
         """Let all timers, jobs and effects end."""
-        deadline_s = self.cluster.now_s + self.cluster.hardware.allow_s(120)
-        while _is_busy(self.deployment.machine):
-            require(self.cluster.now_s < deadline_s, "the timers, jobs and effects never end")
-            self.cluster.run(0.1)
+        for _ in self.deployment.attempts("the timers, jobs and effects end"):
+            if not _is_busy(self.deployment.machine):
+                return
 
     # Jobs, and parked or dropped items
 

@@ -1,0 +1,75 @@
+"""Takes a simulated cluster through one of the generator's lines of releases, with skipped ones, mistakes
+and rollbacks. The generator's model predicts each verdict, and each value after it."""
+
+from generated_apps.release_histories import History
+from generated_apps.release_model import source_of
+
+from leftfold.actors.simulation.scenario import pending_timers
+from leftfold.actors.system_messages.system_requests import ReleaseHold
+
+from ..builds import build_of
+from ..checks import require
+from ..deployment import Deployment
+from ..loop import SECOND
+from .trial import Trial
+
+STEPS = 20
+"""A rollout takes seconds here, so a history is shorter than on a `Scenario`."""
+YEAR_NS = 365 * 86_400 * SECOND
+
+
+class Releases(Trial):
+    def __init__(self, rng):
+        super().__init__(rng)
+        self.history = HistoryOnCluster(rng)
+        self.build = self.history.module
+        self.settings["replicated"] = {"session_timeout_ns": YEAR_NS}  # Days will pass.
+
+    def run(self, cluster, weather):
+        weather.keep_changing()
+        deployment = DeploymentOverDays(cluster, weather)
+        self.history.run(deployment, STEPS)
+        weather.settle()
+        deployment.snapshot()
+        self.history.check_state()
+        return self.history.told
+
+
+class HistoryOnCluster(History):
+    def load(self, number, release):
+        return build_of(f"{source_of(release)}\nNUMBER = {number}\n")
+
+    def check_state(self):
+        self.scenario.cluster.note(f"the history has done this: {self.told[-1]}")
+        self.scenario.pause()
+        require(self.scenario.is_active(self.module), "a build has taken effect unasked")
+        super().check_state()
+
+    def upgrade(self, number, drop_values):
+        if drop_values:
+            self.scenario.activate(self.modules[number], drop_values=True)
+        else:
+            self.scenario.upgrade(self.modules[number])
+
+    def roll_back(self, number, drop_values):
+        self.scenario.activate(self.modules[number], "back", drop_values=drop_values)
+
+
+class DeploymentOverDays(Deployment):
+    @property
+    def timers(self):
+        machine = self.machine
+        return pending_timers(
+            machine.app, machine.state.timers.by_id.values(), machine.state.time_ns
+        )
+
+    def advance(self, *, seconds):
+        """Set all clocks forward, with enough to spare for those that a fault has set back."""
+        cluster = self.cluster
+        goal_ns = self.machine.state.time_ns + seconds * SECOND
+        cluster.skipped_ns += 2 * seconds * SECOND
+        for _ in self.attempts("log time follows the clocks"):
+            self.ask_system(ReleaseHold("any entry shows the time"))
+            if self.machine.state.time_ns >= goal_ns:
+                break
+        super().advance(seconds=0)
