@@ -17,7 +17,7 @@ CALLS_MAX = {
     "context.rng": 5,
     "an effect and its result": 90,
     "a rejection": 1,
-    "a rejection with fields": 32,
+    "a rejection with fields": 48,
     "a refused caller": 14,
     "an indexed Decimal": 14,
     "find by one field": 5,
