@@ -367,6 +367,7 @@ def test_browsers(reader: Reader):
     Path("dist/index.html").write_text("the only page")
     reader.run("leftfold web lamps:app --port 8080")
     assert reader.run("curl 127.0.0.1:8080/lots/lamp -H 'Accept: text/html'") == "the only page"
+    assert 'paginate(query: "latest"' in reader.run("leftfold types chat:app")
 
 
 @pytest.mark.campaign
