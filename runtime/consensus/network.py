@@ -70,7 +70,7 @@ class Network:
         """How long a majority takes to answer this replica; 0 if it is alone, or reaches too few."""
         voters = self.raft.membership.voters
         others_needed = majority(len(voters)) - 1
-        round_trips = sorted(filter(None, map(self.round_trip_ns, voters)))
+        round_trips = sorted(self.round_trip_ns(id) for id in voters if self._samples.get(id))
         if not 0 < others_needed <= len(round_trips):
             return 0
         return round_trips[others_needed - 1]

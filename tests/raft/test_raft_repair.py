@@ -59,6 +59,7 @@ def test_a_damaged_replica_does_not_vote() -> None:
     raft.step(RequestVote(2, 1, 5, 99, 4))
 
     assert take(raft) == [
+        RequestVote(1, 2, 2, 0, 0, pre_vote=True),  # It has no log to offer (doubt.py).
         RequestVoteReply(1, 2, 1, False, pre_vote=True),
         RequestVoteReply(1, 2, 5, False),
     ]

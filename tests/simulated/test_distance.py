@@ -78,6 +78,15 @@ def test_a_far_cluster_replaces_its_leader_in_one_term(fault, wait_ms, seed):
         assert command_ms(cluster) < wait_ms and term_of(cluster) == term + 1
 
 
+def test_disks_that_are_slower_than_the_shortest_timeout_still_elect_a_leader():
+    with apart(1, waits=False) as cluster:
+        for replica in cluster:
+            replica.disk.sync_ns = 400 * MS
+        cluster.wait_until_ready()
+        cluster.leader().cut_power()
+        assert command_ms(cluster) < 10_000
+
+
 def test_the_timeout_follows_a_network_that_changes():
     with apart(1) as cluster:
         for round_trip_ms, election_ms in ((300, 1260), (1, 240)):

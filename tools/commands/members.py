@@ -136,7 +136,7 @@ def _show(membership: dict[str, Any]) -> None:
         is_leader = member["id"] == membership["leader"]
         state = STATES.get(member["state"], member["state"]) if member["heard"] else "unreachable"
         if member["heard"] and member.get("snapshot_percent") is not None:
-            state += f" ({member['snapshot_percent']}%)"
+            state = f"{state} ({member['snapshot_percent']}%)"
         lag = "" if member["lag"] is None else f"{member['lag']:,}"
         offers = member.get("offers", "")
         same = ("", str(Build()), membership.get("build"))

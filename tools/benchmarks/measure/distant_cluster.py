@@ -23,7 +23,7 @@ from ..load import notes_app
 from .slow_disk import PRELOADING, build_library
 from .slow_network import HOST, Address, Route, SlowNetwork
 
-IDS = (1, 2, 3)
+IDS = range(1, 4)
 WAIT_S = 120.0
 POLL_S = 0.02
 DIVERTING = """\
