@@ -117,7 +117,10 @@ class ParkedTimers:
                 return timer
             if app.timers[timer.message_id].actor.id != timer.actor_type:
                 raise LookupError
-            _, body = app.encode(app.decode_whole(timer.message_id, timer.body, item.version or 0))
+            # Under newer rules, a build that loses a value of it has made it unreadable.
+            is_checked = self.executor.rules.stored_values_checked
+            decode = app.decode if is_checked else app.decode_whole
+            _, body = app.encode(decode(timer.message_id, timer.body, item.version or 0))
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)

@@ -5,6 +5,7 @@ The steps:
 activation.py         the steps of the entry that names a build
 build_change.py       converts the state; build_change.c has the common case
 kept_types.py         which classes need not be encoded
+removed_fields.py     takes the fields that are gone out of effects and wills
 cluster_versions.py   adapts the state to the new build's cluster version
 former_state.py       what a migration sees of the previous build
 preparation.py        converts the actors in slices before the switch

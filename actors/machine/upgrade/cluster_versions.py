@@ -8,7 +8,7 @@ is replicated: add new rows at the end of their stage.
 from collections.abc import Callable
 from enum import Enum, Flag, auto
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ...app import App
 from ...clock.schedules import follow_new_zones
@@ -18,6 +18,7 @@ from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import Rules
 from .. import adoption, lifetimes, quarantines
+from .inventory import UNREADABLE_VERSION
 from .migration_code import applied_by
 
 
@@ -154,6 +155,18 @@ def _repair_types(switch: Switch) -> None:
         adoption.convert_all(switch.app, switch.state)
 
 
+def _give_up_outdated_timers(switch: Switch) -> None:
+    # Older rules noticed only at a retry that a build had removed an argument of a dropped timer.
+    dropped = switch.state.timers.dropped_timers
+    for id, item in dropped.items():
+        try:
+            switch.old_app.decode_whole(item.timer.message_id, item.timer.body, item.version or 0)
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 (a validator may raise anything)
+            dropped[id] = evolve(item, version=UNREADABLE_VERSION)
+
+
 def _forget_fingerprints(switch: Switch) -> None:
     switch.state.fingerprints = {}
 
@@ -188,6 +201,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
     Stage.AFTER_MIGRATIONS: [
         ("wills_admitted", When.ENDS, _forget_admissions),
         ("dropped_orphans_refused", When.BEGINS | When.ENDS, _adapt_dropped_orphans),
+        ("stored_values_checked", When.BEGINS, _give_up_outdated_timers),
         ("stored_values_checked", When.IS_OFF, _forget_fingerprints),
     ],
 }

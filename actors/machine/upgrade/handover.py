@@ -39,6 +39,7 @@ from .message_check import Harmed, MessageCheck
 from .migration_code import intent_of, is_read
 from .migration_history import MigrationHistory
 from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
+from .removed_fields import strip_removed_fields
 from .stored_classes import StoredClasses
 from .upgrade_checks import invented_fields
 
@@ -136,6 +137,7 @@ class Handover:
         for part, thing in self._to_give_up:
             if part.give_up is not None:
                 part.give_up(state, thing)
+        strip_removed_fields(state, *self._schemas)
         if self._dropped_types:
             for name in [name for name, _ in state.creations if name[0] in self._dropped_types]:
                 state.creations.remove(name)

@@ -349,6 +349,8 @@ class Meanings:
 
     def problems(self, stored: dict[str, Any], upcast: dict[str, Any]) -> set[Problem]:
         """What is wrong with one object. `upcast` is `stored` itself if no upcaster has run."""
+        if not self.risks and stored.items() <= upcast.items():  # Most upcasters only add fields.
+            return set()
         return set(self._in_record(self._root, stored, upcast))
 
     def _in_record(self, record: _Record, stored: Any, upcast: Any) -> Iterator[Problem]:

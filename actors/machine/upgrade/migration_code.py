@@ -88,6 +88,12 @@ def names_used_by(app: App, migration: Route) -> set[str]:
     return {name for code in codes for name in (*names_in(code), *strings_in(code))}
 
 
+def types_used_by(app: App, migration: Route) -> set[int]:
+    """The actor types that a migration names, itself or in the commands that it runs."""
+    classes, _, _ = _reads(app, migration.method.function, enters_commands=True)
+    return {id for id, actor in app.actor_types.items() if classes & {*actor.cls.__mro__}}
+
+
 def intent_of(versions: Versions, version: int) -> Intent:
     """What the upcasters from this version on say about fields.
 
@@ -154,7 +160,8 @@ def _reads(
     codes = set[CodeType]()
     waiting: list[object] = [migration]
     while waiting:
-        for function in reached_from(waiting):
+        reached = reached_from(waiting)
+        for function in reached:
             if not isinstance(function, FunctionType) or not _is_authors(function, packages):
                 continue
             codes.add(function.__code__)
@@ -173,6 +180,11 @@ def _reads(
         seen.update(waiting)
         if enters_commands:  # Such as that of a job, which may never get to run.
             waiting += [each.function for each in waiting if isinstance(each, _native.Method)]
+            messages = {each for each in reached if isinstance(each, type)} - seen
+            seen.update(messages)
+            routes = [route for route in app.commands.values() if route.message in messages]
+            classes.update(route.actor.cls for route in routes)
+            waiting += [route.method.function for route in routes]
     return classes, attributes, codes
 
 

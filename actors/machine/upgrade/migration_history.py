@@ -20,6 +20,7 @@ from .migration_code import (
     mark_of,
     names_used_by,
     repeated_migration,
+    types_used_by,
     unmet_dependency,
 )
 
@@ -125,7 +126,8 @@ class MigrationHistory:
             if not dropped or route.message_id in self.new.messages:
                 continue
             used = {"", *names_used_by(self.old, route)}
-            if any(id in self.applied[name].actor_types and what in used for id, what in dropped):
+            types = types_used_by(self.old, route)
+            if any(id in types and what in used for id, what in dropped):
                 state.migrations[_undone_key(route.message_id)] = UNDONE
 
     def _unmet(self, versions: Versions, version: int) -> Iterator[str]:

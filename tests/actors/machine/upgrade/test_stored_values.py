@@ -252,6 +252,36 @@ def test_every_part_survives_a_rename_and_an_unused_member_in_both_directions(re
     assert stored and stored == list(part.items(fold.machine.state, old.app.messages))
 
 
+WIDER = MESSAGES.replace("status: Status)", "status: Status, n: int = 0)").replace(
+    "status: Status\n", "status: Status\n    n: int = 0\n"
+)
+
+
+def test_an_unused_new_argument_holds_nothing_up_after_a_rollback(release):
+    old, new = release(STATUS + MESSAGES), release(STATUS + WIDER)
+    fold = started(old)
+    fold.upgrade(new.app)
+    nouns = "dropped timer", "pending effect", "leaving command", "running job"
+    for noun in nouns:
+        storing(noun, new, fold)
+    fold.roll_back()
+    for part in (part for part in inventory.PARTS if part.noun in nouns[1:3]):
+        ((_, [message]),) = part.items(fold.machine.state, old.app.messages)
+        assert fold.app.decode_whole(message.id, message.body, 0).status is old.Status.PAID
+    fold.retry_dropped(timers=True)
+    assert (fold.machine.drops.counts.total(), fold.jobs[0].done) == (1, 1)
+
+
+def test_a_dropped_timer_whose_argument_version_8_has_removed_is_not_retried(release):
+    old, new = release(STATUS + WIDER), release(STATUS + MESSAGES)
+    fold = started(old, rules=8)
+    storing("dropped timer", old, fold)
+    upgrade_under_version_8(fold, new)
+    fold.upgrade(new.app)
+    fold.retry_dropped(timers=True)
+    assert not fold.machine.drops.counts
+
+
 def test_a_former_name_stays_while_a_message_is_stored_under_it(release):
     old = release(
         STATUS + MESSAGES.replace("status: Status", "status: Annotated[Status, Was('s')]")
@@ -414,6 +444,16 @@ def test_what_a_job_wrote_counts_as_the_work_of_its_migration(release):
     fold.upgrade(new.app)
     fold.run_jobs()
     fold.roll_back(drop_values=True)
+    assert "dropped what the migration copy_all wrote" in refusal(fold.upgrade, new.app)
+
+
+def test_so_do_the_actors_that_its_job_has_created(release):
+    job = COPY.replace("self.cents = self.x", "Lamp.at(self.key).light()")
+    new = release(account("x: int = 1", job) + LAMP, "Account, Lamp")
+    fold = started(release(account("x: int = 1")), a="pass")
+    fold.upgrade(new.app)
+    fold.run_jobs()
+    fold.roll_back(drop_actors=[new.Lamp])
     assert "dropped what the migration copy_all wrote" in refusal(fold.upgrade, new.app)
 
 
