@@ -280,10 +280,10 @@ def _report(members: dict[str, Any], *, is_rolled_back: bool = False) -> dict[st
             "stack. Restart the voters with other code. If it is only slow, `leftfold upgrade --now` "
             "converts the state while clients wait."
         )
-    elif any(each["stage"] == "failed" for each in preparing):
+    elif 2 * sum(each["stage"] == "failed" for each in preparing) >= max(1, len(offers)):
         step = (
-            "A replica has met data that the new build cannot read; its output says which. If no "
-            "majority gets ready, run `leftfold upgrade --now`."
+            "Followers have met data that the new build cannot read; their output says which. Once "
+            "it is corrected, run `leftfold upgrade --now`."
         )
     elif preparing:
         step = (
@@ -409,7 +409,7 @@ def _print_way_back(console: Console, result: UpgradeCheck) -> None:
         return
     if result.rollback_refused:
         console.print(
-            "warning: With the stored values, `leftfold upgrade --back` would be refused right "
+            "warning: With the stored values, `leftfold upgrade --back` cannot undo this right "
             f"after the upgrade: {result.rollback_refused.removesuffix('.')}."
         )
     elif result.rollback_conditions:

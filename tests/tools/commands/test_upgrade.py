@@ -401,13 +401,13 @@ def test_a_split_loses_nothing_and_is_known_to_have_no_way_back(tmp_path: Path) 
 
     # The new `join` would have made no Address, which counts as a difference.
     output = upgrade(split, "--check", NAME, "--dir", directory, code=1).stdout
-    assert "cannot undo this while there is an actor of Address, which" in output
+    assert "cannot undo this right after the upgrade: it lacks the class Address" in output
     assert "The upgrade runs split" in output and "dropped" not in output
     assert re.search(r"lients will wait about [\d.]+ m?s for that", output)
 
     with replica(directory, NAME, app_directory=str(split)):
         refused = upgrade(tmp_path, "--dir", directory, "--back", code=1).stderr
-    assert "lacks. To undo the release, roll out new code" in refused
+    assert "--drop-actors Address`. Otherwise, undo the release with new code" in refused
 
 
 CROWD = """
