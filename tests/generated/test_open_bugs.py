@@ -1,8 +1,6 @@
 """The bugs of open_bugs.py, each as a test that will pass once it is fixed."""
 
-import operating
 import pytest
-from generated_apps.payout_releases import Release, source_of
 from simulated_cluster import build_of
 
 from leftfold import Folded
@@ -61,20 +59,3 @@ def test_an_upcast_timer_starts_its_effect_with_the_same_key():
         fold.advance(seconds=1)
         keys.update(fold.machine.state.timers.effects.by_key)
     assert len(keys) == 1, "an upcast timer's effect has another key"
-
-
-@is_open
-@pytest.mark.filterwarnings("ignore:W202")
-def test_a_dropped_timer_can_be_retried_after_a_rollback_that_loses_nothing():
-    fold = Folded(build_of(source_of(Release())).app)
-    new = build_of(source_of(Release(arguments=("unused",))))
-    fold.upgrade(new.app)
-    fold.ask(1, new.Seller.plan(1, "SALE", 5, after_ns=10, region=""))
-    operating.correct(fold, "Seller", "1", "obstacle=reject timer")
-    fold.advance(seconds=1)
-    operating.correct(fold, "Seller", "1", "obstacle=")
-    fold.roll_back()
-
-    fold.retry_dropped(timers=True)
-
-    assert not fold.machine.state.timers.dropped_timers

@@ -122,7 +122,7 @@ class MigrationHistory:
         an actor type and the name of a field or a timer's method, or "" for all its actors."""
         for name in self.pending:
             state.migrations.pop(_undone_key(self._id_of(name)), None)
-        for name, route in self.old.migrations.items():
+        for route in self.old.migrations.values():
             if not dropped or route.message_id in self.new.messages:
                 continue
             used = {"", *names_used_by(self.old, route)}

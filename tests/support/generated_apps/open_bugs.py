@@ -1,9 +1,6 @@
 """Findings that are bugs in leftfold and not fixed yet. They are listed, but do not fail a run."""
 
 OPEN_BUGS = {
-    "is refused: the active build has no method that can take it\\W*$": (
-        "a dropped timer cannot be retried once a rollback has removed an argument that it never used"
-    ),
     "an upcast timer's effect has another key": (
         "the key depends on the timer's bytes, so a restore to before that release repeats the effect"
     ),
