@@ -28,6 +28,11 @@ if TYPE_CHECKING:
     from .._native import CData
 
 PLACE_EVERY_BYTES = 256 * 1024
+SLOT_BYTES_MIN = {
+    slots.ENTRY: slots.ENTRY_FIELDS.size,
+    slots.HARD_STATE: slots.HARD_STATE_FIELDS.size,
+    slots.TRUNCATE: slots.TRUNCATE_FIELDS.size,
+}
 
 
 class Inconsistent(Exception):
@@ -109,7 +114,7 @@ class LogIndex:
         unpack, header_bytes = slots.HEADER.unpack_from, slots.HEADER_BYTES
         while at < end:
             length, kind, _ = unpack(run, at)
-            if not header_bytes <= length <= end - at:
+            if not SLOT_BYTES_MIN.get(kind, header_bytes) <= length <= end - at:
                 raise Inconsistent(f"a slot of {length} bytes with {end - at} left")
             if kind == slots.ENTRY:
                 _, _, _, index, term, time_ns, entry_kind, _, _ = slots.ENTRY_FIELDS.unpack_from(
@@ -122,6 +127,8 @@ class LogIndex:
                     first_index = index
                 self.place(index, segment, offset)
                 if entry_kind == EntryKind.SKIP:
+                    if length < slots.ENTRY_HEADER_BYTES + SKIP_BODY.size:
+                        raise Inconsistent(f"entry {index} is a SKIP of only {length} bytes")
                     self.skips.append(
                         (index, *SKIP_BODY.unpack_from(run, at + slots.ENTRY_HEADER_BYTES)[:2])
                     )

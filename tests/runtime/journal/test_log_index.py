@@ -3,8 +3,10 @@
 import random
 
 import attrs
+import pytest
 from attrs import define, field
 
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.journal.log_index import Inconsistent, LogIndex
 from leftfold.runtime.protocol import slots
 
@@ -114,3 +116,17 @@ def test_an_unusual_run_is_left_to_python_unchanged() -> None:
         assert state_of(log_index) == before
     assert log_index.fold_common_case(memoryview(slots.pack_hard_state(9, 2, 1)), 1, 8192) == 0
     assert (log_index.term, log_index.voted_for, log_index.commit) == (9, 2, 1)
+
+
+@pytest.mark.parametrize(
+    "slot",
+    [
+        slots.HEADER.pack(8, slots.ENTRY, 0),
+        slots.HEADER.pack(8, slots.HARD_STATE, 0),
+        slots.HEADER.pack(8, slots.TRUNCATE, 0),
+        slots.pack_entry_header(1, 1, 0, EntryKind.SKIP, 0),
+    ],
+)
+def test_a_slot_that_is_too_short_for_its_type_is_inconsistent(slot: bytes) -> None:
+    with pytest.raises(Inconsistent, match=f"{len(slot)} bytes"):
+        LogIndex().fold(memoryview(slot), 1, 4096)
