@@ -114,6 +114,7 @@ class Lib:
     ENTRY_CHECK: Final[int]
     ENTRY_UPGRADE: Final[int]
     ENTRY_QUARANTINE: Final[int]
+    ENTRY_BUILD_PART: Final[int]
     ENTRY_REPLAY: Final[int]
     ENTRY_SILENT: Final[int]
     ENTRY_CATCH_UP: Final[int]

@@ -33,6 +33,7 @@ from ..machine_state.jobs import Batch, read_batch
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol.assigned_ids import assign
+from ..protocol.build_parts import join_build
 from ..protocol.build_record import BuildRecord, is_rollback, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
@@ -257,6 +258,8 @@ class Machine:
             WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
+        elif kind == EntryKind.BUILD_PART:
+            state.build_parts += bytes(body)
         elif kind == EntryKind.QUARANTINE:
             self._quarantine(bytes(body))
         state = self.state  # An upgrade replaces it.
@@ -271,6 +274,8 @@ class Machine:
 
     def _change_build(self, kind: int, body: bytes) -> None:
         self._position[1] = self._position[2] = 0  # No command runs, whatever ends this process.
+        body = join_build(self.state.build_parts, body)
+        self.state.build_parts = b""
         activation.change_build(self, kind, body, is_skipped=(self.state.index, 0) in self._skips)
         # A rollback names no build, and has the same leader as the entries before it.
         if not is_rollback(body) or kind == EntryKind.TERM_START:

@@ -72,6 +72,8 @@ class State:
     streams: Streams = field(factory=Streams, repr=False)
     # The name of the build that was active before calls were checked (rules.py), if it stayed.
     unchecked_build: str = field(default="", repr=False)
+    # The sources of a build whose record has yet to follow (build_parts.py).
+    build_parts: bytes = field(default=b"", repr=False, kw_only=True)
     # The secret behind `context.secure_rng`; empty if the log holds no entropy.
     random_key: bytes = field(default=b"", repr=False, kw_only=True)
     receipts: Receipts = field(factory=Receipts, repr=False)

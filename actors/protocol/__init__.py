@@ -1,6 +1,7 @@
 """What the machine reads from the log and writes to clients. All of it is replicated state.
 
 slot_layout.py       the bytes of commands, replies and events; slot_layout.h for C
+build_parts.py       a build whose sources take several entries
 build_record.py      which build of the app is active as of an entry
 rules.py             which of leftfold's behaviors are active as of an entry
 entry_rules.py       those of the entry that is being applied

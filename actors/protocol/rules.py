@@ -205,6 +205,9 @@ class Rules:
     """A change of build checks the meaning of every stored value, consent is for one field, and a
     rollback is judged by the values (machine/upgrade/handover.py). Each converted value has its
     declared type. Before, the verdicts were those of machine/upgrade/version_8.py."""
+    builds_in_parts = Rule(9)
+    """The sources of a build may take several entries (build_parts.py). Before, the log did not keep
+    those that needed more than one."""
 
 
 def __getattr__(name: str) -> int:

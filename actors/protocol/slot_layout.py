@@ -77,6 +77,7 @@ class EntryKind(IntEnum):
     CHECK = 5
     UPGRADE = 6
     QUARANTINE = 7
+    BUILD_PART = 8
 
 
 class Status(IntEnum):

@@ -21,6 +21,7 @@
     JOBS         a msgpack array of (is running, `StoredJob` without its keys); from version 8 on
     JOB_KEYS     a msgpack array of (job id, kind of keys, a run of keys); from version 8 on
     RANDOM_KEY   32 bytes; from cluster version 6 on, if the app uses `context.secure_rng`
+    BUILD_PARTS  the sources of a build whose record has yet to follow, if any (build_parts.py)
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on
     WILLS        a msgpack array of `WillOwner`; from cluster version 6 on
@@ -99,6 +100,7 @@ class Kind(IntEnum):
     JOBS = 40
     JOB_KEYS = 41
     RANDOM_KEY = 31
+    BUILD_PARTS = 32
     RECEIPTS = 20
     WILLS = 21
     CREATIONS = 17
@@ -115,6 +117,7 @@ ORDER: tuple[int, ...] = (
     Kind.JOBS,
     Kind.JOB_KEYS,
     Kind.RANDOM_KEY,
+    Kind.BUILD_PARTS,
     Kind.STREAMS,
     Kind.RECEIPTS,
     Kind.WILLS,

@@ -132,6 +132,7 @@ class Reader:
             Kind.JOBS: self._jobs,
             Kind.JOB_KEYS: self._job_keys,
             Kind.RANDOM_KEY: self._random_key,
+            Kind.BUILD_PARTS: self._build_parts,
             Kind.STREAMS: self._streams,
             Kind.RECEIPTS: self._receipts,
             Kind.WILLS: self._wills,
@@ -331,6 +332,9 @@ class Reader:
 
     def _job_keys(self, payload: memoryview) -> None:
         jobs.read_job_keys(self.state.jobs, payload)
+
+    def _build_parts(self, payload: memoryview) -> None:
+        self.state.build_parts = bytes(payload)
 
     def _random_key(self, payload: memoryview) -> None:
         self.state.random_key = bytes(payload)

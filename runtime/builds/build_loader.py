@@ -30,6 +30,7 @@ from attrs import define, field
 from ...actors import _native
 from ...actors._native import STACK_CALLS_MIN
 from ...actors.app import App
+from ...actors.protocol.build_parts import NAMES_BYTES, PART_BYTES_MAX, PARTS_MAX, part_bytes_for
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import FIRST, NEWEST
 from ...actors.settings import AppSettings, use_settings
@@ -44,7 +45,7 @@ from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
 from .libraries import changes_since
 from .load_app import import_of
-from .source_archive import BYTES_MAX, NAMES_BYTES, DecimalContext, SourceArchive
+from .source_archive import BYTES_MAX, DecimalContext, SourceArchive
 
 
 @define(eq=False)
@@ -96,8 +97,9 @@ class BuildLoader:
         app: App,
         name: str,
         directory: Path,
-        entry_bytes_max: int = BYTES_MAX + NAMES_BYTES,
+        entry_bytes_max: int = PART_BYTES_MAX + NAMES_BYTES,
         *,
+        parts_max: int = PARTS_MAX,
         scratch: Path | None = None,
         tried: bool = True,
         last_trial: Path | None = None,
@@ -111,7 +113,7 @@ class BuildLoader:
         build = build_of(app, name.partition(":")[0])
         loader = cls(app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch)
         loader.code_name = str(build)
-        bytes_max = min(BYTES_MAX, max(0, entry_bytes_max - NAMES_BYTES))
+        bytes_max = min(BYTES_MAX, parts_max * part_bytes_for(entry_bytes_max))
         try:
             archive = SourceArchive.of(app, name, directory)
             loader._offered_modules, loader._decimal = set(archive.modules), archive.extras.decimal

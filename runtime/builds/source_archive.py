@@ -15,6 +15,7 @@ import re
 import sys
 import tokenize
 import zlib
+from functools import lru_cache
 from hashlib import blake2b
 from pathlib import Path
 
@@ -30,10 +31,8 @@ from .data_files import DataFiles, find_data_files
 from .libraries import versions_of
 from .load_app import import_of, settings_of
 
-BYTES_MAX = 192 * 1024
-"""The size limit of the packed sources, which must fit into the body of one entry."""
-NAMES_BYTES = 4 * 1024
-"""The space reserved for the rest of that body."""
+BYTES_MAX = 4 * 1024 * 1024
+"""The size limit of the packed sources. The state and each snapshot hold those of two builds."""
 FILE_BYTES_MAX = 4 * 1024 * 1024
 """A larger data file is not even tried."""
 IMPORT = re.compile(r"^\s*(?:lazy\s+)?(?:import|from)\s+(\w+)", re.MULTILINE)
@@ -192,6 +191,7 @@ class SourceArchive:
         return packed
 
     @classmethod
+    @lru_cache(2)  # The entry that activates a build asks several times, while clients wait.
     def unpack(cls, packed: bytes) -> "SourceArchive":
         """Read what `pack` has written."""
         first = zlib.decompressobj()

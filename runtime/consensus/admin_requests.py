@@ -141,7 +141,8 @@ class AdminRequests:
         if reason:
             self._refuse(control, reason)
             return None
-        fields = {"index": self.raft.log.last + 1}
+        parts, _ = self.upgrades.split(body)
+        fields = {"index": self.raft.log.last + len(parts) + 1}
         self.admin_replies.answer(control, self.feed.fed, fields)
         return body
 

@@ -488,7 +488,7 @@ class Consensus:
                 control = slots.unpack_control(slot)
                 body = self.admin_requests.execute(control, self.digest, now_ns)
                 if body is not None:
-                    self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
+                    self.upgrades.proposed = self._propose_build(EntryKind.UPGRADE, body, now_ns)
                     self._propose_entropy(now_ns)
                     self.preparations.forget()
         self.draining = split.drain
@@ -588,10 +588,26 @@ class Consensus:
             preparations.forget()
         elif preparations.is_ready(
             self.upgrades.common_version() or 0, now_ns
-        ) and self._has_room_for(len(body)):
-            self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
+        ) and self._has_room_for(min(len(body), self.config.limits.entry_bytes_max)):
+            self.upgrades.proposed = self._propose_build(EntryKind.UPGRADE, body, now_ns)
             self._propose_entropy(now_ns)
             preparations.forget()
+
+    def _propose_build(self, kind: int, body: bytes, now_ns: int) -> int:
+        """Like `propose`, for a build's record, whose sources may need entries of their own."""
+        parts, last = self.upgrades.split(body)
+        if not parts:
+            return self.propose(kind, body, now_ns)
+        for part in parts:
+            self._follow_up(EntryKind.BUILD_PART, part, now_ns)
+        return self._follow_up(kind, last, now_ns)
+
+    def _follow_up(self, kind: int, body: bytes, now_ns: int) -> int:
+        """Append an entry that no other may overtake, and return its index. No limit applies."""
+        assert self.log_time is not None
+        time_ns = max(self.log_time.at(now_ns), self.raft.log.last_time_ns)
+        self.feed.proposed(len(body))
+        return self.raft.follow_up(kind, body, time_ns)
 
     def _update_link_policy(self) -> None:
         """Allow links to replicas with different code only while the log has the active build's
@@ -702,9 +718,14 @@ class Consensus:
         if self._is_alone or not self.serving:  # Otherwise clients would wait for the conversion.
             record = self.upgrades.at_term_start(is_alone=self._is_alone)
         bodies = self._names_of_build() if record is None else [record]
+        parts, _ = self.upgrades.split(bodies[0])
+        if parts:  # A term cannot begin with a part.
+            bodies = [self.build.text.encode()]
         self.serve_from = self.raft.start_term(self.log_time.at(now_ns), *bodies) + len(bodies) - 1
         for body in bodies:
             self.feed.proposed(len(body))
+        if record is not None and parts:
+            self.serve_from = self._propose_build(EntryKind.TERM_START, record, now_ns)
         self.serve_from = self._propose_entropy(now_ns) or self.serve_from
         for position in self.config.skip:
             self.serve_from = self.propose(EntryKind.SKIP, slots.pack_skip_body(*position), now_ns)
@@ -716,10 +737,7 @@ class Consensus:
         """Refresh the key of `context.secure_rng`, if the app uses it. Returns the entry's index, or 0."""
         if not self.build.needs_entropy:
             return 0
-        assert self.log_time is not None
-        time_ns = max(self.log_time.at(now_ns), self.raft.log.last_time_ns)
-        self.feed.proposed(KEY_BYTES)
-        return self.raft.follow_up(EntryKind.TIME, self.random_bytes(KEY_BYTES), time_ns)
+        return self._follow_up(EntryKind.TIME, self.random_bytes(KEY_BYTES), now_ns)
 
     def _names_of_build(self) -> list[bytes]:
         """The bodies of the entries that start a term, if they activate no new build."""

@@ -15,6 +15,7 @@ from typing import Any
 
 from attrs import define, evolve, field
 
+from ...actors.protocol.build_parts import part_bytes_for
 from ...actors.protocol.build_record import BuildRecord
 from ...raft import Config, Damage, HardState, Log, Membership, Observer, Raft, Stored
 from ...raft.doubt import LogEnd
@@ -199,7 +200,8 @@ class Startup:
         member_addresses = MemberAddresses(
             raft, peers, config.peer_address, report, election_timeout
         )
-        upgrades = Upgrades(raft, offered, peers.offers, report)
+        part_bytes = part_bytes_for(config.limits.entry_bytes_max)
+        upgrades = Upgrades(raft, offered, peers.offers, report, part_bytes=part_bytes)
         admin_replies = AdminReplies(send)
         known = dict.fromkeys(recovered.skips, recovered.last) | dict.fromkeys(config.skip, 0)
         skips = Skips(

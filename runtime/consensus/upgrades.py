@@ -15,6 +15,7 @@ from typing import Any
 
 from attrs import define, evolve, field
 
+from ...actors.protocol.build_parts import PART_BYTES_MAX, split_build
 from ...actors.protocol.build_record import BuildRecord, dropping_values
 from ...actors.protocol.rules import Rules
 from ...raft import Raft
@@ -37,6 +38,8 @@ class Upgrades:
     offers: Mapping[int, BuildOffer]
     """What the linked replicas offer (peer_messages.py)."""
     report: Callable[[dict[str, Any]], None]
+    part_bytes: int = field(default=PART_BYTES_MAX, kw_only=True)
+    """How much of the sources fits into one entry."""
     active: ActiveBuild = field(factory=ActiveBuild, init=False)
     """The active build, as last reported by logic."""
     proposed: int = field(default=0, init=False)
@@ -47,7 +50,15 @@ class Upgrades:
 
     def record(self, rules: int) -> bytes:
         """The record of the offered build, with these rules."""
-        return evolve(self.offered, rules=rules).encode()
+        sources = self.offered.sources if self._can_keep_sources(rules) else b""
+        return evolve(self.offered, rules=rules, sources=sources).encode()
+
+    def _can_keep_sources(self, rules: int) -> bool:
+        return len(self.offered.sources) <= self.part_bytes or Rules(rules).builds_in_parts
+
+    def split(self, body: bytes) -> tuple[list[bytes], bytes]:
+        """The bodies of the BUILD_PART entries that this body needs, and the one that follows them."""
+        return split_build(body, self.part_bytes)
 
     def offers_of_voters(self) -> dict[int, BuildOffer]:
         """What each voter offers, including this one; empty for a voter that is unreachable."""
@@ -128,7 +139,12 @@ class Upgrades:
             not offer.rules or not offer.build.strictly_matches(own) for offer in offers.values()
         ):
             return None
-        return min(offer.rules for offer in offers.values())
+        rules = min(offer.rules for offer in offers.values())
+        if not self._can_keep_sources(rules) and all(
+            offer.has_sources for offer in offers.values()
+        ):
+            return None  # Without its sources, the next upgrade would need a stop of all replicas.
+        return rules
 
     def _report_differences(self, now_ns: int) -> None:
         """Report once if voters keep offering a build other than the active one."""
@@ -154,6 +170,9 @@ class Upgrades:
 
     def _differences(self) -> str:
         offers = self.offers_of_voters()
+        for id, offer in offers.items():
+            if offer.rules and not self._can_keep_sources(offer.rules):
+                return f"replica {id} needs a newer leftfold for a build of this size"
         return ", ".join(
             f"replica {id} {f'has build {offer.build}' if offer.build else 'is unreachable'}"
             for id, offer in offers.items()

@@ -103,7 +103,8 @@ enum entry_kind {
     ENTRY_CONFIGURATION = 4,
     ENTRY_CHECK = 5,
     ENTRY_UPGRADE = 6,
-    ENTRY_QUARANTINE = 7
+    ENTRY_QUARANTINE = 7,
+    ENTRY_BUILD_PART = 8
 };
 
 /* Flags in an ENTRY's tag. With either of the first two, logic applies the entry but sends no replies. */

@@ -136,7 +136,7 @@ def test_under_load_no_crash_activates_the_release_on_disk_and_a_restart_does(fo
 )
 def test_the_folder_may_be_gone(folder, extra, monkeypatch):
     monkeypatch.setattr(replicas, "can_fork", lambda: False)
-    large = f"NOISE = {os.urandom(300_000).hex()!r}"
+    large = f"NOISE = {os.urandom(4_500_000).hex()!r}"
     write(folder, {"shop.py": APP + extra, ".env": "", "too_large_for_the_log.py": large})
     with chdir(folder), shop(folder, resp_port=0) as running, connect(running) as client:
         os.chdir(folder.parent)

@@ -24,8 +24,10 @@ from ...actors.errors import DefinitionError
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
 from ...actors.protocol.assigned_ids import Claim, assign
+from ...actors.protocol.build_parts import is_in_parts, join_build
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import code_of_a_log
+from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot import format as snapshot_format
 from ...actors.snapshot.reader import LoadBuild
 from ...actors.snapshot.writer import empty
@@ -33,6 +35,7 @@ from ...runtime.builds.build_loader import BuildLoader
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
+from ...runtime.protocol.slots import EntryHeader
 from ...runtime.protocol.snapshot_file import read_header
 from .log_reader import History, open_history
 from .start_point import snapshot_content
@@ -209,8 +212,46 @@ def builds_of(
 def recorded_builds(history: History) -> list[BuildRecord]:
     """The builds that the retained log names, oldest first. None of them is imported."""
     _, (oldest, _, _) = _before(history)
-    bodies = [oldest, *(bytes(body) for _, body in history.build_entries())]
+    bodies = [oldest, *(body for _, body in _whole_build_entries(history))]
     return [record for body in bodies if (record := BuildRecord.read(body)) is not None]
+
+
+def _whole_build_entries(history: History) -> Iterator[tuple[EntryHeader, bytes]]:
+    """The entries that may activate a build, each with its sources. One whose first parts are no longer
+    retained is left out: every replay starts from a later snapshot, which has its build."""
+    for entry, stored in history.build_entries():
+        body = bytes(stored)
+        parts = _parts_before(history, entry.index) if is_in_parts(body) else b""
+        if parts is not None:
+            yield entry, join_build(parts, body)
+
+
+def _parts_before(history: History, index: int) -> bytes | None:
+    """The sources in the entries before this one; None if neither the log nor a snapshot has them."""
+    parts = b""
+    for at in range(index - 1, history.first - 2, -1):
+        entry, body = next(history.entries(at, at), (None, b""))
+        if entry is not None and entry.kind != EntryKind.BUILD_PART:
+            return parts
+        if (stored := _parts_in_snapshot(history, at)) is not None:
+            return stored + parts
+        parts = bytes(body) + parts
+    return None
+
+
+def _parts_in_snapshot(history: History, index: int) -> bytes | None:
+    """None if there is no intact snapshot of this entry."""
+    if index not in history.snapshots:
+        return None
+    with suppress(OperatorError):
+        content = snapshot_content(history.snapshots[index], history.identity, index)
+        records = snapshot_format.split(content)
+        return b"".join(
+            bytes(payload)
+            for kind, _, payload in records
+            if kind == snapshot_format.Kind.BUILD_PARTS
+        )
+    return None
 
 
 def _numbered(app: App, table: dict[str, int]) -> App:
@@ -292,7 +333,7 @@ def named_builds(
     activations: list[tuple[int, BuildRecord]] = []
     if machine.build is not None:
         activations.append((history.first, machine.build))
-    for entry, body in history.build_entries():
+    for entry, body in _whole_build_entries(history):
         if entry.index in unchanged:
             continue
         state.index = entry.index - 1

@@ -46,6 +46,7 @@ NAMES = {
     EntryKind.CHECK: "check",
     EntryKind.UPGRADE: "upgrade",
     EntryKind.QUARANTINE: "quarantine",
+    EntryKind.BUILD_PART: "build_part",
 }
 SESSION_KINDS = {SlotType.OPEN: "open", SlotType.CLOSE: "close"}
 KINDS = ("command", *SESSION_KINDS.values(), *NAMES.values())

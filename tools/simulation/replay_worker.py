@@ -71,7 +71,10 @@ def save(log: Log, directory: Path) -> None:
     from ...runtime.builds.build_loader import BuildLoader
     from .data_directory import write_directory
 
-    records = [BuildLoader.of(name.load(), str(name), Path.cwd()).offered for name in log.apps]
+    # Further entries would move the commands, whose results may depend on their positions.
+    records = [
+        BuildLoader.of(name.load(), str(name), Path.cwd(), parts_max=1).offered for name in log.apps
+    ]
 
     def with_sources(time_ns: int, kind: int, body: bytes) -> tuple[int, int, bytes]:
         is_build = kind in (EntryKind.TERM_START, EntryKind.UPGRADE)

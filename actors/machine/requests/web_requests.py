@@ -1,5 +1,6 @@
 """Answers the system requests of web servers (system_messages/web_requests.py), and runs wills."""
 
+from functools import lru_cache
 from zlib import crc32
 
 from attrs import define, evolve
@@ -29,6 +30,8 @@ NOT_RUN = (
     Status.FORBIDDEN,
 )
 """No handler has seen the command, so a retry with the same key may still run it."""
+_checksum = lru_cache(1)(crc32)
+"""Every poll asks for that of the active build, whose record may have megabytes."""
 
 
 @define(eq=False)
@@ -144,7 +147,7 @@ class WebRequests:
     def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
         """What has changed since an index."""
         state, log = self.state, self.executor.change_log
-        status = crc32(state.build), bool(state.wills.by_owner), self._creations.last_index
+        status = _checksum(state.build), bool(state.wills.by_owner), self._creations.last_index
         batch = None
         log.note_load(request.load)
         if request.after is not None:
@@ -161,7 +164,7 @@ class WebRequests:
         """A part of the active build's record."""
         build, offset = self.state.build, request.offset
         return requests.BuildPart(
-            crc32(build), build[offset : offset + OUTSIDE_BYTES_MAX], len(build)
+            _checksum(build), build[offset : offset + OUTSIDE_BYTES_MAX], len(build)
         )
 
     def find_actor(self, request: requests.FindActor) -> requests.Existence:

@@ -505,7 +505,7 @@ UNKEPT = {
     "too much": (
         {"bank.py": bank("pass", "import rates")},
         "".join(f"N{n} = {hash(str(n)) ** 3}\n" for n in range(9_000)),
-        f"and {BYTES_MAX} can be kept",
+        "and 100000 can be kept",
     ),
 }
 
@@ -517,6 +517,8 @@ def test_code_that_cannot_be_stored_is_reported_at_startup_and_still_runs(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     files, rates, expected = UNKEPT[case]
+    if case == "too much":
+        monkeypatch.setattr("leftfold.runtime.builds.build_loader.BYTES_MAX", 100_000)
     finders = list(sys.meta_path)
     loader = started(tmp_path, {**files, "rates.py": rates})
     sys.__dict__.pop("rates_loaded", None)
