@@ -38,6 +38,9 @@ def shorten_start() -> None:
 
 def cache_methods() -> None:
     """Let attrs take compiled methods from the cache."""
+    # Whoever can write to the parent could swap the cache for another after it was checked.
+    if not os.path.isabs(CACHE) or not _is_private(os.path.realpath(os.path.dirname(CACHE))):
+        return
     if not sys.dont_write_bytecode:
         with suppress(OSError):
             os.mkdir(CACHE, 0o700)
@@ -49,7 +52,7 @@ def cache_methods() -> None:
 
 def _is_private(directory: str) -> bool:
     """Whether only this user can put code into the directory. Under sudo, it may be another's."""
-    if sys.platform == "win32" or not os.path.isabs(directory):
+    if sys.platform == "win32":
         return False
     try:
         status = os.lstat(directory)

@@ -45,9 +45,10 @@ def test_a_second_start_compiles_no_methods_whatever_its_hash_seed(tmp_path):
     assert set(tmp_path.iterdir()) == files
 
 
-def test_a_cache_that_others_can_write_is_not_used(tmp_path):
+@pytest.mark.parametrize("name", [".", "leftfold"])
+def test_a_cache_that_others_can_write_or_replace_is_not_used(tmp_path, name):
     tmp_path.chmod(0o777)
-    subprocess.check_output([sys.executable, "-P", "-c", COUNT, tmp_path])
+    subprocess.check_output([sys.executable, "-P", "-c", COUNT, tmp_path / name])
     assert not list(tmp_path.iterdir())
 
 
