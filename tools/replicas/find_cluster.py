@@ -38,6 +38,7 @@ class Target:
     """The value of --connect, which overrides the directory's addresses."""
     is_given: bool = False
     """Whether a flag or a variable named the directory, so that no address may stand in for it."""
+    is_from_variable: bool = False
     reason: str = ""
     """Why this directory was chosen; empty if there was no choice."""
     config: Path | None = None
@@ -66,6 +67,9 @@ class Target:
 
     def awaited_address_list(self) -> str:
         """The addresses for a server or a worker, which may start before its cluster does."""
+        if self.is_from_variable:
+            # It may share its environment with a replica that starts later, or in another container.
+            return evolve(self, is_given=False)._address_list(is_named=True)
         if self.is_stopped and not _has_data(self.directory):
             raise OperatorError(
                 f"{self.directory} holds no replica, so its address is unknown: start the replica "
@@ -155,11 +159,12 @@ def find_cluster(
     running = [path for path in existing if _runs_in(path)]
     if setting := configured_location(SettingsFile.find(config)).get("dir"):
         configured = Path(setting.value)
-        is_given = setting.source == "LEFTFOLD_DIR"
+        target = Target(configured, reason=f"from {setting.source}", config=config)
+        if setting.source == "LEFTFOLD_DIR":
+            return evolve(target, is_given=True, is_from_variable=True)
         # `leftfold dev` and `up` ignore the config's directory, which may be a server's.
-        if is_given or os.path.exists(configured) or not running:
-            reason = f"from {setting.source}"
-            return Target(configured, is_given=is_given, reason=reason, config=config)
+        if os.path.exists(configured) or not running:
+            return target
         return Target(running[0], reason=f"{configured} does not exist", config=config)
 
     chosen = (running or existing or defaults)[0]

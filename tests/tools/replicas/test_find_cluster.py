@@ -172,3 +172,14 @@ def test_a_servers_directory_in_the_config_does_not_hide_what_runs_here(ports):
 )
 def test_a_mistaken_flag_never_leads_to_the_default_address(line):
     assert choice(line, "_address_list") in (cli.EXIT_OPERATOR, cli.EXIT_USAGE)
+
+
+def test_a_worker_with_the_replicas_variables_may_start_before_it(ports, monkeypatch):
+    monkeypatch.setenv("LEFTFOLD_DIR", "variable")
+    monkeypatch.setenv("LEFTFOLD_PORT", str(ports["variable"]))
+    address = f"127.0.0.1:{ports['variable']}"
+    assert choice("work charging:app", "_address_list") == address
+    assert choice("jobs", "_address_list") == cli.EXIT_OPERATOR
+
+    open_identity(Path("variable"), APP)  # The replica has begun, but does not listen yet.
+    assert choice("work charging:app", "_address_list") == address
