@@ -87,10 +87,10 @@ def _with_key(rows: list[QuarantinedRow], key: str) -> list[QuarantinedRow]:
 
 
 def _as_listed(key: str) -> str:
-    """A key without its quotes, or a tuple without its spaces."""
+    """A key without its quotes, or a tuple without its spaces and needless escapes."""
     if key.startswith("["):
         with suppress(ValueError):
-            return msgspec.json.format(key, indent=-1)
+            return msgspec.json.encode(msgspec.json.decode(key)).decode()
     return unquoted(key)
 
 
