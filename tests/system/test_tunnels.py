@@ -24,6 +24,7 @@ from leftfold.runtime.replica.host_address import address_text
 from leftfold.runtime.replica.identity import load_identity
 from leftfold.runtime.web.cluster_link import ClusterLink
 from leftfold.tools.cli import call
+from leftfold.tools.commands.members import wait_settled
 from leftfold.tools.replicas import find_leader
 from leftfold.tools.replicas.admin_client import AdminClient
 from leftfold.tools.replicas.member_address import MemberAddress
@@ -94,6 +95,30 @@ def scouted(address, cluster_id):
             if answer := scout.receive(data):
                 link.sendall(answer)
     return scout
+
+
+def test_clients_with_a_token_outlive_every_member_that_they_were_given(tmp_path, monkeypatch):
+    def replace(old):
+        new = running.join(old)
+        running.wait_ready(new)
+        wait_settled([running.serves[old]], 0, DEADLINE_S)
+        running.transfer(new)
+        wait_settled([running.serves[new]], running.members(new)["last"], DEADLINE_S)
+        removal = running.members(new, operation="remove", id=old)
+        wait_settled([running.serves[new]], removal["index"], DEADLINE_S)
+        running.kill(old)
+
+    async def main():
+        given = running.addresses
+        async with Client.connect(given, token=TOKEN) as client:
+            with BlockingClient.connect(given, token=TOKEN) as blocking:
+                assert await client.ask("a", Add(1)) == blocking.ask("b", Add(1))
+                await asyncio.to_thread(replace, 1)
+                assert await client.ask("a", Add(1)) == blocking.ask("b", Add(1))
+
+    monkeypatch.setenv("LEFTFOLD_TOKEN", TOKEN)
+    with cluster(tmp_path, count=1, tokens=(TOKEN,), **STEADY) as running:
+        asyncio.run(main())
 
 
 def test_every_kind_of_client_goes_on_to_a_member_that_proves_itself(members):

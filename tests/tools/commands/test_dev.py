@@ -209,6 +209,7 @@ def test_a_save_keeps_the_page_open_regenerates_the_types_and_prints_two_lines(r
     with Dev(root, "--web=0", "--no-console") as dev:
         url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
         assert add(url, {"step": 1}) == "1"
+        assert url.endswith(":" + (root / "leftfold-data/web-port").read_text())  # For Vite.
         before, port = dev.output.read_text(), dev.port
         browser = threading.Thread(target=browse)
         browser.start()

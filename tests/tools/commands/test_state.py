@@ -1,10 +1,13 @@
 """`leftfold state`: one actor as JSON, from a running replica or from any position in a log."""
 
 import json
+import os
 import socket
 import subprocess
+import sys
 import threading
 from collections.abc import Iterator
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +18,7 @@ from processes.cluster import STEADY, Cluster
 from processes.command import leftfold
 from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, shm_leftovers, wait_until
 from processes.wire_clients import ADD, FAIL, connected
-from samples.written_log import WrittenLog
+from samples.written_log import START_NS, WrittenLog
 
 from leftfold import BlockingClient
 from leftfold.actors.ledger import Deposit, app
@@ -63,6 +66,18 @@ def test_a_directory_shows_the_state_at_any_position(log: WrittenLog) -> None:
     assert (at_end["index"], at_end["ordinal"]) == (12, None)
     assert at_three["state"]["accounts"] == {"alice": 1}
     assert (at_three["index"], at_three["ordinal"]) == (3, 0)
+
+
+@pytest.mark.campaign
+def test_a_time_is_in_the_operators_zone_although_the_replay_is_in_utc(log: WrittenLog) -> None:
+    start = datetime.fromtimestamp(START_NS / 1e9, timezone(timedelta(hours=9)))
+    at = (start + timedelta(seconds=5.5)).replace(tzinfo=None)  # There is one entry a second.
+    words = ["state", "Ledger", "main", f"--dir={log.directory}", f"--at={at}"]
+    command = [sys.executable, "-P", "-m", "leftfold.tools", *words]
+    shown = json.loads(subprocess.check_output(command, env=os.environ | {"TZ": "JST-9"}))
+
+    assert shown["index"] == 5
+    assert shown["state"]["accounts"] == {"alice": 30, "bob": 30}
 
 
 def test_a_compacted_log_is_read_from_its_snapshot(log: WrittenLog) -> None:
