@@ -8,6 +8,9 @@ and the client sends its real HELLO. Both messages are HMACs of a fresh nonce, u
   challenge. Without it, a stranger cannot test guesses of the token against the challenge;
 - the address that was dialed, so a stranger cannot have a member at another address answer.
 
+Web pages are told the cluster's id, so a stranger who can also open a page can test guesses. Only a
+random token withstands that; members share no other secret that could take the id's place.
+
 A replica answers only a valid challenge. This does not stop one who can read or redirect the traffic
 to a member; that takes TLS.
 """
