@@ -45,6 +45,11 @@ class BuildRecord:
     @classmethod
     def read(cls, body: bytes) -> "BuildRecord | None":
         """The record in the body of an entry, or None if there is none."""
+        return cls._read(bytes(body))
+
+    @classmethod
+    @lru_cache(4)  # Every slice of a preparation reads two records, which may have megabytes.
+    def _read(cls, body: bytes) -> "BuildRecord | None":
         names, end, rest = body.partition(END_OF_NAMES)
         if not end or len(rest) < _RULES.size:
             return None
