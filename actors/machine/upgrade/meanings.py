@@ -10,6 +10,7 @@ changed is their business, and what they hand on is judged as if they were not t
 Bounds, validators and hooks are left to the new class's decoder, which refuses such a value loudly.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from enum import Enum, IntEnum, auto
@@ -18,7 +19,8 @@ from typing import Any
 
 from attrs import Factory, define, frozen
 
-from ...codec.integers import encode
+from ... import _native
+from ...codec.integers import decode_any, encode
 from ...codec.records import field_names, is_record
 from ...codec.unions import TAG
 from ...schema.field_compatibility import (
@@ -31,6 +33,7 @@ from ...schema.field_compatibility import (
     within,
 )
 from ...schema.schema import Type, split_type, text_of
+from ...table import Table
 from .stored_classes import StoredClass
 
 GONE = "is gone"
@@ -126,7 +129,7 @@ class _Field:
     """The names under which the new class reads it; empty if it is gone."""
     choices: list[_Choice] = Factory(list[_Choice])
     lookalikes: dict[str, list[_Choice]] = Factory(dict[str, list[_Choice]])
-    """If it is gone: the new fields of its type, into which an upcaster may move it."""
+    """If it is gone: the new fields that take its type, into which an upcaster may move it."""
 
 
 @define(eq=False)
@@ -208,11 +211,14 @@ class Meanings:
         return field
 
     def _gone_field(self, record: _Record, was: Schema, added: list[Schema]) -> _Field:
-        lookalikes = [now["name"] for now in added if now["type"] == was["type"]]
-        harm = Harm.REPLACED if lookalikes else Harm.DROPPED
+        is_replaced = any(now["type"] == was["type"] for now in added)
+        harm = Harm.REPLACED if is_replaced else Harm.DROPPED
         field = _Field(was["name"], self._risk(Problem(record.old.name, was["name"], harm=harm)))
-        for name in lookalikes:
-            field.lookalikes[name] = self._compare_types(was["type"], was["type"], field.loss)
+        written = alternatives(self._old.schema, was["type"])
+        for now in added:
+            if all(each in alternatives(self._new.schema, now["type"]) for each in written):
+                choices = self._compare_types(was["type"], was["type"], field.loss)
+                field.lookalikes[now["name"]] = choices
         return field
 
     def _compare_types(self, old: Type, new: Type, where: Problem) -> list[_Choice]:
@@ -280,6 +286,8 @@ class Meanings:
             if written and all(value in allowed for value in written):
                 return None
             return Harm.UNREADABLE, lambda value: value not in allowed
+        if kind == "bytes":
+            return Harm.UNREADABLE, _left_to_the_decoder
         if other == "float":
             if within(old_limits, {"ge": -FLOAT_EXACT_MAX, "le": FLOAT_EXACT_MAX}, kind):
                 return Harm.UNREADABLE, _left_to_the_decoder
@@ -453,10 +461,17 @@ def _as_plain(value: Any) -> Any:
     and may hand them on without knowing that they were misread."""
     if isinstance(value, Enum):
         return value.value
+    if issubclass(value.__class__, (set, frozenset, deque, Table)):
+        return decode_any(_encoded(value))
     if is_record(value.__class__):
         fields = {name: getattr(value, name) for name in field_names(value.__class__)}
         return fields | {TAG: value.__class__.__name__}
     return value
+
+
+def _encoded(value: object) -> bytes:
+    """An upcaster may return a set, whose own order differs between replicas."""
+    return _native.with_sorted_sets(encode, value)
 
 
 def _is_unchanged(stored: object, upcast: object) -> bool:
@@ -468,8 +483,11 @@ def _matching_items(stored: Any, upcast: Any) -> Iterable[tuple[Any, Any]]:
     if issubclass(stored.__class__, dict):
         stored = [*stored.items()]
         upcast = [*upcast.items()]
-    if len(stored) == len(upcast):
+    if stored == upcast:
         return zip(stored, upcast, strict=True)
-    # It has added or removed items, so only those that it has handed on can be recognized.
-    handed_on = {*map(encode, upcast)}
-    return ((item, item) for item in stored if encode(item) in handed_on)
+    results = {*map(_encoded, upcast)}
+    has_changed_an_item = any(_encoded(item) not in results for item in stored)
+    if has_changed_an_item and len(stored) == len(upcast):
+        return zip(stored, upcast, strict=True)
+    # It has sorted, added or removed items, so only those that it has handed on can be recognized.
+    return ((item, item) for item in stored if _encoded(item) in results)
