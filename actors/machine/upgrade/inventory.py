@@ -33,7 +33,7 @@ UNCHECKED = {
     "sessions": "a kept reply goes only to the process that has asked for it, whose code is the same",
     "quarantined timers.parked streams": "they hold errors and positions as text",
     "timers.schedules timers.effects timers._dropped_for jobs.by_owner": "they refer to other parts",
-    "build previous_build withdrawn_build unchecked_build": "they describe code",
+    "build previous_build withdrawn_build unchecked_build build_parts": "they describe code",
     "ids migrations fingerprints writer_python": "they describe code",
     "actors_count index time_ns jumps_ns digest timers.next_id": "they are leftfold's own numbers",
     "random_key forgetting creations": "they are leftfold's own numbers",
