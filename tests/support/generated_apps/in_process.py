@@ -115,14 +115,17 @@ class InProcess(World):
             actor = self.scenario.actor(self.evaluate(type_.name), self.python_key(type_, key))
             expect("state", source(actor), source(model.record(number, values)[1]))
         self.check_searches(self.python_query(self.scenario.query))
-        if self.case.seed % LIVE_SEEDS_STEP == 1:
-            self.live_answers.check()
+        self.check_live_answers()
         counts = [(job.done, job.rejected, job.failed) for job in self.scenario.jobs]
         expect("counts of the jobs", counts, [job[1:] for job in model.jobs])
         expect("dropped results", len(self.scenario.dropped), len(model.dropped))
         timers = self.scenario.machine.state.timers.dropped_timers
         expect("dropped timers", len(timers), len(model.dropped_timers))
         expect("verdict of the invariant", self.scenario.is_sound, model.is_sound(model.state))
+
+    def check_live_answers(self):
+        if self.case.seed % LIVE_SEEDS_STEP == 1:
+            self.live_answers.check()
 
     def upgrade(self):
         self.load_next_version()

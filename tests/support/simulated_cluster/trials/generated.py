@@ -114,6 +114,9 @@ class OnCluster(InProcess):
         super().check_state()
         self.scenario.pause()
 
+    def check_live_answers(self):
+        """The stand-in for pages follows one machine, and a simulated cluster has no web server."""
+
     def upgrade(self):
         build = _build(self.case, len(self.modules))
         self.modules.append(build.module)
