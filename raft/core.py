@@ -651,7 +651,8 @@ class Raft:
 
     def snapshot_taken(self, stored: Stored) -> None:
         """A complete, verified snapshot of applied state is durable on this replica's disk."""
-        assert stored.index <= self._applied and stored.size > 0, (stored, self._applied)
+        # The news that its last entry was applied may come later, behind a slow command.
+        assert stored.index <= self.commit and stored.size > 0, (stored, self.commit)
         if self._stored is None or stored.index > self._stored.index:
             self._stored = stored
             self._has_work = True

@@ -83,3 +83,21 @@ def test_neighbors_are_slow_together():
     drawn = [costs.of("pay", key) for key in range(200)]
     assert set(drawn) == {min(drawn), 100 * min(drawn)}
     assert all(cost == drawn[key - key % 10] for key, cost in enumerate(drawn))
+
+
+def test_a_snapshot_may_end_before_logic_has_reported_its_entry():
+    """Logic reports at the end of a run, in which a slow command may follow the snapshot."""
+    with Cluster(APP) as cluster:
+        follower = cluster.followers()[0]
+        follower.pause("logic")
+        cluster.ask(0, Clerk.file())
+        cluster.run(0.1)
+        index = cluster.control(follower, "snapshot")["index"]
+        cluster.ask(0, Clerk.file(500 * MS))
+        follower.resume()
+
+        cluster.run_until(lambda: follower.counter("snapshot_index") == index)
+
+        assert follower.consensus.raft.applied_index < index
+        cluster.run(1)
+        cluster.converge()
