@@ -75,6 +75,7 @@ NOT_RUN = {
     r"ARCHITECTURE: ": "a diagram and a list, not code",
     r"inspection: The median of": "sample output, which is made of timings",
     r"README: make test": "it is this suite",
+    r"CONTRIBUTING: make (sanitize|fuzz)": "each compiles all of the C; .ci/run runs the first",
 }
 """Blocks that no test runs, and why."""
 
