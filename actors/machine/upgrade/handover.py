@@ -364,7 +364,7 @@ class Handover:
         sentence = holding(problem, len(holders), f"{actor.name} actor")
         remedy = remedy_for(problem, heir.name, actor.version, heir.version)
         if problem.is_loss:
-            return Obstacle(sentence, self.migrations.awaited_job(id, problem.name) or remedy)
+            return Obstacle(sentence, self.migrations.advice_for(id, problem.name) or remedy)
         if self.is_rollback:
             remedy = "change these actors with commands or `leftfold set`, and try again"
         return Obstacle(f"{sentence} ({some_keys(actor, holders)})", remedy, can_be_dropped=False)

@@ -61,6 +61,12 @@ class MigrationHistory:
         """Whether a rollback has dropped what this migration wrote."""
         return _undone_key(self._id_of(name)) in self.state.migrations
 
+    def is_returning(self, name: str) -> bool:
+        """Whether the new build brings back this applied migration, as it does after a rollback.
+        The migration has not seen what the active build has written since."""
+        id = self._id_of(name)
+        return id in self.new.messages and id not in self.old.messages
+
     def unfinished_job(self, name: str) -> int | None:
         """The id of a job of this migration that still runs, or has missed an actor."""
         for job in self.state.jobs.unfinished_backfills():
@@ -80,7 +86,7 @@ class MigrationHistory:
         have_run = [
             migration
             for name, migration in self.applied.items()
-            if not self.is_undone(name) and self.unfinished_job(name) is None
+            if not (self.is_undone(name) or self.is_returning(name) or self.unfinished_job(name))
         ]
         # A job of the new build comes too late to see a field that this build removes.
         read_at_once = [
@@ -91,12 +97,17 @@ class MigrationHistory:
         ]
         return have_run + read_at_once
 
-    def awaited_job(self, actor_type: int, field: str) -> str:
-        """Advice for the removal of a field that an unfinished migration reads; otherwise empty."""
+    def advice_for(self, actor_type: int, field: str) -> str:
+        """Advice for the removal of a field that a migration reads but cannot vouch for; else empty."""
         for name, migration in self.applied.items():
             reads_it = actor_type in migration.actor_types and field in migration.attributes
             if reads_it and (job := self.unfinished_job(name)):
                 return f"first finish or discard job {job} of the migration {name}"
+            if reads_it and self.is_returning(name):
+                return (
+                    f"the migration {name} ran before a rollback, and does not run again: read "
+                    "these values in a new @migration"
+                )
         return ""
 
     def faults(self) -> Iterator[str]:

@@ -402,6 +402,21 @@ def test_a_migration_whose_work_was_dropped_is_neither_skipped_nor_repeated(rele
     fold.check_replay()
 
 
+def test_a_migration_does_not_vouch_for_what_was_written_after_its_rollback(release):
+    moving = "each.cents += former(each).x"
+    source = account() + migration("move", moving)
+    old, new = release(account("x: int = 0")), release(source)
+    fold = started(old, a="self.x = 5")
+    for _ in range(2):
+        fold.upgrade(new.app)
+        fold.roll_back()
+    act(fold, old, "a", "self.x = 7")
+    assert "move ran before a rollback" in refusal(fold.upgrade, new.app)
+    new = release(source + migration("move_rest", moving, "(again=True)"))
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").cents == 12
+
+
 COPY = """
     @command(internal=True)
     def copy(self) -> None:
