@@ -16,7 +16,6 @@ from generated_apps.formats import Format
 from generated_apps.interruptions import INTERRUPTIONS
 from generated_apps.names import Names
 from generated_apps.readers import READERS
-from generated_apps.readers.corrections import can_be_typed
 from generated_apps.routes import ROUTES
 from generated_apps.shrinking import as_test, shrink
 from generated_apps.sources import SOURCES
@@ -64,7 +63,7 @@ def test_call_and_set_get_every_supported_type():
             for call in case.calls
             if is_chosen(case, call)
         )
-        return {t.kind for field in fields if can_be_typed(field.type) for t in field.type.walk()}
+        return {t.kind for field in fields for t in field.type.walk()}
 
     assert kinds(lambda _, call: call.source == "leftfold call") == KINDS.keys()
     assert kinds(lambda case, _: "set" in case.readers) == KINDS.keys()
