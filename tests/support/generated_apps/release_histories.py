@@ -129,7 +129,8 @@ class History:
         app = self.modules[number].app
         findings = findings_for(self.frozen, app.numbered(self.frozen["ids"]))
         before, refusal = self.active, self.switch(number, partial(self.upgrade, number))
-        if refusal and "failed:" not in refusal and not any(each.breaks for each in findings):
+        is_foreseeable = "failed:" not in refusal and "ran before a rollback" not in refusal
+        if refusal and is_foreseeable and not any(each.breaks for each in findings):
             # It cannot know which timers a migration takes, and only warns of them.
             expect("verdict of `schema check`", "pending timer" in refusal and bool(findings), True)
         self.previous = self.previous if self.active == before else before

@@ -300,12 +300,13 @@ class Installation:
         steps = new.upcasters[len(old.upcasters) :]
         is_lowered = len(new.upcasters) < len(old.upcasters)
         if is_lowered and not (is_rollback and self.accounts == self.unchanged):
-            return after, ["version", "tatus", "field_"], []
+            return after, ["version", "tatus", "field_", "has the same code"], []
         faults = after._upcast(old, names) + after._misread_statuses(self, is_rollback)
         is_unchanged = steps and after.accounts == self.accounts
 
-        vouching = () if is_rollback else (*self.applied, *pending)
-        seen_to = {each.subject for each in vouching if each.kind == "merge"}
+        returning = _merges(new.migrations) - _merges(old.migrations)
+        merged = (_merges(self.applied) - returning) | _merges(pending)
+        seen_to = set() if is_rollback else merged
         seen_to |= {name for step in steps for name in (step.old, step.new)}
         notes = [note for account in self.accounts.values() for note in account["notes"]]
         losses = _held(old.fields, new.fields, self.accounts.values())
@@ -386,6 +387,10 @@ class Installation:
             self.timers = [(key, method, {}) for key, method, a in self.timers if a is None]
             return [old.timer] if left else []
         return [name for name in gone if any(arguments.get(name) for _, _, arguments in left)]
+
+
+def _merges(migrations):
+    return {each.subject for each in migrations if each.kind == "merge"}
 
 
 def _moves(release):
