@@ -8,6 +8,8 @@ A page advances in *rounds*. Its outdated queries go to the cluster in one write
 nearly always answers them at one index. They are delivered once the page's other queries are known
 to be valid there too. If one of those has changed meanwhile, the next round repeats them all with
 that one. So each failed round makes the next one larger, and steady changes cannot starve a page.
+The exception is a round whose answers overflow the gateway's queue. They are fetched a few at a
+time, and agree only if the first ones do not change meanwhile.
 
 Pages that start a round together share the runs of equal queries, even if their callers differ.
 """
@@ -114,6 +116,18 @@ class Page:
     """Whether a watch has got a result since the last delivery."""
     index: int = 0
     """The log index at which the page was last told that its answers are valid."""
+    was_refused: bool = False
+    """Whether the cluster has refused a run of its last round."""
+
+    def start_round(self) -> list[Watch]:
+        """Return the watches to run. After a refusal, the current ones are left out: their answers
+        may have filled the gateway's queue, and would do so again."""
+        watches = [*self.pending]
+        if self.was_refused:
+            watches = [watch for watch in watches if not watch.is_current]
+        self.was_refused = False
+        self.running_count = len(watches)
+        return watches
 
 
 @define(eq=False)
@@ -361,11 +375,10 @@ class LiveQueries:
                 break
             if due_s <= now_s:
                 started.append(page)
-                for watch in page.pending:
+                for watch in page.start_round():
                     runs.add(watch)
         for page in started:
             del self._stale[page]
-            page.running_count = len(page.pending)
         if started:
             self._rate.borrow(len(runs.all), now_s)
             self.send(b"".join(map(self._start, runs.all)))
@@ -395,6 +408,7 @@ class LiveQueries:
         if isinstance(frame, frames.Refused):
             for watch in watches:
                 watch.due_s = now_s + RETRY_S
+                watch.page.was_refused = True
         elif run.is_tracked and frame.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             self._is_tracking = False
         else:

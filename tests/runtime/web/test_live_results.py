@@ -168,6 +168,22 @@ def test_a_page_advances_although_its_queries_change_in_turn(pages):
     assert len(pages.deliveries) > 7
 
 
+def test_a_page_advances_although_the_gateway_has_no_room_for_all_its_answers(pages):
+    for name in ("newest", "all", "scan"):
+        pages.watch("page", "t", Team.look(name), "ann")
+    pages.settle()
+    pages.fold.at(Note, 5).edit("x")
+    for _ in range(20):
+        pages.poll()
+        pages.start_rounds()
+        pages.answer(1)
+        pages.refuse()
+        pages.fold.at(Team, "another").ban([])
+
+    assert pages.shown == pages.truth()
+    assert not pages.live.has_stale
+
+
 SMALL_LIMITS = [
     None,
     (change_log, "ENTRIES_MAX", 3),

@@ -1,8 +1,10 @@
 """The web server's live queries on a `Folded`, with pages that record every delivery."""
 
 from leftfold.actors.message import message_version
+from leftfold.actors.protocol.slot_layout import COMMAND, SlotType
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.web_requests import ReadChanges
+from leftfold.runtime.client.session import ANSWERS_UNREAD
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.cluster_calls import system_reply
 from leftfold.runtime.web.live_queries import INTERVAL_S, LiveQueries, Request
@@ -66,6 +68,14 @@ class LivePages:
         for frame in due:
             self.live.take(self._answer(frame), self.now_s)
         return len(due)
+
+    def refuse(self):
+        """Refuse all runs, as the gateway does while its queue of large answers is full."""
+        for frame in self.sent:
+            number = COMMAND.unpack_from(frame)[4]
+            refusal = frames.Refused(ANSWERS_UNREAD, SlotType.QUERY, SESSION, number, "")
+            self.live.take(refusal, self.now_s)
+        self.sent.clear()
 
     def settle(self):
         """Bring all pages up to date. Returns the number of runs that it took."""
