@@ -1806,8 +1806,9 @@ class Raft:
         if progress is None:
             return
         progress.spoke()
-        grace_ticks = BULK_GRACE_ROUND_TRIPS * self.config.round_trip_ticks
-        progress.heard(grace_ticks // self.config.heartbeat_ticks)
+        if progress.count_heartbeat(self.config.heartbeat_ticks):
+            grace_ticks = BULK_GRACE_ROUND_TRIPS * self.config.round_trip_ticks
+            progress.heard(grace_ticks // self.config.heartbeat_ticks)
         progress.round = max(progress.round, message.round)
         if progress.state is ProgressState.SNAPSHOT:
             if progress.outgoing is None:

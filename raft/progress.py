@@ -79,6 +79,8 @@ class Progress:
     bulk_window_bytes: int = 0
     # The heartbeats that it has answered while a probe or a bulk message is unanswered.
     quiet_heartbeats: int = 0
+    # The ticks of a snapshot or a catch-up that have not been counted as a heartbeat yet.
+    uncounted_ticks: int = 0
 
     def may_send(self, messages_max: int, bytes_max: int) -> bool:
         """Is there room for another AppendEntries?"""
@@ -168,6 +170,17 @@ class Progress:
         """The peer has lost entries, and retains its accepted entries only up to `index` at most."""
         self.match = min(self.match, index)
 
+    def count_heartbeat(self, heartbeat_ticks: int) -> bool:
+        """Return whether this answer to a heartbeat counts toward suspecting a loss.
+
+        Every read sends a heartbeat too. So during a snapshot or a catch-up, only one answer counts
+        in each interval. Otherwise a stream of queries would make every large message seem lost.
+        """
+        if not self._is_sending_bulk:
+            return True
+        intervals, self.uncounted_ticks = divmod(self.uncounted_ticks, heartbeat_ticks)
+        return intervals > 0
+
     def heard(self, grace_heartbeats: int = 0) -> None:
         """The peer has answered a heartbeat. What was sent before may be lost, so allow one more
         message.
@@ -190,6 +203,8 @@ class Progress:
     def spoke(self) -> None:
         """Record any reply in this term."""
         self.active = self.spoken = True
+        if self._is_sending_bulk:
+            self.uncounted_ticks += self.silent_ticks
         self.silent_ticks = 0
 
     def is_heard(self, ticks_max: int) -> bool:
@@ -220,6 +235,11 @@ class Progress:
         """The log has been compacted beyond the entry that the peer needs next."""
         self._enter(ProgressState.SNAPSHOT)
         self.outgoing = None if stored is None else Outgoing(stored)
+
+    @property
+    def _is_sending_bulk(self) -> bool:
+        has_unanswered = self.probe_sent or bool(self.in_flight)
+        return self.outgoing is not None or (self.bulk and has_unanswered)
 
     def _pop_in_flight(self) -> None:
         self.in_flight_bytes -= self.in_flight.popleft()[1]

@@ -149,6 +149,24 @@ def test_several_refused_chunks_cause_a_single_probe() -> None:
     assert [m.offset for m in read(raft)[0]] == [100, 200]
 
 
+def answer_next_heartbeat(raft: Raft) -> None:
+    for _ in range(raft.config.heartbeat_ticks):
+        raft.tick()
+    raft.step(HeartbeatReply(3, 1, 2))
+
+
+def test_the_heartbeats_of_reads_do_not_make_chunks_seem_lost() -> None:
+    raft = sending_leader()
+    read(raft)
+    answer(raft, 0)
+    read(raft)
+
+    for context in range(1, 10):
+        raft.read_index(context)
+        assert read(raft) == ([], [])
+        raft.step(HeartbeatReply(3, 1, 2, context))
+
+
 def test_lost_chunks_are_noticed_after_two_heartbeats() -> None:
     raft = sending_leader()
     read(raft)
@@ -157,7 +175,7 @@ def test_lost_chunks_are_noticed_after_two_heartbeats() -> None:
 
     sent: list[list[InstallSnapshot]] = []
     for _ in range(3):
-        raft.step(HeartbeatReply(3, 1, 2))
+        answer_next_heartbeat(raft)
         sent.append(read(raft)[0])
 
     assert [[m.chunk for m in round_] for round_ in sent] == [[], [b""], [b""]]
@@ -174,7 +192,7 @@ def test_the_newest_snapshot_is_sent_if_the_older_file_was_deleted() -> None:
 
     raft.fetched_chunk(3, 5, 0, b"")
     assert read(raft) == ([], []), "not immediately: it too might be deleted"
-    raft.step(HeartbeatReply(3, 1, 2))
+    answer_next_heartbeat(raft)
     [probe], _ = read(raft)
 
     assert (probe.last_index, probe.size, probe.chunk) == (7, 10, b"")

@@ -1,5 +1,7 @@
 """Snapshots, catching up and large commands fill a long link, with rings of the real size."""
 
+import asyncio
+
 import pytest
 from simulated_cluster.builds import build_of
 from simulated_cluster.regions import apart, term_of
@@ -13,7 +15,7 @@ MBIT = MB // 8
 LIMITS = TransportLimits(segment_bytes=16 * MIB)
 BLOB_BYTES = 50_000
 APP = """
-from leftfold import Actor, App, command
+from leftfold import Actor, App, command, query
 
 class Blob(Actor[int]):
     data: bytes = b""
@@ -21,6 +23,10 @@ class Blob(Actor[int]):
     @command
     def keep(self, data: bytes) -> None:
         self.data = data
+
+    @query
+    def size(self) -> int:
+        return len(self.data)
 
 app = App(actors=[Blob], name="blobs")
 """
@@ -54,6 +60,17 @@ def take_two_snapshots(cluster):
         cluster.snapshot(replica)
 
 
+def keep_querying(cluster):
+    """Each query makes the leader send heartbeats, far more often than its timer does."""
+
+    async def read(client):
+        while True:
+            await asyncio.sleep(cluster.rng.uniform(0, 0.02))
+            await client.query(0, cluster.build.Blob.size())
+
+    return [cluster.spawn(read(cluster.open_client(cluster.leader()))) for _ in range(30)]
+
+
 def share_of_link(megabytes, took_s, mbit):
     share = megabytes * MB / took_s / (mbit * MBIT)
     print(f"{share:.0%} of {mbit} Mbit/s")
@@ -82,6 +99,21 @@ def test_a_member_that_was_away_uses_two_thirds_of_its_link(needs, round_trip_ms
         assert share_of_link(60, cluster.now_s - began_s, mbit) >= 2 / 3
         assert bool(absent.said("Receiving a snapshot: ")) == (needs == "a snapshot")
         assert term_of(cluster) == term
+
+
+def test_queries_do_not_slow_a_snapshot_down():
+    with linked(70, 20) as cluster:
+        absent = cluster.followers()[0]
+        cluster.stop(absent)
+        store(cluster, 6)
+        take_two_snapshots(cluster)
+        readers = keep_querying(cluster)
+        absent.start()
+        began_s = cluster.now_s
+        cluster.run_until(lambda: absent.said("has been received"))
+        assert share_of_link(6, cluster.now_s - began_s, 20) >= 2 / 3
+        for reader in readers:
+            reader.cancel()
 
 
 @pytest.mark.long
