@@ -34,6 +34,7 @@ def leading(*, time_entry: int) -> Consensus:
     shell.upgrades = SimpleNamespace(active=SimpleNamespace(rules=1))
     shell.compaction = SimpleNamespace(refusal=None)
     shell.ingress = SimpleNamespace(wait_until_ns=0)
+    shell.jobs = SimpleNamespace(wake_ns=None)
     consensus: Consensus = shell
     return consensus
 
