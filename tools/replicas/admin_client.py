@@ -78,7 +78,8 @@ def recorded_address(directory: Path) -> Address | None:
         name, _ = host_and_port(options.peer_address)
         if options.host == name or record["address"] in LOOPBACKS:
             return name, record["port"]
-    return LOOPBACKS.get(record["address"], record["address"]), record["port"]
+    address: str = record["address"]
+    return LOOPBACKS.get(address, address), record["port"]
 
 
 @define
