@@ -101,7 +101,7 @@ def test_a_client_sends_the_text():
     codec = Codec(ids={"Level.add": 1})
     for price in 1, 2:
         request = codec.request((Side.SELL, price), Level.add(1), False)
-        assert request.call.key == b'["sell",%d]' % price
+        assert request.key == b'["sell",%d]' % price
     with pytest.raises(TypeError, match="not tuple"):
         codec.request((1, 2), Pot.euros(), False)
 

@@ -158,7 +158,8 @@ class Transport(asyncio.Transport):
         end.receive = self._receive
 
     def write(self, data):
-        self._end.send(bytes(data))
+        if data:  # As with a real transport, an empty write sends nothing.
+            self._end.send(bytes(data))
 
     def set_write_buffer_limits(self, high=None, low=None):
         pass
