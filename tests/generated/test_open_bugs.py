@@ -49,6 +49,8 @@ IN_CENTS = """
 
 @is_open
 def test_an_upcast_timer_starts_its_effect_with_the_same_key():
+    """A fix has to remember the message as it was set. It cannot leave the message out of the key:
+    tests/actors/machine/test_timer_effect_keys.py shows why."""
     old = build_of(PAYER.format(version=0, upcaster=""))
     original, restored = Folded(old.app), Folded(old.app)
     for fold in (original, restored):
