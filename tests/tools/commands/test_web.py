@@ -38,7 +38,7 @@ def test_a_bad_option_is_a_one_line_error(
     monkeypatch.chdir(APPS)
 
     assert call(["web", *options, "--port", "0"]) == 1
-    error = capsys.readouterr().err
+    error = capsys.readouterr().err.removeprefix("leftfold: Using 127.0.0.1:7700.\n")
     assert expected in error
     assert error.count("\n") == 1
 
