@@ -8,8 +8,8 @@ from attrs import evolve
 from boards import Board, cards
 from campaign_length import seeds
 from simulated_cluster import Cluster, build_of
-from simulated_cluster.campaign import TINY_LIMITS
 from simulated_cluster.cluster import LIMITS
+from simulated_cluster.trials.tallies import TINY_LIMITS
 
 LIMITS_TRIED = {"tiny": TINY_LIMITS, "usual": evolve(LIMITS, connection_output_bytes_max=256 << 10)}
 INVOICES = """

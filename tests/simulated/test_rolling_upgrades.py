@@ -12,6 +12,7 @@ from simulated_cluster import Cluster, build_of, loaded, tallies
 from simulated_cluster.workload import SOURCE as TALLIES
 
 from leftfold import Rejected
+from leftfold.runtime.builds import build_loader
 
 SOURCE = '''
 from random import Random
@@ -174,9 +175,10 @@ def test_every_index_equals_a_scan_on_every_replica():
     assert outcomes["committed"] and outcomes["rolled back"]
 
 
-def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources():
+def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources(monkeypatch):
     """Once allowed, it follows, leads and answers like the others. These sources are too large for an
     entry."""
+    monkeypatch.setattr(build_loader, "PARTS_MAX", 1)
     ballast = random.Random(0).randbytes(40_000).hex()
     source = f"{TALLIES.format(number=0, field='')}\nBALLAST = {ballast!r}\n"
     old, new = build_of(source), build_of(f"{source}ANOTHER_BUILD = True\n")

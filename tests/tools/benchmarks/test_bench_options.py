@@ -1,5 +1,9 @@
 """No option leaves its fast path in silence. Calls are counted, since time depends on the machine."""
 
+import json
+import subprocess
+import sys
+
 import pytest
 
 from leftfold.runtime.client.callers import request_for
@@ -25,11 +29,22 @@ CALLS_MAX = {
     "find in a range": 160,
 }
 """How many of leftfold's Python functions a command may call. All other cases call none."""
+COUNT_CALLS = """
+import json
+from leftfold.tools.benchmarks.options import CASES, Trial, python_calls
+print(json.dumps({name: Trial(case).cost(40, python_calls) for name, case in CASES.items()}))
+"""
+
+
+@pytest.fixture(scope="module")
+def calls_by_case():
+    """They are counted in a new process, since other tests' apps leave patches that add calls."""
+    return json.loads(subprocess.check_output([sys.executable, "-P", "-c", COUNT_CALLS]))
 
 
 @pytest.mark.parametrize("name", options.CASES)
-def test_an_option_calls_no_more_python_than_it_needs(name):
-    calls = int(options.Trial(options.CASES[name]).cost(40, options.python_calls))
+def test_an_option_calls_no_more_python_than_it_needs(name, calls_by_case):
+    calls = int(calls_by_case[name])
     if name.startswith("query"):
         calls -= 1  # `Machine.query`, which a replica calls only for what C leaves to it.
 

@@ -105,6 +105,7 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     state.creations.add([(timer.owner, (3, 0))])
     state.timers.dropped[1] = Dropped(attrs.evolve(timer, id=1), "rejected")
     state.forgetting.period_ns = 10**15
+    state.build_parts = b"the first part of the next build"
     state.random_key = bytes(range(32))
     state.receipts.by_key[b"key"] = Receipt(b"key", b"", "ann", 10**18, 0, 0, 0, b"")
     state.wills.add(b"owner", "ann", EncodedCommand("str", b"a", 1, 0, b"\x80"), 10**18)
