@@ -70,6 +70,7 @@ def test_thousands_of_random_histories_are_safe() -> None:
     assert all(counts[name] for name in NEEDED), counts
 
 
+@pytest.mark.campaign
 def test_the_same_seed_gives_the_same_history() -> None:
     def history() -> list[str]:
         lines: list[str] = []
@@ -114,6 +115,7 @@ def test_the_random_histories_reach_every_rare_event() -> None:
     assert seen == wanted
 
 
+@pytest.mark.campaign
 def test_a_campaign_without_some_required_event_fails_and_names_it() -> None:
     """One history of a single step cannot contain every event."""
     command = [sys.executable, "-m", "simulated_raft.campaign", "--seeds", "1", "--steps", "1"]

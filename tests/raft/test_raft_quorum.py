@@ -3,6 +3,7 @@ set of voters must agree."""
 
 from itertools import combinations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -38,6 +39,7 @@ def test_won_means_that_some_quorum_has_granted(quorum: Quorum, granted: frozens
     assert won(quorum, granted) is any(chosen <= granted for chosen in all_majorities(quorum))
 
 
+@pytest.mark.campaign
 @given(quorums, st.frozensets(st.integers(1, 9)))
 def test_lost_means_that_every_quorum_contains_a_refusal(
     quorum: Quorum, refused: frozenset[int]
@@ -45,6 +47,7 @@ def test_lost_means_that_every_quorum_contains_a_refusal(
     assert lost(quorum, refused) is all(chosen & refused for chosen in all_majorities(quorum))
 
 
+@pytest.mark.campaign
 @given(quorums)
 def test_any_two_quorums_share_a_voter(quorum: Quorum) -> None:
     """This is all that Raft needs of a quorum."""

@@ -216,6 +216,7 @@ time.sleep(60)
 """
 
 
+@pytest.mark.campaign
 def test_a_process_survives_a_store_when_the_disk_is_full(tmp_path: Path) -> None:
     path = tmp_path / "counters"
     Counters.create(path, SCHEMA)

@@ -439,6 +439,7 @@ unlink_semaphore(name)
 """
 
 
+@pytest.mark.campaign
 def test_bells_and_ends_in_a_reference_cycle_are_collected_silently() -> None:
     result = subprocess.run(
         [sys.executable, "-c", GARBAGE_CYCLES], check=False, capture_output=True, text=True

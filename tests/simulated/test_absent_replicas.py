@@ -1,5 +1,6 @@
 """Replicas that were paused, stopped or killed come back with all that was acknowledged."""
 
+import pytest
 from counting import Add, Total
 from processes.replica import refusal
 from simulated_cluster import Cluster, loaded
@@ -20,6 +21,7 @@ def test_a_paused_leader_is_replaced_and_follows_when_it_resumes():
         assert (status["role"], status["leader"]) == ("follower", new.id)
 
 
+@pytest.mark.campaign
 def test_a_cluster_keeps_its_state_when_all_replicas_stop():
     """First they are stopped cleanly one at a time, then they are all killed at once."""
     with Cluster("counting:app") as cluster:
@@ -36,6 +38,7 @@ def test_a_cluster_keeps_its_state_when_all_replicas_stop():
                 replica.kill()
 
 
+@pytest.mark.campaign
 def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it():
     """The others have two snapshots by then, and have deleted the entries that it lacks."""
     with loaded() as (cluster, load):
@@ -53,6 +56,7 @@ def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it():
             absent.kill()
 
 
+@pytest.mark.campaign
 def test_a_replica_that_lost_its_identity_file_gets_no_new_identity():
     """Otherwise the votes in its journal would belong to a new id. A real supervisor opens it."""
     with Cluster("counting:app") as cluster:

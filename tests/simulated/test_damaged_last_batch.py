@@ -85,6 +85,7 @@ def test_entries_that_the_dropped_batch_had_overwritten_are_not_applied():
         cluster.converge()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("restarts", [0, 2])
 def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry(restarts):
     """Only the leader has it then."""
@@ -110,6 +111,7 @@ def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry(re
         assert cluster.query("a", Read()).value == 11
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("in_header", [False, True])
 def test_the_cluster_waits_for_the_member_with_the_only_intact_copy(in_header):
     with Cluster("counting:app", idle_digest_ms=0) as cluster:

@@ -93,6 +93,7 @@ def test_a_wrong_output_quarantines_only_its_actor(cluster, wrong):
     assert len(cluster.running) == 3
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_a_wrong_state_without_a_wrong_output_is_found_at_the_next_snapshot(cluster, role):
     """One replica has restored its own snapshot, which must not count as a difference."""
@@ -113,6 +114,7 @@ def test_a_wrong_state_without_a_wrong_output_is_found_at_the_next_snapshot(clus
     assert cluster.ask("b", STEP) == 1
 
 
+@pytest.mark.campaign
 def test_a_wrong_output_is_found_even_if_that_replica_leads_afterwards(cluster):
     """The old leader's logic is paused, so it has not compared the entry when it hands over."""
     client, leader, wrong = cluster.open_client(), cluster.leader(), cluster.followers()[0]
@@ -129,6 +131,7 @@ def test_a_wrong_output_is_found_even_if_that_replica_leads_afterwards(cluster):
     assert "had different results" in quarantine_of(cluster, "d")
 
 
+@pytest.mark.campaign
 def test_a_wrong_state_is_found_although_a_follower_was_busy_at_the_snapshot(cluster):
     cluster.ask("a", STEP)
     leader, busy = cluster.leader(), cluster.followers()[0]
@@ -145,6 +148,7 @@ def test_a_wrong_state_is_found_although_a_follower_was_busy_at_the_snapshot(clu
     assert "its state differed between the replicas" in quarantine_of(cluster, "a")
 
 
+@pytest.mark.campaign
 def test_the_actor_is_found_although_a_followers_table_is_late(cluster):
     leader, slow = cluster.leader(), cluster.followers()[0]
     slow.host["drift"] = True
@@ -158,6 +162,7 @@ def test_the_actor_is_found_although_a_followers_table_is_late(cluster):
     assert "its state differed between the replicas" in quarantine_of(cluster, "a")
 
 
+@pytest.mark.campaign
 def test_a_member_that_was_down_checks_the_last_command_too(cluster):
     (absent := cluster.followers()[0]).kill()
     cluster.ask("a", STEP)
@@ -171,6 +176,7 @@ def test_a_member_that_was_down_checks_the_last_command_too(cluster):
     assert not absent.machine.state.quarantined
 
 
+@pytest.mark.campaign
 def test_members_that_all_differ_stop_until_one_accepts(cluster):
     cluster.ask("a", STEP)
     cluster.converge()

@@ -38,6 +38,7 @@ def test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later():
         assert load.longest_wait_s() < 0.1
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("trouble", ["is_nearly_full", "sync_ns"])
 def test_a_leader_with_a_full_or_slow_disk_hands_over(trouble):
     with loaded(pause_s=0.3) as (cluster, load):
@@ -121,6 +122,7 @@ def test_a_command_that_survives_on_only_one_disk_is_not_lost(left):
         cluster.converge()
 
 
+@pytest.mark.campaign
 def test_after_the_loss_of_two_of_three_disks_the_operator_is_told_what_to_do():
     """No replica can lead then: one has the log, and the other two may not vote."""
     with Cluster(APP) as cluster:
@@ -149,6 +151,7 @@ def test_a_replica_that_lost_its_journal_cannot_start_again_with_its_id(lost):
         assert cluster.ask("a", Add(2)) == Total(value=3, commands=2)
 
 
+@pytest.mark.campaign
 def test_a_journal_of_another_cluster_or_replica_is_not_opened(tmp_path):
     with Cluster(APP, seed=1) as other:
         other.ask("a", Add(5))
@@ -165,6 +168,7 @@ def test_a_journal_of_another_cluster_or_replica_is_not_opened(tmp_path):
         assert cluster.ask("a", Add(2)) == Total(value=3, commands=2)
 
 
+@pytest.mark.campaign
 def test_a_replica_of_another_cluster_cannot_join():
     with Cluster(APP) as cluster:
         cluster.ask("a", Add(1))
@@ -178,6 +182,7 @@ def test_a_replica_of_another_cluster_cannot_join():
         assert not foreign.is_ready
 
 
+@pytest.mark.campaign
 def test_a_follower_with_a_full_disk_is_not_flooded_with_the_entries_that_it_lacks():
     with loaded() as (cluster, _):
         full = cluster.followers()[0]

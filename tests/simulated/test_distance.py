@@ -30,6 +30,7 @@ def test_a_quiet_cluster_has_no_election(round_trip_ms, seconds):
         assert term_of(cluster) == term and not warnings(cluster)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("round_trip_ms", ROUND_TRIPS_MS[1:])
 def test_a_command_takes_one_round_trip_and_one_sync(round_trip_ms):
     with apart(round_trip_ms) as cluster:
@@ -38,6 +39,7 @@ def test_a_command_takes_one_round_trip_and_one_sync(round_trip_ms):
         assert took_ms <= 1.2 * (round_trip_ms + SYNC_MS)
 
 
+@pytest.mark.campaign
 def test_commands_that_overlap_take_no_longer():
     """Each has its own entry, so that there are more in flight than a short link allows."""
     with apart(300) as cluster:
@@ -56,6 +58,7 @@ def test_commands_that_overlap_take_no_longer():
         assert max(map(cluster.complete, commands)) <= 1.05 * (300 + SYNC_MS)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(("round_trip_ms", "election_ms"), [(1, 240), (70, 300), (300, 1260)])
 def test_the_members_are_listed_with_their_measurements(round_trip_ms, election_ms):
     with apart(round_trip_ms) as cluster:
@@ -68,6 +71,7 @@ def test_the_members_are_listed_with_their_measurements(round_trip_ms, election_
             assert member["sync_ms"] == pytest.approx(SYNC_MS, rel=0.5)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(("fault", "wait_ms"), [("kill", 1800), ("cut_power", 4500)])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_far_cluster_replaces_its_leader_in_one_term(fault, wait_ms, seed):
@@ -78,6 +82,7 @@ def test_a_far_cluster_replaces_its_leader_in_one_term(fault, wait_ms, seed):
         assert command_ms(cluster) < wait_ms and term_of(cluster) == term + 1
 
 
+@pytest.mark.campaign
 def test_disks_that_are_slower_than_the_shortest_timeout_still_elect_a_leader():
     with apart(1, waits=False) as cluster:
         for replica in cluster:
@@ -87,6 +92,7 @@ def test_disks_that_are_slower_than_the_shortest_timeout_still_elect_a_leader():
         assert command_ms(cluster) < 10_000
 
 
+@pytest.mark.campaign
 def test_the_timeout_follows_a_network_that_changes():
     with apart(1) as cluster:
         for round_trip_ms, election_ms in ((300, 1260), (1, 240)):
@@ -99,6 +105,7 @@ def test_the_timeout_follows_a_network_that_changes():
             assert command_ms(cluster) < 5000
 
 
+@pytest.mark.campaign
 def test_a_timeout_that_is_set_too_short_is_reported_with_the_value_to_use():
     with apart(300, waits=False, election_ms=240) as cluster:
         for problem in ("of 240 ms is too short", "Elections keep failing"):

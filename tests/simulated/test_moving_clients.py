@@ -217,6 +217,7 @@ def test_clients_survive_the_replacement_of_all_members(size):
         assert timed_s(cluster, worker.query(ReadIds([]))) < 1
 
 
+@pytest.mark.campaign
 def test_unreachable_advertised_addresses_delay_no_failover():
     with Cluster(tallies()) as cluster:
         client = open_at(cluster, behind_nat(cluster))

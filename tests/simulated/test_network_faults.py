@@ -24,6 +24,7 @@ def test_an_isolated_leader_is_replaced_and_gives_no_stale_answers(clients):
         load.wait_until_served()
 
 
+@pytest.mark.campaign
 def test_an_isolated_follower_delays_no_commands_and_rejoins_without_disruption():
     """Pre-vote keeps it from starting a new term alone, so no leader has to step down."""
     with loaded() as (cluster, load):
@@ -39,6 +40,7 @@ def test_an_isolated_follower_delays_no_commands_and_rejoins_without_disruption(
         assert load.longest_wait_s() < 0.1
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("cuts", "is_available"),
     [
@@ -63,6 +65,7 @@ def test_a_network_that_loses_messages_in_one_direction(cuts, is_available):
         load.wait_until_served()
 
 
+@pytest.mark.campaign
 def test_a_flapping_network():
     """First the link between the leader and a follower fails, then all links of the leader."""
     with loaded(pause_s=0.3) as (cluster, load):
@@ -77,6 +80,7 @@ def test_a_flapping_network():
         load.wait_until_served()
 
 
+@pytest.mark.campaign
 def test_a_network_that_loses_one_packet_in_five():
     with loaded() as (cluster, load):
         cluster.network.loss = 0.2
@@ -86,6 +90,7 @@ def test_a_network_that_loses_one_packet_in_five():
         load.wait_until_served()
 
 
+@pytest.mark.campaign
 def test_a_network_with_long_and_varying_delays():
     """The first delay only makes the cluster slow. The second is longer than an election takes."""
     with loaded() as (cluster, load):

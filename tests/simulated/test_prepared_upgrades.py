@@ -101,6 +101,7 @@ def test_the_old_build_serves_until_a_majority_is_prepared():
         assert [member["preparation"] for member in members(cluster)["members"]] == [None] * 3
 
 
+@pytest.mark.campaign
 def test_a_build_that_cannot_read_the_state_waits_for_an_operator():
     first = build_of(FIRST)
     with Cluster(first) as cluster:
@@ -123,6 +124,7 @@ def test_a_build_that_cannot_read_the_state_waits_for_an_operator():
         cluster.converge()
 
 
+@pytest.mark.campaign
 def test_the_copy_is_freed_when_a_voter_goes_back():
     first = build_of(FIRST)
     with Cluster(first) as cluster:
@@ -171,6 +173,7 @@ def test_replicas_that_are_killed_while_they_prepare_agree(seed):
         cluster.converge()
 
 
+@pytest.mark.campaign
 def test_a_correction_during_the_preparation_reaches_the_new_build_and_its_indexes():
     first = build_of(FIRST)
     with Cluster(first) as cluster:

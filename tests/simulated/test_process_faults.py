@@ -29,6 +29,7 @@ def test_clients_are_served_while_any_one_process_is_paused(role, process):
         load.wait_until_served()
 
 
+@pytest.mark.campaign
 def test_a_leader_whose_disk_hangs_hands_over_although_it_reaches_only_one_follower():
     """Nothing commits, and that follower refuses to elect the other while it hears the leader."""
     with loaded(pause_s=0.3) as (cluster, load):
@@ -41,6 +42,7 @@ def test_a_leader_whose_disk_hangs_hands_over_although_it_reaches_only_one_follo
         cluster.heal()
 
 
+@pytest.mark.campaign
 def test_killing_all_replicas_at_once_loses_nothing():
     """They are killed twice, so that at the second kill the log has entries from before the first."""
     with loaded() as (cluster, load):
@@ -78,6 +80,7 @@ def test_a_new_cluster_serves_although_a_member_dies_during_the_first_election()
         assert cluster.ask(0, tallies().Tally.add(1, b"")) == 1
 
 
+@pytest.mark.campaign
 def test_leadership_is_transferred_to_the_requested_replica():
     with loaded() as (cluster, load):
         for target in cluster.followers():
@@ -94,6 +97,7 @@ def test_each_replica_may_have_its_own_election_timeout(chosen):
         assert cluster.leader().id == chosen
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(("offset_ns", "direction"), [(YEAR_NS, "ahead"), (-YEAR_NS, "behind")])
 def test_a_leader_with_a_wrong_clock_is_reported_and_uses_the_other_clocks(offset_ns, direction):
     with loaded(pause_s=0.5) as (cluster, load):
@@ -136,6 +140,7 @@ def wait_for_more(cluster, seen):
     assert seen == list(range(1, len(seen) + 1))
 
 
+@pytest.mark.campaign
 def test_a_subscriber_gets_each_event_once_while_its_replicas_are_killed():
     """It begins at a follower that has applied events without a subscriber."""
     with Cluster("cells:app") as cluster:
@@ -177,6 +182,7 @@ def test_a_subscriber_that_reconnects_before_it_is_answered_gets_each_event_once
         assert seen == [1, 2, 3]
 
 
+@pytest.mark.campaign
 def test_a_subscriber_at_a_replica_that_is_sent_a_snapshot_misses_no_event():
     """It knows no other address, so it is at that replica both before and after the snapshot."""
     with Cluster("cells:app") as cluster:

@@ -44,6 +44,7 @@ def test_the_simulator_finds_a_planted_stale_read(monkeypatch):
             assert read_at_a_replaced_leader(cluster) == 1, "the client sees it too"
 
 
+@pytest.mark.campaign
 def test_a_learner_does_not_confirm_a_query():
     with Cluster(tallies()) as cluster:
         learner = cluster.join(promote=False)
@@ -58,6 +59,7 @@ def test_a_learner_does_not_confirm_a_query():
         assert cluster.reached["query held in C"]
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(("size", "dead"), [(3, 0), (3, 1), (5, 2)])
 def test_commands_and_queries_stay_in_c(size, dead):
     with Cluster(tallies(), size) as cluster:

@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 
+import pytest
 from simulated_cluster import Cluster, build_of
 
 FIRST = """
@@ -73,6 +74,7 @@ def test_a_rollback_loses_values_only_by_consent():
         cluster.converge()
 
 
+@pytest.mark.campaign
 def test_a_class_is_split_in_one_release_after_a_refused_attempt():
     first = build_of(FIRST)
     with Cluster(first) as cluster:

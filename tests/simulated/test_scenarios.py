@@ -48,6 +48,7 @@ def test_a_replica_that_is_alone_recovers():
         assert cluster.ask("alice", Account.deposit(2)) == 7
 
 
+@pytest.mark.campaign
 def test_an_upgrade_a_rollback_and_a_new_member():
     first = build_of(FIRST)
     with Cluster(first) as cluster:
@@ -61,6 +62,7 @@ def test_an_upgrade_a_rollback_and_a_new_member():
         cluster.converge()
 
 
+@pytest.mark.campaign
 def test_a_failure_comes_with_a_timeline():
     cluster = Cluster("plain_bank:app", election_ms=2000, heartbeat_ms=500)
     with pytest.raises(Violation, match="a leader serves") as raised, cluster:

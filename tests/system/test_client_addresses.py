@@ -185,6 +185,7 @@ def test_a_connection_cut_mid_frame_loses_nothing(cluster: ScriptedCluster, kind
     assert leader.accepted > 3
 
 
+@pytest.mark.campaign
 def test_circular_hints_are_followed_with_backoff_until_a_replica_leads(
     cluster: ScriptedCluster, kind: str
 ) -> None:
@@ -214,6 +215,7 @@ def test_circular_hints_are_followed_with_backoff_until_a_replica_leads(
     assert tries < 3 * rounds
 
 
+@pytest.mark.campaign
 def test_a_hinted_address_that_never_answers_is_abandoned(
     cluster: ScriptedCluster, kind: str
 ) -> None:
@@ -263,6 +265,7 @@ def test_reordered_answers_are_matched_to_their_requests(
         assert client.ask_many(60) == list(range(1, 61))
 
 
+@pytest.mark.campaign
 def test_a_client_leaves_a_leader_that_stopped_answering(
     cluster: ScriptedCluster, kind: str
 ) -> None:
@@ -361,6 +364,7 @@ def test_a_gateway_whose_welcome_names_another_cluster_is_not_used(
     assert not cluster.replicas[0].asked
 
 
+@pytest.mark.campaign
 def test_a_slow_replica_is_waited_for_only_if_there_is_no_other(kind: str) -> None:
     cluster = ScriptedCluster(app, 2)
     cluster.slow = (cluster.replicas[0],)
@@ -480,6 +484,7 @@ def test_a_subscriber_that_changes_replicas_gets_each_event_once() -> None:
         asyncio.run(run(cluster))
 
 
+@pytest.mark.campaign
 def test_an_idle_subscriber_leaves_a_replica_that_stopped_answering() -> None:
     with ScriptedCluster(cells.app, 2) as cluster:
         first, second = cluster.replicas

@@ -119,6 +119,7 @@ def test_histories_are_linearizable_while_processes_of_the_replica_are_killed(
     print(f"{report.answered} answered, {report.unknown} unknown, gap {report.gap_s:.2f} s")
 
 
+@pytest.mark.campaign
 def test_outcomes_are_resolved_after_several_resumptions(tmp_path: Path) -> None:
     with replica(tmp_path / "r") as running:
         address = f"127.0.0.1:{running.port}"

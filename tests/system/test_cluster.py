@@ -133,6 +133,7 @@ def test_three_replicas_elect_a_leader_and_serve_clients_at_any_address(tmp_path
         running.agree()
 
 
+@pytest.mark.campaign
 def test_kill_9_of_the_leader_under_load_loses_and_repeats_no_command(tmp_path: Path) -> None:
     """The leader is killed twice, so that each log has entries from another leader. The killed
     replica restarts and catches up."""

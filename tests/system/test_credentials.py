@@ -168,6 +168,7 @@ def options(files: TlsFiles) -> dict[str, str]:
     }
 
 
+@pytest.mark.campaign
 def test_status_uses_the_certificate_name_and_warns_of_expiry(
     tmp_path: Path,
     authority: Authority,
@@ -260,6 +261,7 @@ def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
         running.end()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("flags", [["--host", "0.0.0.0"], ["--peer-address", "0.0.0.0:0"]])
 def test_a_replica_on_a_public_address_does_not_start_without_certificates(
     tmp_path: Path, flags: list[str]
@@ -277,6 +279,7 @@ def test_a_replica_on_a_public_address_does_not_start_without_certificates(
     assert "--insecure-i-know" in result.stderr
 
 
+@pytest.mark.campaign
 def test_an_attempt_that_the_deadline_cuts_short_does_not_hide_the_reason(
     authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -74,6 +74,7 @@ def test_an_operator_sees_failures_and_retries_what_is_parked(tmp_path, capsys):
         wait_until(lambda: failures()["parked"] == 0, "nothing is parked")
 
 
+@pytest.mark.campaign
 def test_the_tools_that_replay_a_log_show_the_message(tmp_path):
     with closing(WrittenLog(tmp_path / "data", app, APP)) as log:
         log.append(EntryKind.TERM_START, [BuildRecord("", NEWEST).encode()])

@@ -63,6 +63,7 @@ def test_a_start_on_a_read_only_disk_exits_with_a_one_line_error(tmp_path: Path)
     assert result.returncode == 1 and b"Read-only file system" in message
 
 
+@pytest.mark.campaign
 @pytest.mark.skipif(not shutil.which("musl-gcc"), reason="needs musl-gcc (Debian: musl-tools)")
 def test_rings_and_doorbells_link_with_musl(tmp_path: Path) -> None:
     sources = [ROOT / f"shm/{name}.c" for name in ("ring", "doorbell", "histogram", "waiting")]

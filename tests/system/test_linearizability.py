@@ -158,6 +158,7 @@ def test_linearizable_histories_are_accepted_even_with_unknown_outcomes(kind: st
         assert verdict, verdict
 
 
+@pytest.mark.campaign
 def test_histories_with_a_fault_are_rejected() -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

@@ -362,6 +362,7 @@ def test_two_clusters_keep_the_sum_while_everything_is_killed(tmp_path):
         assert balances == cents and sum(balances.values()) == 10**7
 
 
+@pytest.mark.campaign
 def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, cli, monkeypatch):
     monkeypatch.chdir(tmp_path)
     pay_out = '{"key": "a", "message": "PayOut", "fields": {"cents": 1}}\n'

@@ -36,6 +36,7 @@ def test_the_same_calls_work_in_memory_and_through_both_clients(tmp_path):
         assert asyncio.run(deposit(address)) == 170
 
 
+@pytest.mark.campaign
 def test_the_blocking_client_looks_up_ids_and_survives_a_kill(tmp_path):
     with replica(tmp_path, "plain_bank:app") as running:
         with BlockingClient("127.0.0.1", running.port) as client:
@@ -59,6 +60,7 @@ def test_the_blocking_client_looks_up_ids_and_survives_a_kill(tmp_path):
             assert deposits == [*range(1, 5001)]
 
 
+@pytest.mark.campaign
 def test_the_asyncio_client_keeps_call_order_while_it_looks_up_ids(tmp_path):
     async def main(port):
         async with Client("127.0.0.1", port) as client:
@@ -74,6 +76,7 @@ def test_the_asyncio_client_keeps_call_order_while_it_looks_up_ids(tmp_path):
         asyncio.run(main(running.port))
 
 
+@pytest.mark.campaign
 def test_ask_many_takes_the_commands_of_functions_without_a_key(tmp_path):
     commands = [tally.add(1), tally.add(2), ("sum", tally.Tally.add(3)), tally.Tally.add(4)] * 2
 

@@ -97,6 +97,7 @@ def test_pipelines_and_transactions_of_redis_py_work(client: Any) -> None:
     assert client.get("k") == b"2"
 
 
+@pytest.mark.campaign
 def test_a_read_sees_writes_that_another_connection_has_seen_acknowledged(
     served: RunningReplica, client: Any
 ) -> None:
@@ -113,6 +114,7 @@ def test_a_key_expires_while_no_commands_arrive(served: RunningReplica, client: 
     wait_until(lambda: client.dbsize() == 0, "its memory is free")
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("depth", [1, 64])
 def test_redis_benchmark_runs(served: RunningReplica, depth: int) -> None:
     program = shutil.which("redis-benchmark")
@@ -142,6 +144,7 @@ def test_redis_cli_works(served: RunningReplica) -> None:
     assert "ERR value is not an integer or out of range" in result.stdout
 
 
+@pytest.mark.campaign
 def test_random_bytes_on_the_resp_port_do_not_disturb_other_clients(
     served: RunningReplica, client: Any
 ) -> None:
@@ -231,6 +234,7 @@ def test_acknowledged_increments_survive_kill_9(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.campaign
 def test_a_resp_port_for_an_app_without_resp_commands_is_refused(tmp_path: Path) -> None:
     replica = RunningReplica(tmp_path / "replica", "counting:app", resp_port=0)
 

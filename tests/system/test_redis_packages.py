@@ -114,6 +114,7 @@ def test_locks_and_pipelines_of_redis_py(port: int) -> None:
     client.close()
 
 
+@pytest.mark.campaign
 def test_django_redis(port: int) -> None:
     with django_cache(f"redis://default:any@127.0.0.1:{port}/2") as cache:
         cache.set("hits", 0, timeout=None)

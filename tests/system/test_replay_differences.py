@@ -132,6 +132,7 @@ def test_a_restored_backup_checks_the_last_command_too(tmp_path, buy) -> None:
         assert total(running, buy(0)) == 119
 
 
+@pytest.mark.campaign
 def test_a_replay_logs_nothing_again_and_marks_what_it_prints(tmp_path, buy) -> None:
     sources = install(tmp_path / "app", 100)
     with replica(tmp_path / "replica", APP, app_directory=sources) as running:

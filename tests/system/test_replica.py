@@ -116,6 +116,7 @@ def test_a_repeated_command_gets_the_same_answer_even_after_restarts(directory: 
 # Killed processes
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("process", PROCESSES)
 def test_no_answer_is_lost_when_one_process_is_killed(directory: Path, process: str) -> None:
     """All four processes are restarted. Every answer is correct and arrives once."""
@@ -138,6 +139,7 @@ def test_no_answer_is_lost_when_one_process_is_killed(directory: Path, process: 
         assert running.stop() == 0
 
 
+@pytest.mark.campaign
 def test_killing_the_supervisor_ends_all_processes_and_the_next_start_recovers(
     directory: Path,
 ) -> None:
@@ -160,6 +162,7 @@ def test_killing_the_supervisor_ends_all_processes_and_the_next_start_recovers(
 # Stopping
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGHUP])
 def test_sigint_and_sighup_let_the_replica_answer_accepted_commands_and_stop(
     directory: Path, signal_number: signal.Signals
@@ -189,6 +192,7 @@ def test_sigint_and_sighup_let_the_replica_answer_accepted_commands_and_stop(
         assert again.opened.last_request == answered
 
 
+@pytest.mark.campaign
 def test_a_closed_terminal_stops_the_replica_cleanly(directory: Path) -> None:
     """The kernel sends SIGHUP then, and every write to the terminal fails."""
     config = RunningReplica.configured(directory, "counting:app")
@@ -202,6 +206,7 @@ def test_a_closed_terminal_stops_the_replica_cleanly(directory: Path) -> None:
     assert json.loads(record.read_text())["state"] == "stopped"
 
 
+@pytest.mark.campaign
 def test_a_second_signal_stops_the_replica_immediately(directory: Path) -> None:
     """A handler that runs for an hour delays the first stop, but not the second."""
     with replica(directory, drain_s=3600.0) as running, connected(running) as client:
@@ -215,6 +220,7 @@ def test_a_second_signal_stops_the_replica_immediately(directory: Path) -> None:
         assert running.process.wait(DEADLINE_S) == 0
 
 
+@pytest.mark.campaign
 def test_a_signal_during_startup_stops_the_replica_immediately(directory: Path) -> None:
     """No client has been served yet, so there is nothing to drain, however long the drain timeout
     is."""
@@ -230,6 +236,7 @@ def test_a_signal_during_startup_stops_the_replica_immediately(directory: Path) 
 # Refused starts
 
 
+@pytest.mark.campaign
 def test_a_second_start_in_the_same_directory_is_refused(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD, amount=1)
@@ -239,6 +246,7 @@ def test_a_second_start_in_the_same_directory_is_refused(directory: Path) -> Non
         assert total_of(client.ask(2, ADD, amount=1))["value"] == 2
 
 
+@pytest.mark.campaign
 def test_a_start_with_a_bad_option_prints_one_line_and_changes_nothing(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -263,6 +271,7 @@ def test_a_start_with_a_bad_option_prints_one_line_and_changes_nothing(
         assert client.read()["value"] == 1
 
 
+@pytest.mark.campaign
 def test_a_start_in_an_unwritable_directory_names_the_directory() -> None:
     """If the test runs as root, the replica runs as the user nobody, since root may write
     everywhere."""
@@ -369,6 +378,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
         )
 
 
+@pytest.mark.campaign
 def test_a_replica_with_a_full_disk_refuses_commands_and_loses_nothing(small_disk: Path) -> None:
     """Another program fills the disk: commands are refused, but queries are answered. Once there is
     space again, commands are accepted."""
@@ -465,6 +475,7 @@ def starts_with_command(directory: Path, index: int, message: int) -> bool:
     )
 
 
+@pytest.mark.campaign
 def test_a_slow_handler_is_reported_with_its_stack(directory: Path) -> None:
     with replica(directory, handler_budget_ms=100) as running, connected(running) as client:
         client.ask(1, ADD, amount=1)
@@ -479,6 +490,7 @@ def test_a_slow_handler_is_reported_with_its_stack(directory: Path) -> None:
         assert running.events("died") == []
 
 
+@pytest.mark.campaign
 def test_an_endless_handler_is_reported_during_the_replay(directory: Path) -> None:
     """Its command was in the log before it ran, so every start replays it before clients are
     served."""
@@ -504,6 +516,7 @@ def test_an_endless_handler_is_reported_during_the_replay(directory: Path) -> No
         assert total_of(client.ask(1, ADD, "b", amount=1))["value"] == 1
 
 
+@pytest.mark.campaign
 def test_an_actor_whose_handler_raises_stays_in_service(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD, "a", amount=1)
@@ -523,6 +536,7 @@ def test_an_actor_whose_handler_raises_stays_in_service(directory: Path) -> None
 # Time
 
 
+@pytest.mark.campaign
 def test_a_timer_fires_while_no_commands_arrive(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         set_at = client.ask(1, ADD_LATER, amount=5, delay_ns=300_000_000).index
@@ -532,6 +546,7 @@ def test_a_timer_fires_while_no_commands_arrive(directory: Path) -> None:
         assert client.read() == {"value": 5, "commands": 0}
 
 
+@pytest.mark.campaign
 def test_a_timer_fires_after_a_restart(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD_LATER, amount=5, delay_ns=2_000_000_000)
@@ -541,6 +556,7 @@ def test_a_timer_fires_after_a_restart(directory: Path) -> None:
             wait_until(lambda: again.read()["value"] == 5, "the timer fires")
 
 
+@pytest.mark.campaign
 def test_an_idle_replica_records_its_digest_and_then_writes_nothing(directory: Path) -> None:
     with replica(directory, idle_digest_ms=1) as running, connected(running) as client:
         before = client.ask(1, ADD, amount=1).index + 1

@@ -358,6 +358,7 @@ def stored_count(running: RunningReplica, session: bytes) -> int:
         return count
 
 
+@pytest.mark.campaign
 def test_a_snapshot_that_fills_the_disk_is_abandoned_and_the_log_continues(
     small_disk: Path,
 ) -> None:
@@ -406,6 +407,7 @@ def test_a_snapshot_that_fills_the_disk_is_abandoned_and_the_log_continues(
         assert stored_count(running, client.session) == 121
 
 
+@pytest.mark.campaign
 def test_nothing_is_lost_when_the_disk_has_no_space_for_the_next_segment(small_disk: Path) -> None:
     """All space is taken at once, with no reserve. The replica either refuses commands or stops
     with an error. Both are safe."""

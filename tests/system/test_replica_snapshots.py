@@ -178,6 +178,7 @@ def test_a_replica_recovers_from_a_snapshot_and_the_log_after_it(
         assert b"".join(contents(path)) == replayed_state(directory, index)
 
 
+@pytest.mark.campaign
 def test_a_session_keeps_the_answers_that_its_client_has_not_confirmed(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         first = client.ask(1, ADD, amount=5)
@@ -193,6 +194,7 @@ def test_a_session_keeps_the_answers_that_its_client_has_not_confirmed(directory
         assert total_of(again.ask(3, ADD, unanswered=2, amount=1))["value"] == 8
 
 
+@pytest.mark.campaign
 def test_a_clean_stop_takes_a_snapshot_and_the_next_start_replays_nothing(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         last = client.ask(1, ADD, amount=5).index
@@ -206,6 +208,7 @@ def test_a_clean_stop_takes_a_snapshot_and_the_next_start_replays_nothing(direct
         assert running.status()["index"] == last + 1, "the only new entry starts the term"
 
 
+@pytest.mark.campaign
 def test_a_replica_that_stopped_without_a_snapshot_replays_its_log(directory: Path) -> None:
     with replica(directory, snapshot_at_stop=False) as running, connected(running) as client:
         client.ask(1, ADD, amount=5)
@@ -244,6 +247,7 @@ def test_a_second_request_for_a_snapshot_is_rejected_while_the_first_one_runs(
 # The log
 
 
+@pytest.mark.campaign
 def test_old_log_segments_are_deleted_automatically_under_load(directory: Path) -> None:
     """The length of the log triggers snapshots. A segment is deleted once two snapshots cover it.
     The replica survives kill -9 throughout."""
@@ -279,6 +283,7 @@ def test_old_log_segments_are_deleted_automatically_under_load(directory: Path) 
             check_totals(running, clients)
 
 
+@pytest.mark.campaign
 def test_a_replica_reports_a_damaged_newest_snapshot_and_uses_the_previous_one(
     directory: Path,
 ) -> None:
@@ -393,6 +398,7 @@ def test_answers_stay_correct_when_processes_are_killed_during_snapshots(directo
         assert running.stop() == 0
 
 
+@pytest.mark.campaign
 def test_a_second_signal_cancels_the_shutdown_snapshot(
     directory: Path,
 ) -> None:
@@ -465,6 +471,7 @@ UNSTORABLE = f"{SOURCE}\nimport os, pathlib\nTEXT = pathlib.Path(os.__file__).re
 PUSH = 2
 
 
+@pytest.mark.campaign
 def test_new_code_takes_over_after_a_crash_unless_it_is_incompatible(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -545,6 +552,7 @@ def test_log_entries_of_another_build_must_be_in_a_snapshot_or_accepted_by_the_o
         assert "as accepted" in warning["sentence"]
 
 
+@pytest.mark.campaign
 def test_log_entries_that_the_new_code_cannot_read_are_refused_by_name(
     directory: Path, tmp_path: Path
 ) -> None:

@@ -145,6 +145,7 @@ def test_clients_raise_forbidden_and_stay_usable(port):
         pass
 
 
+@pytest.mark.campaign
 def test_a_reader_cannot_write_over_resp(tmp_path):
     with with_tokens(tmp_path, "leftfold.actors.cache:app", resp_port=0) as running:
         address = {"host": "127.0.0.1", "port": running.wait_for("ready")["resp_port"]}
@@ -161,6 +162,7 @@ def test_a_reader_cannot_write_over_resp(tmp_path):
             assert reader.get("a") == b"1"
 
 
+@pytest.mark.campaign
 def test_a_changed_token_file_takes_effect_without_a_restart_and_operators_are_audited(tmp_path):
     def change(content, report):
         (tmp_path / "tokens").write_text(content)

@@ -212,6 +212,7 @@ def test_a_slow_or_failing_caller_function_delays_only_its_own_page(
     page.run("[slow, failing, other].forEach(app => app.close())")  # Their file will be removed.
 
 
+@pytest.mark.campaign
 def test_a_caller_function_that_hangs_does_not_keep_the_server_from_stopping(running, tmp_path):
     addresses, called = f"127.0.0.1:{running.port}", tmp_path / "called"
     with web_server(tmp_path, addresses, "--caller", "whispers:who", app=APP) as web:
@@ -225,6 +226,7 @@ def test_a_caller_function_that_hangs_does_not_keep_the_server_from_stopping(run
         assert web.process.wait(DEADLINE_S) == 0
 
 
+@pytest.mark.campaign
 def test_a_waiting_command_never_runs_as_the_next_user(
     page: Page, server: RunningWebServer, running: RunningReplica
 ) -> None:
@@ -301,6 +303,7 @@ def test_idempotency_keys_belong_to_one_request_and_one_caller(server: RunningWe
     assert call(server, "kim", "/query/Room/keys/CountOf") == (200, {"said": 4, "asker": "kim"})
 
 
+@pytest.mark.campaign
 def test_a_caller_out_of_keys_is_refused_without_a_log_entry_and_can_still_retry(
     directory: Path, running: RunningReplica, server: RunningWebServer
 ) -> None:
@@ -325,6 +328,7 @@ def test_a_caller_out_of_keys_is_refused_without_a_log_entry_and_can_still_retry
     assert call(server, "max", "/query/Room/flood/CountOf")[1]["said"] == 4
 
 
+@pytest.mark.campaign
 def test_actors_that_handlers_create_count_against_the_caller(
     chromium: Browser, directory: Path, tmp_path: Path
 ) -> None:
@@ -357,6 +361,7 @@ def test_actors_that_handlers_create_count_against_the_caller(
         assert share("ann", "k") == 200
 
 
+@pytest.mark.campaign
 def test_a_caller_over_the_rate_limit_gets_429(directory: Path, running: RunningReplica) -> None:
     options = ("--caller", "whispers:who", "--rate", "1")
     with web_server(directory, f"127.0.0.1:{running.port}", *options, app=APP) as web:
@@ -558,6 +563,7 @@ def test_a_web_server_and_its_pages_follow_an_upgrade(
             chromium.close(page)
 
 
+@pytest.mark.campaign
 def test_pages_use_the_marked_methods_of_plain_actors_by_name(
     chromium: Browser, directory: Path, tmp_path: Path
 ) -> None:

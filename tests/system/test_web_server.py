@@ -178,6 +178,7 @@ def test_a_request_that_the_app_does_not_list_fails_alone(server: RunningWebServ
         assert REPLY.unpack_from(browser.bytes())[7] == 0
 
 
+@pytest.mark.campaign
 def test_a_browser_over_the_rate_limit_is_delayed_and_loses_nothing(
     server: RunningWebServer,
 ) -> None:
@@ -202,6 +203,7 @@ def test_a_session_belongs_to_its_newest_connection(server: RunningWebServer) ->
         assert refusal(old) == "This session continues in another connection."
 
 
+@pytest.mark.campaign
 def test_the_web_server_and_not_the_browser_decides_who_the_caller_is(tmp_path: Path) -> None:
     with (
         replica(tmp_path / "books", "guestbook:app") as running,
@@ -232,6 +234,7 @@ def test_the_web_server_and_not_the_browser_decides_who_the_caller_is(tmp_path: 
         assert client.query("one", NamesOf()) == Names(["Ann", "Ann"])
 
 
+@pytest.mark.campaign
 def test_a_renewed_certificate_is_served_without_a_restart(tmp_path: Path) -> None:
     authority = Authority(tmp_path, "authority")
     used, new = (authority.issue(name, "127.0.0.1") for name in ("used", "new"))
@@ -255,6 +258,7 @@ def test_a_renewed_certificate_is_served_without_a_restart(tmp_path: Path) -> No
         assert served() == {refusal_after}
 
 
+@pytest.mark.campaign
 def test_the_soft_limit_of_open_files_does_not_limit_browsers(server: RunningWebServer) -> None:
     soft, hard = resource.prlimit(server.process.pid, resource.RLIMIT_NOFILE)
 

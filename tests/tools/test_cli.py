@@ -54,6 +54,7 @@ def test_help_lists_every_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert "--install-completion" in output
 
 
+@pytest.mark.campaign
 def test_a_misspelled_command_gets_a_suggestion() -> None:
     process = leftfold("replya")
 
@@ -84,6 +85,7 @@ def test_too_few_or_too_many_arguments_are_a_one_line_error(
     assert output.err.count("\n") == 1
 
 
+@pytest.mark.campaign
 def test_a_misspelled_option_gets_a_suggestion() -> None:
     process = leftfold("doctor", "--jsom")
 
@@ -159,6 +161,7 @@ def test_every_number_of_every_command_has_a_range(name: str) -> None:
     assert unbounded == []
 
 
+@pytest.mark.campaign
 def test_an_operator_error_is_one_line_with_exit_code_1(tmp_path: Path) -> None:
     process = leftfold("doctor", str(tmp_path / "nowhere"))
 
@@ -222,6 +225,7 @@ def test_ctrl_c_is_quiet_during_import_and_at_exit(moment: str) -> None:
     assert process.stdout == (VERSION + "\n" if moment == "the end" else "")
 
 
+@pytest.mark.campaign
 def test_ctrl_c_stays_ignored_where_the_caller_had_it_ignored() -> None:
     """A shell starts background jobs with Ctrl-C ignored."""
     shell = f"trap '' INT; exec {sys.executable} -P -c \"$0\" leftfold.tools.cli --version"
@@ -237,6 +241,7 @@ def test_ctrl_c_stays_ignored_where_the_caller_had_it_ignored() -> None:
     assert process.stdout == VERSION + "\n"
 
 
+@pytest.mark.campaign
 def test_a_closed_pipe_causes_no_traceback(tmp_path: Path) -> None:
     """`leftfold doctor | true`, with the pipe closed before the first byte is written."""
     reading, writing = os.pipe()
@@ -268,6 +273,7 @@ def test_completion_installs_for_the_shell_that_asks(tmp_path: Path) -> None:
     assert any("leftfold" in path.read_text() for path in installed)
 
 
+@pytest.mark.campaign
 def test_the_version_is_the_packages() -> None:
     assert leftfold("--version").stdout.strip() == VERSION
 
@@ -326,6 +332,7 @@ def _leaf_commands() -> list[str]:
     return [name for name in names if cli.cli.parse_commands(name)[1][-1].default_command]
 
 
+@pytest.mark.campaign
 def test_every_command_accepts_every_spelling_of_directory_and_address() -> None:
     wanted = {
         "directory": (("--dir", "-d"), "some/data"),

@@ -137,6 +137,7 @@ def test_apps_of_every_layout_can_be_stored(files, name: str, tmp_path) -> None:
     Folded(app).ask("a", app.messages[1](5))
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("name", ["ledger", "tickets", "exchange", "cache"])
 def test_a_bundled_app_can_be_stored(name: str, tmp_path) -> None:
     name = f"leftfold.actors.{name}:app"
@@ -151,6 +152,7 @@ def test_a_bundled_app_can_be_stored(name: str, tmp_path) -> None:
     assert {known: sys.modules[known] for known in modules} == modules
 
 
+@pytest.mark.campaign
 def test_an_import_inside_a_handler_finds_the_module_of_its_own_build(tmp_path) -> None:
     files = {"bank.py": bank("import late\nself.cents += late.N"), "late.py": "N = 1\n"}
     old = offered(tmp_path / "old", files)
@@ -198,6 +200,7 @@ def test_each_build_uses_the_decimal_context_that_its_modules_set(tmp_path) -> N
         assert deposit(loader.load(build)) == cents
 
 
+@pytest.mark.campaign
 def test_a_module_added_with_the_new_code_is_invisible_to_the_old_code(tmp_path) -> None:
     optional = "try:\n    import extra\nexcept ImportError:\n    extra = None\n"
     files = {"bank.py": bank("self.cents += 2 if extra else 1", optional)}
@@ -209,6 +212,7 @@ def test_a_module_added_with_the_new_code_is_invisible_to_the_old_code(tmp_path)
     assert deposit(loader.load(loader.offered)) == 2
 
 
+@pytest.mark.campaign
 def test_libraries_inside_the_apps_directory_are_found(tmp_path, monkeypatch) -> None:
     """A virtual environment, or even Python itself, may be installed there."""
     library = write(tmp_path / "new" / "venv" / "site-packages", {"far_library.py": "N = 7\n"})
@@ -223,6 +227,7 @@ def test_libraries_inside_the_apps_directory_are_found(tmp_path, monkeypatch) ->
     assert deposit(loader.load(old)) == 7
 
 
+@pytest.mark.campaign
 def test_a_package_may_be_shared_with_a_library(tmp_path, monkeypatch) -> None:
     """acme.common is installed, and acme.fees belongs to the app: neither has an __init__.py."""
     library = write(tmp_path / "site-packages", {"acme/common.py": "N = 10\n", "acme/late.py": ""})
@@ -259,6 +264,7 @@ FROM_FACTORY = (
 """The same app, with the actor's class created inside a function."""
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("source", [NESTED, FROM_FACTORY])
 def test_replicas_started_with_old_or_new_code_agree_through_an_upgrade(
     source: str, tmp_path
@@ -384,6 +390,7 @@ def test_files_that_the_log_does_not_store_are_read_from_disk(tmp_path) -> None:
         assert deposit(loader.load(build)) == 2 * BYTES_MAX + 1
 
 
+@pytest.mark.campaign
 def test_a_build_keeps_the_decimal_context_that_a_library_set(tmp_path, monkeypatch) -> None:
     """The library is imported once, and its next release leaves the context alone."""
     library = tmp_path / "site-packages"
@@ -552,6 +559,7 @@ def test_a_compiled_module_has_no_source_to_store(tmp_path) -> None:
     assert loader.unkept == "Module bank has no source to compute its build from"
 
 
+@pytest.mark.campaign
 def test_a_library_that_is_missing_for_the_old_code_is_named(tmp_path, monkeypatch) -> None:
     library = write(tmp_path / "site-packages", {"gone_library.py": ""})
     with monkeypatch.context() as installed:
@@ -585,6 +593,7 @@ def test_an_archive_round_trips_whatever_the_encoding_of_its_sources(tmp_path) -
     assert not loader.unkept
 
 
+@pytest.mark.campaign
 def test_code_that_would_be_refused_today_is_loaded_from_the_log(tmp_path) -> None:
     """A later release may refuse more than the one that wrote the log."""
     faulty = bank(

@@ -186,6 +186,7 @@ def test_a_client_over_the_connection_limit_gets_an_error() -> None:
             client.close()
 
 
+@pytest.mark.campaign
 def test_many_commands_through_small_rings_arrive_complete_and_in_order() -> None:
     """Both rings fill up repeatedly. The gateway then stops reading from the client, and nothing is
     lost."""

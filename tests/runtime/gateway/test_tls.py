@@ -144,6 +144,7 @@ def test_a_replica_refuses_a_caller_with_a_certificate_from_another_ca(
         )
 
 
+@pytest.mark.campaign
 def test_an_expired_certificate_is_refused(
     contexts: dict[int, PeerContexts], authority: Authority
 ) -> None:
@@ -159,6 +160,7 @@ def test_an_expired_certificate_is_refused(
         )
 
 
+@pytest.mark.campaign
 def test_both_sides_refuse_a_certificate_for_another_address(
     contexts: dict[int, PeerContexts], authority: Authority
 ) -> None:
@@ -334,6 +336,7 @@ def test_a_tls_client_that_does_not_read_is_closed_at_its_memory_limit(
         until(lambda: secured.gateway._report.connections == 1, "only the other client remains")
 
 
+@pytest.mark.campaign
 def test_many_tls_clients_connect_and_disconnect(
     secured: RunningGateway, authority: Authority
 ) -> None:

@@ -288,6 +288,7 @@ def test_c_and_python_agree_on_many_random_scripts(steps, monkeypatch):
         compare(steps, monkeypatch, f"many {number}", random.randrange(1 << 32), 300)
 
 
+@pytest.mark.campaign
 def test_common_case_batches_never_return_to_python(started):
     vote = started.journal.log_index.term, started.journal.log_index.voted_for
     with started.fast_path_only():

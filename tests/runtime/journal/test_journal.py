@@ -290,6 +290,7 @@ def last_record(path):
     return content, offset, offset + RECORD_HEADER_BYTES + size
 
 
+@pytest.mark.campaign
 def test_a_torn_last_batch_is_removed_and_the_log_continues(journal):
     """The last batch is cut at every 7th byte. The log then continues, and the next start finds no
     trace of the torn batch."""
@@ -515,6 +516,7 @@ def fill(directory, mode, *before):
     return result.stdout.splitlines()
 
 
+@pytest.mark.campaign
 def test_a_file_size_limit_is_reported_as_a_full_disk(tmp_path):
     """RLIMIT_FSIZE makes the kernel refuse the write."""
     failure = fill(tmp_path, "limit")[0]
@@ -569,6 +571,7 @@ for index in range(1, 1000):
 """
 
 
+@pytest.mark.campaign
 def test_no_reported_entry_is_lost_when_the_kernel_refuses_a_sync(tmp_path):
     """strace fails the 20th fdatasync of a real process with EIO. After a restart, the journal has
     every entry that was reported durable."""

@@ -101,6 +101,7 @@ def flips(offsets, end):
                 yield number, at, bit
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("marked", [False, True])
 def test_a_flipped_bit_is_corruption_unless_it_is_in_the_last_unmarked_batch(marked):
     """The error has the right offset, and the records before it are read. An unmarked last batch
@@ -234,6 +235,7 @@ def test_a_torn_sealed_segment_is_corruption():
     assert scan(content[: end - 9], sealed=end)[1].bad_offset == end - 9
 
 
+@pytest.mark.campaign
 @given(
     st.lists(
         st.tuples(st.integers(BLOCK_BYTES, 6400), st.binary(min_size=1, max_size=600)), max_size=4

@@ -200,6 +200,7 @@ def test_failing_to_remove_the_note_stops_the_replica_like_any_disk_error(
     journal.abandon()
 
 
+@pytest.mark.campaign
 def test_damage_at_any_byte_is_handled(tmp_path: Path) -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

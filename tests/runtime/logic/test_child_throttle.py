@@ -49,6 +49,7 @@ def test_there_is_no_pause_while_logic_is_idle() -> None:
         assert cpu_time_ns(idle.pid) > 0
 
 
+@pytest.mark.campaign
 def test_a_child_pauses_while_its_parent_is_busy() -> None:
     """The kernel counts a pause as a voluntary context switch, and the child's work causes no
     others."""

@@ -127,6 +127,7 @@ def test_the_fast_path_gives_the_same_outputs_and_state_as_python(
     assert python[2] == []
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("name", ["ledger", "tickets"])
 def test_c_and_python_report_timers_and_session_expiry_alike(tmp_path, monkeypatch, name):
     """In a run of many entries, C carries the deadline from one entry to the next."""

@@ -1,6 +1,7 @@
 """The encodings of builds for the log, for peers and between processes: every value round-trips,
 and any bytes can be read."""
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -49,6 +50,7 @@ def test_bodies_from_earlier_releases_are_not_records() -> None:
         assert BuildRecord.read(body) is None
 
 
+@pytest.mark.campaign
 @given(NAMES, st.integers(0, 99_999), st.booleans())
 def test_an_offer_round_trips(names: list[str], rules: int, has_sources: bool) -> None:
     offer = BuildOffer(Build(tuple(names)), rules, has_sources and rules > 0)
@@ -56,6 +58,7 @@ def test_an_offer_round_trips(names: list[str], rules: int, has_sources: bool) -
     assert BuildOffer.read(offer.text) == offer
 
 
+@pytest.mark.campaign
 @given(st.text())
 @example("rules 2")
 @example("rules 2, sources\n")

@@ -173,6 +173,7 @@ def test_processes_that_have_exited_are_not_moved(placed: Placement, counters_pa
     assert placed.together
 
 
+@pytest.mark.campaign
 @several_cores
 @pytest.mark.skipif(len(CORES) >= 4, reason="the default profile here is not shared")
 def test_a_replica_with_one_client_runs_on_one_core(tmp_path: Path) -> None:
@@ -273,6 +274,7 @@ def test_with_local_clients_cpu_time_also_affects_placement(cores_after):
     assert cores_after(60, 20) == [{CORES[1]}] * 4
 
 
+@pytest.mark.campaign
 @several_cores
 @pytest.mark.parametrize(
     ("above", "below"),

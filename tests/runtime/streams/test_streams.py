@@ -120,6 +120,7 @@ def test_two_exporters_write_each_event_once_and_in_order(link):
     }
 
 
+@pytest.mark.campaign
 @on(*SERVERS)
 def test_a_sink_that_loses_its_events_is_refilled_while_idle(link):
     async def main():
@@ -275,6 +276,7 @@ def test_an_earlier_releases_table_gets_the_audience_once_it_needs_it(link):
     assert "NULL in the existing rows" in events.warnings.pop() and not events.warnings
 
 
+@pytest.mark.campaign
 @on("postgresql")
 @pytest.mark.parametrize(
     ("statement", "cause"),

@@ -141,6 +141,7 @@ def test_the_table_of_lazy_names_is_complete():
     assert sorted(" ".join(actors._NAMES.values()).split()) == sorted(actors.__all__)
 
 
+@pytest.mark.campaign
 def test_a_submodule_does_not_hide_the_function_of_its_name():
     source = """
 import leftfold.actors.effect, leftfold.actors.message, leftfold.actors as actors

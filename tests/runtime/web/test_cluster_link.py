@@ -78,6 +78,7 @@ def test_under_uvloop_a_request_on_a_just_closed_connection_is_dropped() -> None
         uvloop.run(run())
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("count", [1, 3])
 def test_pages_hear_of_a_failover_once_and_wait_for_the_new_leader(count: int) -> None:
     async def refusals(more: int) -> None:

@@ -253,6 +253,7 @@ def in_node(tmp_path: Path, script: str, given: Any) -> Any:
     return json.loads(output)
 
 
+@pytest.mark.campaign
 def test_the_javascript_client_reads_and_writes_every_value(tmp_path):
     cases = [case(at) for at in range(len(SAMPLES))]
     given = [(web_schema.web_schema(app), encode(sent).hex()) for app, sent in cases]

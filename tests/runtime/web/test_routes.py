@@ -33,6 +33,7 @@ def test_a_missing_favicon_is_204_and_other_missing_files_are_404(
     assert get(static, "/images/favicon.ico")[0] == 404
 
 
+@pytest.mark.campaign
 def test_the_favicon_of_the_app_is_served(tmp_path: Path) -> None:
     (tmp_path / "favicon.ico").write_bytes(b"icon")
 

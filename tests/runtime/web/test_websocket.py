@@ -6,6 +6,7 @@ from collections import Counter
 from contextlib import ExitStack
 from unittest.mock import Mock
 
+import pytest
 from aiohttp import WSMsgType
 
 from leftfold.runtime.web.config import WebLimits
@@ -41,6 +42,7 @@ def test_a_large_message_is_written_at_once_after_those_before_it() -> None:
     assert writes == expected
 
 
+@pytest.mark.campaign
 def test_connections_that_arrive_together_are_checked_a_few_at_a_time() -> None:
     watch, steps = SilenceWatch(WebLimits(silence_s_max=0)), []
     connections = [Mock() for _ in range(3 * SILENCE_GROUPS)]

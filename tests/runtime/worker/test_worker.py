@@ -78,6 +78,7 @@ def test_a_worker_leases_up_to_its_concurrency_and_drains_before_it_exits():
     assert [row.attempts for row in rows(worker)] == [0] * 7
 
 
+@pytest.mark.campaign
 def test_an_effect_whose_thread_always_hangs_leaves_room_for_others():
     release = threading.Event()
 

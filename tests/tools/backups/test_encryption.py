@@ -101,6 +101,7 @@ def test_s3_and_pipes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys):
     assert open_history(Path("restored")).last == LAST
 
 
+@pytest.mark.campaign
 @needs_pyrage
 def test_a_truncated_or_altered_backup_is_refused_and_leaves_nothing(capsys):
     import pyrage
@@ -167,6 +168,7 @@ def test_a_wrong_key_or_a_short_write_fails_the_backup(monkeypatch, capsys):
     assert everything() == before
 
 
+@pytest.mark.campaign
 @needs_pyrage
 @pytest.mark.parametrize("gap", ["\n", "\r\n\n# the second\n", " ", ","])
 def test_every_ssh_key_in_one_text_can_restore(gap):

@@ -312,6 +312,7 @@ def test_a_series_expires_is_listed_and_restores_to_a_time(
     assert digest_log(tmp_path / "then") == digest_log(running.directory, restored["index"])
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("fault", ["cannot be replayed", "reads back differently", "catch up"])
 def test_a_backup_that_fails_its_check_displaces_none(
     fault: str,
@@ -357,6 +358,7 @@ def test_unverified_backups_expire_too_but_displace_no_verified_one(
     assert not newest.verified and newest.name in str(failure.value)
 
 
+@pytest.mark.campaign
 def test_status_and_metrics_show_failures_and_then_the_last_good_backup(
     running: RunningReplica, folder: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -386,6 +388,7 @@ def test_status_and_metrics_show_failures_and_then_the_last_good_backup(
     assert 1_800 <= metrics["leftfold_backup_age_seconds"] < 7_200
 
 
+@pytest.mark.campaign
 def test_s3_gets_no_checksum_that_only_amazon_knows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("AWS_REQUEST_CHECKSUM_CALCULATION", raising=False)
     assert stores._s3_config().request_checksum_calculation == "when_required"
@@ -393,6 +396,7 @@ def test_s3_gets_no_checksum_that_only_amazon_knows(monkeypatch: pytest.MonkeyPa
     assert stores._s3_config().request_checksum_calculation is None
 
 
+@pytest.mark.campaign
 def test_no_file_of_the_replica_stays_open_between_backups(
     running: RunningReplica, folder: str
 ) -> None:

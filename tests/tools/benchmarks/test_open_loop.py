@@ -21,6 +21,7 @@ def test_a_schedule_has_the_requested_rate(rate: float) -> None:
     assert schedule.count * schedule.connections == pytest.approx(rate * 10, rel=0.02, abs=1)
 
 
+@pytest.mark.campaign
 def test_a_stall_delays_every_request_that_was_due_during_it() -> None:
     with RunningGateway(Fold(app)) as served:
         load.prepare(served.host, served.port, 50)

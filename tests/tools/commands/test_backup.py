@@ -140,6 +140,7 @@ def test_from_includes_older_snapshots_and_entries(
     assert not (tmp_path / "more").exists()
 
 
+@pytest.mark.campaign
 def test_from_and_to_accept_a_time(
     log: WrittenLog, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -255,6 +256,7 @@ def test_restore_changes_only_the_header_of_the_snapshot(
     assert new.membership == b""
 
 
+@pytest.mark.campaign
 def test_a_replica_can_open_the_restored_journal(copy: Path, tmp_path: Path) -> None:
     call_quietly("restore", copy, tmp_path / "again", "--to", 35)
 
@@ -342,6 +344,7 @@ def leftfold(*arguments: object, **options: Any) -> "subprocess.CompletedProcess
     )
 
 
+@pytest.mark.campaign
 def test_a_stream_is_a_tar_that_restore_reads_from_stdin(log: WrittenLog, tmp_path: Path) -> None:
     sent = leftfold("backup", log.directory, "-")
     taken = leftfold("restore", "-", tmp_path / "again", input=sent.stdout)
@@ -355,6 +358,7 @@ def test_a_stream_is_a_tar_that_restore_reads_from_stdin(log: WrittenLog, tmp_pa
     assert sorted(path.name for path in tmp_path.iterdir()) == ["again", "data"]
 
 
+@pytest.mark.campaign
 def test_a_reader_that_hangs_up_is_an_error(log: WrittenLog) -> None:
     reading, writing = os.pipe()
     os.close(reading)
@@ -367,6 +371,7 @@ def test_a_reader_that_hangs_up_is_an_error(log: WrittenLog) -> None:
     assert len(process.stderr.splitlines()) == 1
 
 
+@pytest.mark.campaign
 def test_a_full_disk_on_stdout_is_an_error(log: WrittenLog) -> None:
     with Path("/dev/full").open("wb") as full:
         process = leftfold("backup", log.directory, "-", stdout=full, stderr=subprocess.PIPE)
@@ -411,6 +416,7 @@ def test_every_flipped_bit_is_named_by_file_and_offset(
     call_quietly("restore", copy, tmp_path / "again")
 
 
+@pytest.mark.campaign
 def test_every_truncation_is_named_by_file_and_offset(
     copy: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -509,6 +515,7 @@ def test_a_backup_of_a_later_format_is_refused(
     assert "too old to read" in refused(copy, tmp_path / "again", capsys)
 
 
+@pytest.mark.campaign
 def test_restore_cleans_up_after_killed_restores_but_not_running_ones(
     archive: Path, tmp_path: Path
 ) -> None:

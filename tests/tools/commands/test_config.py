@@ -193,6 +193,7 @@ def test_config_shows_every_option_with_its_source_and_no_token(
     assert flags - options.keys() == {"directory", "config", "alone", "end-with", "listed"}
 
 
+@pytest.mark.campaign
 def test_a_setting_that_the_app_does_not_ask_for_is_refused(file: Path) -> None:
     file.write_text("[app]\nstpe = 2\n")
 
@@ -235,6 +236,7 @@ def test_old_entries_are_replayed_with_the_settings_of_their_time(file: Path) ->
     assert '"n":210' in replayed.stdout.replace(" ", ""), replayed
 
 
+@pytest.mark.campaign
 def test_systemd_is_notified_of_readiness_liveness_and_shutdown() -> None:
     name = f"leftfold-test-{os.urandom(8).hex()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:

@@ -107,6 +107,7 @@ def test_ctrl_c_stops_the_demo_and_its_replica(tmp_path: Path) -> None:
     assert shm_leftovers(tmp_path / "kept" / "exchange") == []
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

@@ -67,6 +67,7 @@ def test_the_manifests_fit_their_schemas() -> None:
     assert output.count("passed") == 4, output
 
 
+@pytest.mark.campaign
 def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
     command = ["deploy", "systemd", "bank:app", "--host", "a", "--host", "fd00::2", "--to", "d"]
     assert call(command) == 0
@@ -87,6 +88,7 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
     assert (options["host"], options["member"]) == ("::", ("1=a:7800", "2=[fd00::2]:7800"))
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("platform", "config", "host", "static"),
     [
@@ -133,6 +135,7 @@ def test_the_fix_section_gets_an_empty_list_of_members(platform, config, members
     assert platform != "kubernetes" or file.name in Path("d/kustomization.yaml").read_text()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("platform", "config", "writable"),
     [
@@ -150,6 +153,7 @@ def test_the_fix_message_log_goes_where_the_acceptor_can_write(platform, config,
     assert options["message_log"] == Path(writable, "fix-log")
 
 
+@pytest.mark.campaign
 def test_the_manual_names_the_data_directory_and_how_to_pass_a_flag(monkeypatch):
     page = PAGE["deploy"].read_text()
     assert call(["deploy", "systemd", "bank:app", "--to", "d"]) == 0
@@ -161,6 +165,7 @@ def test_the_manual_names_the_data_directory_and_how_to_pass_a_flag(monkeypatch)
     assert f"`--skip {options['skip'][0]}`" in page
 
 
+@pytest.mark.campaign
 def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> None:
     assert call(["deploy", "compose", "bank:app", "--to", "d"]) == 0
     volumes = yaml.safe_load(Path("d/compose.yaml").read_text())["services"]["bank-1"]["volumes"]

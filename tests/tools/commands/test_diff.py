@@ -160,6 +160,7 @@ def test_identical_positions_do_not_differ(
     assert "No actor differs at 4." in capsys.readouterr().out
 
 
+@pytest.mark.campaign
 def test_two_versions_diverge_at_the_first_different_reply(
     new_log: Callable[..., WrittenLog], charging: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -295,6 +296,7 @@ def test_a_log_that_begins_later_is_compared_from_its_snapshot_on(
     assert fields(report)[("alice", "fees")] == (0, 1)
 
 
+@pytest.mark.campaign
 def test_an_app_that_cannot_replay_is_named_with_its_side(
     new_log: Callable[..., WrittenLog], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -335,6 +337,7 @@ def test_an_invalid_comparison_is_a_one_line_error(
     assert expected in output and len(output.splitlines()) == 1
 
 
+@pytest.mark.campaign
 def test_a_worker_process_exits_with_the_comparison(
     new_log: Callable[..., WrittenLog], sources: Path
 ) -> None:

@@ -114,6 +114,7 @@ def test_a_missing_directory_is_a_one_line_error(
     assert output.err.count("\n") == 1
 
 
+@pytest.mark.campaign
 def test_a_port_in_use_and_a_missing_package_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -178,6 +178,7 @@ def test_stacks_become_a_tree_whose_parts_add_up() -> None:
     assert a["children"][0]["children"][0]["value"] == 3
 
 
+@pytest.mark.campaign
 def test_a_dead_replica_is_an_error(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with replica(tmp_path / "replica", LEDGER) as running:
         running.kill("supervisor")

@@ -65,6 +65,7 @@ def accounts(directory: Path, *arguments: str) -> dict[str, int]:
     return balances
 
 
+@pytest.mark.campaign
 def test_the_state_is_that_after_the_named_command(directory: Path) -> None:
     assert accounts(directory, "--to", "3.0") == {"alice": 100}
     assert accounts(directory, "--to", "3") == {"alice": 100, "bob": 50}
@@ -72,6 +73,7 @@ def test_the_state_is_that_after_the_named_command(directory: Path) -> None:
     assert accounts(directory) == {"alice": 70, "bob": 75}
 
 
+@pytest.mark.campaign
 def test_digests_are_reproducible_and_depend_on_the_position(directory: Path) -> None:
     first = replay(directory, "--to", "4.1").stdout
     second = replay(directory, "--to", "4.1").stdout
@@ -82,6 +84,7 @@ def test_digests_are_reproducible_and_depend_on_the_position(directory: Path) ->
     assert first != other
 
 
+@pytest.mark.campaign
 def test_the_digests_match_an_in_process_replay(directory: Path) -> None:
     machine = fold(open_history(directory), app, 4)
 
@@ -132,6 +135,7 @@ def test_quitting_the_debugger_is_not_an_error(directory: Path) -> None:
     assert "Left the debugger" in result.stdout
 
 
+@pytest.mark.campaign
 def test_the_debugger_works_on_a_terminal(directory: Path) -> None:
     """Types into a pseudo-terminal once the prompt appears, as a user would."""
     primary, secondary = pty.openpty()
@@ -167,6 +171,7 @@ def _read_until(descriptor: int, wanted: bytes) -> bytes:
     return output
 
 
+@pytest.mark.campaign
 def test_where_no_handler_runs_the_debugger_says_so(directory: Path) -> None:
     result = replay(directory, "--to", "2.0", "--pdb")
 

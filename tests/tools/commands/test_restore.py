@@ -117,6 +117,7 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     assert len([raw for raw in records if kind_of(raw) == Kind.ACTORS]) > 4
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(2))
 def test_every_truncation_at_a_record_and_a_sample_of_others_is_refused(seed: int) -> None:
     data = snapshot_bytes(machine_of(seed, 200))
@@ -130,6 +131,7 @@ def test_every_truncation_at_a_record_and_a_sample_of_others_is_refused(seed: in
             restored([data[:end]])
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(2))
 def test_every_flipped_bit_of_a_sample_is_refused(seed: int) -> None:
     """Covers every byte of the header record and of each record's head, and a sample of the rest."""
@@ -148,6 +150,7 @@ def test_every_flipped_bit_of_a_sample_is_refused(seed: int) -> None:
             restored([bytes(damaged)])
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("matching_end", [False, True])
 def test_records_that_are_swapped_doubled_missing_or_foreign_are_refused(
     matching_end: bool,
@@ -184,6 +187,7 @@ def test_records_that_are_swapped_doubled_missing_or_foreign_are_refused(
     assert refused > 100
 
 
+@pytest.mark.campaign
 def test_garbage_in_a_record_with_a_valid_checksum_is_refused() -> None:
     """No exception other than SnapshotRefused is raised, whatever the bytes decode to."""
     records = records_of(snapshot_bytes(machine_of(5, 150)))[:-1]

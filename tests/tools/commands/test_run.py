@@ -131,6 +131,7 @@ def test_status_works_for_a_replica_that_was_killed(
     assert verbose.startswith(output) and "p99.9" in verbose and "in use" in verbose
 
 
+@pytest.mark.campaign
 def test_with_json_every_event_is_an_object(directory: Path) -> None:
     running = Run(directory, "--json")
     running.wait_for('"ready"')
@@ -234,6 +235,7 @@ def test_a_bad_listener_option_is_a_one_line_error_and_creates_nothing(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.campaign
 def test_a_later_start_on_a_port_in_use_says_so_before_it_starts_anything(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -60,6 +60,7 @@ def test_the_snapshot_of_a_running_replica_is_valid_when_the_command_exits(
     assert f"No replica runs in {directory}" in stopped.stderr
 
 
+@pytest.mark.campaign
 def test_a_failed_snapshot_is_reported_and_the_replica_keeps_serving(directory: Path) -> None:
     with replica(directory) as running:
         with connected(running) as client:

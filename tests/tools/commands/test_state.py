@@ -147,6 +147,7 @@ def last_index(running: RunningReplica) -> int:
     return open_history(running.directory).last
 
 
+@pytest.mark.campaign
 def test_a_running_replica_is_asked_and_its_log_does_not_grow(directory: Path) -> None:
     with replica(directory) as running:
         with connected(running) as client:

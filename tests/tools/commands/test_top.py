@@ -326,6 +326,7 @@ def test_top_truncates_no_number_and_keeps_the_handlers_visible(
     assert size != (200, 80) or len(headings) == 4
 
 
+@pytest.mark.campaign
 def test_top_without_a_terminal_or_a_replica_is_an_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

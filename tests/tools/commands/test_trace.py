@@ -85,6 +85,7 @@ def test_a_command_is_followed_from_the_log_to_its_reply(
     assert again == trace, "a dead replica gives the same trace"
 
 
+@pytest.mark.campaign
 def test_an_unknown_request_or_a_bad_session_is_an_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

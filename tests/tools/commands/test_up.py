@@ -308,6 +308,7 @@ def test_a_replica_that_lost_its_directory_is_not_recreated(tmp_path: Path) -> N
         assert not layout.replicas[2].directory.exists()
 
 
+@pytest.mark.campaign
 def test_a_sole_replica_that_lost_its_directory_is_not_recreated(tmp_path: Path) -> None:
     layout = Layout.bootstrap(tmp_path / "cluster", LEDGER, 1, 0)
     shutil.rmtree(layout.replicas[1].directory)

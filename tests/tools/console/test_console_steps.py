@@ -63,6 +63,7 @@ def test_each_change_leads_to_the_step_that_made_it(running):
     assert blamed == [(via, 10**digit) for digit, via in enumerate(ways)]
 
 
+@pytest.mark.campaign
 def test_a_step_shows_its_result_and_its_events_audience(running):
     assert running.api("explain", step=number_of("effect", "Fetch", "OK"))["result"] == "1000000"
     first = number_of("client", "Counter.announce", "OK")
@@ -70,6 +71,7 @@ def test_a_step_shows_its_result_and_its_events_audience(running):
     assert [event["audience"] for event in events] == [None, ["ann", "ben"], []]
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("via", ["idempotency_key", "on_leave", "import", "post"])
 def test_a_command_is_traced_and_reproduced_however_it_arrived(running, via):
     for status, expected in (("OK", "assert scenario.ask"), ("REJECTED", "raises(Rejected)")):

@@ -171,6 +171,7 @@ def test_events_of_timers_count_as_answers(shop: Shop, capsys: Capture) -> None:
     assert prefix + "nothing" in shop.report(silent, shop.old, capsys, json=False)
 
 
+@pytest.mark.campaign
 def test_without_the_old_sources_only_failures_are_listed_with_a_note(
     shop: Shop, capsys: Capture
 ) -> None:
@@ -214,6 +215,7 @@ def test_entries_of_a_third_build_are_counted_and_not_compared(shop: Shop, capsy
     assert "2 later entries, also from other builds, are not compared." in output
 
 
+@pytest.mark.campaign
 def test_a_log_that_has_the_sources_of_its_builds_needs_no_list(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
@@ -238,6 +240,7 @@ def test_nothing_is_reported_for_this_builds_entries_or_a_missing_directory(
     assert not (tmp_path / "nowhere").exists()
 
 
+@pytest.mark.campaign
 def test_sources_that_did_not_write_the_tail_are_refused(shop: Shop, capsys: Capture) -> None:
     shop.write(2)
     doubled = shop.sources("new", SHOP.replace("RATE = 1", "RATE = 2"))

@@ -87,6 +87,7 @@ def test_a_warning_says_when_the_local_code_is_another_build(shop: Shop) -> None
     assert shop.run("elsewhere", "replay", LOG, "--to", 5).stderr == ""
 
 
+@pytest.mark.campaign
 def test_the_debugger_and_tracebacks_show_the_lines_of_that_time(shop: Shop) -> None:
     typed = "longlist\n!import traceback; traceback.print_stack()\np self\ncontinue\n"
 
@@ -117,6 +118,7 @@ def test_a_condition_sees_the_classes_of_the_active_build(
         assert f"{position} of 7" in shop.run(name, "replay", LOG, "--until", condition).stdout
 
 
+@pytest.mark.campaign
 def test_the_log_shows_builds_and_decodes_by_them(shop: Shop) -> None:
     first, second = shop.names
     lines = [json.loads(line) for line in shop.run("elsewhere", "log", LOG).stdout.splitlines()]
@@ -141,12 +143,14 @@ def test_the_log_shows_builds_and_decodes_by_them(shop: Shop) -> None:
     assert counted["entries"]["upgrade"] == 2
 
 
+@pytest.mark.campaign
 def test_a_reply_is_that_of_the_build_that_gave_it(shop: Shop) -> None:
     trace = json.loads(shop.run("first", "trace", LOG, SESSION.hex(), 2, "--json").stdout)
 
     assert trace["reply"] == {"status": "OK", "reply": "Total", "fields": {"cents": 300}}
 
 
+@pytest.mark.campaign
 def test_digests_do_not_depend_on_the_current_directory(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -111,6 +111,7 @@ def test_a_difference_is_found_wherever_the_replay_stops(shop, position):
     assert machine.state_digest() == before
 
 
+@pytest.mark.campaign
 def test_the_check_runs_only_commands_that_a_replica_has_finished(shop, monkeypatch):
     shop.buy(1)
     shop.buy(1, covers=5)
@@ -126,6 +127,7 @@ def test_the_check_runs_only_commands_that_a_replica_has_finished(shop, monkeypa
     assert DIFFERS in shop.replayed(21, 4).difference()
 
 
+@pytest.mark.campaign
 def test_a_replay_that_stops_before_the_difference_matches(shop):
     shop.append(EntryKind.TIME, covers=4)
 
@@ -142,6 +144,7 @@ def test_the_replicas_own_digest_covers_the_last_entry(shop, position):
     assert DIFFERS in shop.replayed(21, *position).difference()
 
 
+@pytest.mark.campaign
 def test_a_skipped_command_is_no_difference(shop):
     shop.append(EntryKind.TIME, covers=4)
     shop.append(EntryKind.SKIP, SKIP_BODY.pack(4, 1, 0))
@@ -180,6 +183,7 @@ def test_a_tool_warns_once_and_its_json_survives_a_print(shop, arguments):
     assert "12102" in json.dumps(json.loads(done.stdout))
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("statement", ["from Cart", "from commands", "from events"])
 def test_sql_notes_the_difference(shop, statement):
     shop.append(EntryKind.TIME, covers=4)

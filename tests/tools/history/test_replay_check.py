@@ -108,6 +108,7 @@ def test_every_difference_is_found_and_the_entries_between_them_pass(old: OldLog
     assert CAUSE in result.changes
 
 
+@pytest.mark.campaign
 def test_a_difference_that_reached_no_reply_is_found_in_the_snapshot(old: OldLog) -> None:
     old.log.commands(old.log.command("a", old.module.Form.remember()))
     old.log.snapshot(old.record_digest())
@@ -119,6 +120,7 @@ def test_a_difference_that_reached_no_reply_is_found_in_the_snapshot(old: OldLog
     assert (field.field, field.a, field.b) == ("problem", "bad digits", "not a number")
 
 
+@pytest.mark.campaign
 def test_an_accepted_difference_is_not_reported_again(old: OldLog) -> None:
     old.parse("x")
     old.record_digest()
@@ -129,6 +131,7 @@ def test_an_accepted_difference_is_not_reported_again(old: OldLog) -> None:
     assert old.check().passes
 
 
+@pytest.mark.campaign
 def test_the_digests_that_a_skip_makes_obsolete_are_ignored(old: OldLog) -> None:
     skipped = old.parse("1")
     old.record_digest()
@@ -141,6 +144,7 @@ def test_the_digests_that_a_skip_makes_obsolete_are_ignored(old: OldLog) -> None
     assert result.passes and result.compared == 1
 
 
+@pytest.mark.campaign
 def test_an_earlier_build_counts_until_a_snapshot_covers_it(old: OldLog) -> None:
     old.parse("x")
     old.record_digest()

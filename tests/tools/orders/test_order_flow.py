@@ -43,6 +43,7 @@ def test_the_real_file_holds_what_its_description_says() -> None:
     assert actions == sorted(actions, key=lambda action: action.time_ns)
 
 
+@pytest.mark.campaign
 @real
 def test_every_real_execution_finds_the_order_that_the_feed_names() -> None:
     """This shows that our matching priority is the real exchange's, and that nothing else in the
@@ -126,6 +127,7 @@ def test_a_generated_flow_has_the_shape_of_the_real_one(seed: int) -> None:
         assert abs(generated.distance_ticks[index] - REAL.distance_ticks[index]) <= 3
 
 
+@pytest.mark.campaign
 def test_a_generated_flow_has_only_valid_actions() -> None:
     """Cancels and reductions find their orders, new orders never cross, times never go back."""
     flow = list(generate(4, 10_000))

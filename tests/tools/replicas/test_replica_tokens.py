@@ -47,6 +47,7 @@ def test_missing_tokens_are_an_error(tmp_path: Path) -> None:
         read_tokens((), None, StartOptions(had_tokens=True))
 
 
+@pytest.mark.campaign
 def test_a_token_on_the_command_line_is_hidden_from_the_process_list() -> None:
     code = (
         "from leftfold.tools.replicas.replica_tokens import find_tokens; import pathlib; "

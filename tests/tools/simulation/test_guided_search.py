@@ -95,6 +95,7 @@ def test_the_arguments_that_get_past_a_rejection_are_learned():
     assert result.succeeded["Bill.pay"] > result.refused["Bill.pay"] / 2
 
 
+@pytest.mark.campaign
 def test_a_run_that_passes_says_how_far_it_got():
     result = simulated(Bill, histories=5)
 
@@ -108,6 +109,7 @@ def test_a_run_that_passes_says_how_far_it_got():
     assert ["Bill.dispute", "0", str(result.refused["Bill.dispute"])] in rows
 
 
+@pytest.mark.campaign
 def test_only_the_default_number_of_histories_has_a_budget(monkeypatch):
     monkeypatch.setattr(guidance, "STEPS_PER_LANDMARK", 0)
     monkeypatch.setattr(guidance, "BUDGET_STEPS_MIN", 40)
@@ -148,6 +150,7 @@ class Loan(Actor[str]):
         raise ValueError("the bug")
 
 
+@pytest.mark.campaign
 def test_a_history_ends_by_letting_its_timers_and_effects_run():
     failure = failure_of(Loan, histories=2, steps_max=1)
 
@@ -191,6 +194,7 @@ class Diary(Actor[str]):
             raise Rejected("not yours")
 
 
+@pytest.mark.campaign
 def test_only_the_listed_keys_and_callers_are_used():
     setup = Setup(App(actors=[Diary]), None, (), None)
     generator = Generator(setup, 0, {}, {Diary: ["x", "y"]}, ["ann", "bob"])

@@ -143,6 +143,7 @@ def test_histories_continue_from_those_that_reached_new_code():
     assert [step.message.digit for step in failure.history] == [3, 1, 2, 3, 2, 1]
 
 
+@pytest.mark.campaign
 def test_a_command_that_never_succeeds_is_reported():
     """`rent` does succeed, with the constants in its code."""
     with pytest.warns(UserWarning, match=r"Door\.enter: refused \d+ times; .*: wrong password"):
@@ -165,6 +166,7 @@ def histories(app):
     return [generator.history(number, 15)[0] for number in range(15)]
 
 
+@pytest.mark.campaign
 def test_neither_a_warm_cache_nor_a_debugger_changes_the_histories():
     is_lucky.cache_clear()
     first, called, before = histories(safe), set(), sys.gettrace()
@@ -210,6 +212,7 @@ class Bike(Actor[str]):
         raise Rejected("closed")
 
 
+@pytest.mark.campaign
 def test_guards_hide_neither_a_command_nor_the_reason_for_its_refusal():
     with pytest.warns(UserWarning, match=r"Bike\.reserve: .* furthest: closed"):
         result = simulate(

@@ -24,6 +24,7 @@ def test_every_step_is_listed_and_ours_only_on_request(rows):
     ]
 
 
+@pytest.mark.campaign
 def test_the_steps_that_succeeded_add_up_to_the_state(rows):
     statement = """
         select sum(coalesce(fields.n::int, try_cast(result as int))), any_value(n)
@@ -34,6 +35,7 @@ def test_the_steps_that_succeeded_add_up_to_the_state(rows):
     assert rows(statement) == [(11_111_111, 11_111_111)]
 
 
+@pytest.mark.campaign
 def test_a_failure_has_its_cause_however_it_arrived(rows):
     errors = dict(rows("select status, list(distinct error) from commands group by all"))
 
@@ -45,6 +47,7 @@ def test_a_failure_has_its_cause_however_it_arrived(rows):
     assert "the actor that sent it was deleted" in orphan
 
 
+@pytest.mark.campaign
 def test_replies_results_and_callers(rows):
     def column(name, condition):
         return [value for (value,) in rows(f"select {name} from commands where {condition}")]
@@ -60,6 +63,7 @@ def test_replies_results_and_callers(rows):
     }
 
 
+@pytest.mark.campaign
 def test_a_position_between_two_timers_of_an_entry(rows):
     ((index,),) = rows("select min(log_index) from commands where via = 'timer'")
     statement = f"select n, (select count(*) from commands where log_index = {index}) from Counter"
@@ -69,6 +73,7 @@ def test_a_position_between_two_timers_of_an_entry(rows):
     assert rows(statement, at=str(index)) == [(111_111, 7)]
 
 
+@pytest.mark.campaign
 def test_events_keep_their_audience(rows):
     statement = "select audience from events"
 
@@ -76,10 +81,12 @@ def test_events_keep_their_audience(rows):
     assert len(rows(f"{statement} where audience is null or 'ann' in audience")) == 2
 
 
+@pytest.mark.campaign
 def test_posts_are_not_among_the_events_of_the_app(rows):
     assert rows("select distinct message from all_events order by 1") == [("Counted",), ("Post",)]
 
 
+@pytest.mark.campaign
 def test_under_older_rules_a_timer_fails_by_quarantining_its_actor(tmp_path):
     fold = Folded(timers.app, rules=5)
     fold.ask("shop", timers.Cancel(fold.ask("shop", timers.Place("tea")).order))
@@ -91,6 +98,7 @@ def test_under_older_rules_a_timer_fails_by_quarantining_its_actor(tmp_path):
     assert row[0] == "FAILED" and "KeyError: 7001" in row[1]
 
 
+@pytest.mark.campaign
 def test_a_timer_that_an_operator_skipped(tmp_path):
     fold = Folded(arrivals.app)
     fold.at(arrivals.Counter, "a").later([1, 2])

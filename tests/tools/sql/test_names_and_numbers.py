@@ -106,6 +106,7 @@ def test_numbers_of_any_size_compare_as_numbers(ask, statement, column):
     assert ["rounded" in note for note in notes] == [True] * (column in ("balance", "odd"))
 
 
+@pytest.mark.campaign
 def test_only_decimals_that_share_no_type_are_rounded_and_only_to_compute(ask):
     statement = "select max(balance), sum(balance), min(odd), sum(units), sum(mixed) from Fund"
     total = Decimal("250000009.003333333333333333")
@@ -116,6 +117,7 @@ def test_only_decimals_that_share_no_type_are_rounded_and_only_to_compute(ask):
     assert listed.notes[0].startswith("Fund.balance") and listed.notes[0].endswith("as text.")
 
 
+@pytest.mark.campaign
 def test_a_float_that_is_not_finite_is_not_null_in_a_command(ask):
     answer = ask("select fields.ratio::double as r from commands where actor = 'Fund' order by r")
 

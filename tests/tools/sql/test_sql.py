@@ -81,6 +81,7 @@ def test_actors_are_as_they_were_at_the_position(query: Query, at, expected) -> 
     assert query("select count(*), sum(total) from shelf;", at) == [expected]
 
 
+@pytest.mark.campaign
 def test_each_dict_is_a_table_of_its_own(query: Query) -> None:
     assert query("from Shelf order by key") == [
         ("=1+1", 5, {"city": "Oslo"}),
@@ -263,6 +264,7 @@ def test_datetimes_keep_their_instant_and_sets_are_sorted() -> None:
 # With a real worker
 
 
+@pytest.mark.campaign
 def test_a_table_is_truncated_and_escapes_control_characters(directory: Path, capfd) -> None:
     statement = """select total, chr(27) || '[2J[b]' as x from Shelf, "Order" order by total"""
 
@@ -292,11 +294,13 @@ def test_a_time_is_local_and_a_failure_leaves_the_file(directory: Path, tmp_path
     assert os.listdir(tmp_path) == ["report.csv"]
 
 
+@pytest.mark.campaign
 def test_an_error_is_indented_with_spaces_which_the_terminal_shows(directory: Path) -> None:
     with pytest.raises(OperatorError, match="\n    Candidate functions"):
         run_sql(directory, "select sum(true, true)")
 
 
+@pytest.mark.campaign
 def test_a_statement_is_stopped_at_its_time_limit(directory: Path) -> None:
     with pytest.raises(OperatorError, match=r"took longer than 0\.1 s"):
         run_sql(directory, "select sum(range) from range(1e15::bigint)", limits=SqlLimits(0.1))

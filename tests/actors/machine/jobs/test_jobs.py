@@ -587,6 +587,7 @@ class Stake(Actor[int]):
         self.context.for_each(Stake.pay(), is_paid=False)
 
 
+@pytest.mark.campaign
 def test_a_simulation_finds_that_a_job_is_not_atomic(tmp_path):
     with pytest.raises(AssertionError, match=r"(?s)pay_all.*pay_all.*scenario\.(run_jobs|advance)"):
         simulate(App(actors=[Stake]), determinism=False, directory=tmp_path)

@@ -312,6 +312,7 @@ def test_consensus_runs_a_follower_in_the_fast_path(c: Follower) -> None:
     assert state_of(c.shell.raft)["_election_elapsed"] == 0
 
 
+@pytest.mark.campaign
 def test_a_pending_digest_request_from_the_leader_keeps_the_loop_in_python(
     c: Follower,
 ) -> None:

@@ -332,6 +332,7 @@ def test_a_single_leader_has_the_same_output_and_state_in_c_and_python(
     assert native.iterations > 0, "C never ran"
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("size", [2, 3, 5])
 @pytest.mark.parametrize("smallest", [False, True])
 def test_a_leader_with_peers_has_the_same_output_and_state_in_c_and_python(
@@ -342,6 +343,7 @@ def test_a_leader_with_peers_has_the_same_output_and_state_in_c_and_python(
     assert native.iterations > 0, "C never ran"
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("size", [1, 3])
 def test_output_and_state_are_the_same_when_the_fast_path_runs_out_of_memory(
     processes, size, monkeypatch
@@ -355,6 +357,7 @@ def test_output_and_state_are_the_same_when_the_fast_path_runs_out_of_memory(
     assert 1 < native.runs < 100, "only running out of memory should end a run"
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("smallest", [False, True])
 def test_output_and_state_are_the_same_when_peers_fall_behind_and_catch_up(processes, smallest):
     seed = random.randrange(1 << 32)

@@ -108,6 +108,7 @@ def test_a_first_release_refusal_names_the_expected_python_version() -> None:
     assert python_expected("it refuses this replica: Replica 1 runs build 7 of the app") is None
 
 
+@pytest.mark.campaign
 def test_any_bytes_are_decoded_or_refused() -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

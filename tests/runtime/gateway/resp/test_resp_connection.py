@@ -199,6 +199,7 @@ def test_inline_requests_are_parsed_as_in_redis() -> None:
     assert clients.ask(client, b"MGET k l\n") == [b"*2\r\n$6\r\na bA\n\"\r\n$4\r\nit's\r\n"]
 
 
+@pytest.mark.campaign
 @settings(max_examples=150, deadline=None)
 @given(st.data())
 def test_replies_do_not_depend_on_where_the_stream_is_split(data: st.DataObject) -> None:
