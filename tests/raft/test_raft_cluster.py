@@ -18,6 +18,7 @@ from simulated_raft.episodes import EPISODES
 LONG = 4_000
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", seeds(4, 12))
 def test_long_random_histories_are_safe_and_end_in_agreement(seed: int) -> None:
     _, failures = campaign(seed + 1, 1, LONG)

@@ -20,6 +20,7 @@ def started(size, seed=0):
     return cluster
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(30))
 def test_one_intact_copy_is_enough_in_whatever_order_the_members_return(seed):
     rng = random.Random(seed)

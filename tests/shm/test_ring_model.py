@@ -129,6 +129,7 @@ def compare(seed: int, steps: int, capacity: int) -> None:
         step(rng, model, producer, consumer)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("capacity", [64, 128, 256])
 def test_a_ring_behaves_like_a_deque(capacity: int) -> None:
     for _ in range(20):

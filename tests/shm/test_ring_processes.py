@@ -145,6 +145,7 @@ def receive_until_killed(
     return receive_available(consumer, expected)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("nth", [1, 2, 7, 40])
 @pytest.mark.parametrize("label", PRODUCER_LABELS)
 def test_a_producer_killed_at_any_instant_leaves_a_strict_prefix(
@@ -183,6 +184,7 @@ def send_until_killed(producer: Producer, process: subprocess.Popen[str]) -> int
     return sequence
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("nth", [1, 2, 7, 40])
 @pytest.mark.parametrize("label", CONSUMER_LABELS)
 def test_a_consumer_killed_at_any_instant_is_replaced_and_loses_nothing(

@@ -1,10 +1,12 @@
 """Each subscriber gets only the events that are meant for its caller, from whichever replica."""
 
+import pytest
 from samples.audiences import COMMANDS, VISIBLE
 from simulated_cluster import Cluster
 from whispers import Said
 
 
+@pytest.mark.campaign
 def test_events_keep_their_audience_across_a_failover() -> None:
     def watch(caller: str) -> list[str]:
         """A list to which a new subscriber adds each text."""

@@ -38,6 +38,7 @@ def test_a_member_whose_marked_batch_is_damaged_does_not_start(remedy):
         assert len(cluster.running) == 3 and cluster.query("a", Read()).value == 2
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("fast_path", [True, False])
 @pytest.mark.parametrize("is_idle", [True, False])
 @pytest.mark.parametrize("role", ["follower", "leader"])
@@ -162,6 +163,7 @@ def test_a_batch_of_unknown_extent_is_decided_by_a_leader_that_stays():
         assert cluster.ask("a", Add(1)).value == 2
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
 @pytest.mark.parametrize("in_header", [False, True])
 def test_a_cluster_starts_by_itself_after_a_power_cut_has_torn_every_journal(size, in_header):

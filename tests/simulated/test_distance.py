@@ -21,6 +21,7 @@ def warnings(cluster):
     return [report for replica in cluster for report in replica.reports if "warning" in report]
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("round_trip_ms", ROUND_TRIPS_MS)
 @pytest.mark.parametrize("seconds", [8, pytest.param(120, marks=pytest.mark.long)])
 def test_a_quiet_cluster_has_no_election(round_trip_ms, seconds):

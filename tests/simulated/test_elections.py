@@ -24,6 +24,7 @@ def wait_after_killing_the_leader_s(cluster):
     return wait_s
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_client_waits_for_a_few_ticks_after_the_leader_is_killed(size):
     with Cluster(tallies(), size) as cluster:

@@ -16,6 +16,7 @@ from leftfold.runtime.replica.topology import PROCESSES
 YEAR_NS = 365 * 24 * 3600 * SECOND
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("process", PROCESSES)
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_clients_are_served_while_any_one_process_is_paused(role, process):

@@ -22,6 +22,7 @@ def start_behind_a_slow_link(cluster, build):
     return absent
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("rules", [NEWEST, 7], ids=["the leader is asked", "it is too old to say"])
 def test_a_follower_is_not_ready_while_its_snapshot_is_arriving(rules):
     build = tallies().with_rules(rules)

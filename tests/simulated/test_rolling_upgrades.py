@@ -81,6 +81,7 @@ def roll_out(cluster, build, between):
     cluster.run_until(lambda: all(r.machine.build.names == offered for r in cluster), "the upgrade")
 
 
+@pytest.mark.campaign
 def test_new_code_takes_effect_once_the_last_replica_has_it():
     def builds():
         load.wait_until_served()

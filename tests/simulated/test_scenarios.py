@@ -35,6 +35,7 @@ def failover(seed):
         return cluster.timeline
 
 
+@pytest.mark.campaign
 def test_a_seed_repeats_exactly():
     first = failover(1)
     assert failover(1) == first != failover(2)

@@ -10,6 +10,7 @@ from simulated_cluster import Cluster, Refused
 from leftfold import Unknown
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("removed", [None, "emptied", "witness"])
 @pytest.mark.parametrize("emptied_role", ["leader", "follower"])
 def test_a_deposed_leader_commits_nothing_with_a_member_that_lost_its_disk(emptied_role, removed):

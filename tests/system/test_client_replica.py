@@ -79,6 +79,7 @@ def test_a_client_that_is_killed_repeatedly_continues_its_session(tmp_path: Path
                     assert before == Total(total.value, total.commands + 1)
 
 
+@pytest.mark.campaign
 def test_an_unknown_outcome_is_resolved_when_the_replica_resumes(
     tmp_path: Path,
 ) -> None:

@@ -101,6 +101,7 @@ def test_the_asyncio_client_uses_tls_and_its_token(
     assert run(work()) == 200
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("blocking", [True, False])
 @pytest.mark.parametrize(
     ("issuer", "token", "pattern"),

@@ -75,6 +75,7 @@ def charging_worker(directory, connect, *options):
     )
 
 
+@pytest.mark.campaign
 def test_an_operator_sees_a_failing_effect_retries_it_and_gives_up_on_it(tmp_path, cli):
     data = tmp_path / "data"
     with replica(data, "charging:app") as running, BlockingClient(port=running.port) as client:
@@ -396,6 +397,7 @@ def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, 
         assert "No dead letters are pending" in cli("dead-letters", *connect, "--retry", LEDGER)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     "url",
     [

@@ -77,6 +77,7 @@ def total(running: RunningReplica, command) -> int:
         return client.ask("ann", command).cents
 
 
+@pytest.mark.campaign
 def test_a_changed_library_stops_a_replica_until_it_is_reverted_or_accepted(tmp_path, buy) -> None:
     data, sources = tmp_path / "replica", install(tmp_path / "app", 119)
     with replica(data, APP, app_directory=sources) as running:

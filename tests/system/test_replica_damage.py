@@ -294,6 +294,7 @@ RECOVERABLE: list[Callable[[Path], None]] = [
 ]
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("damage", RECOVERABLE, ids=lambda damage: damage.__name__)
 def test_a_replica_reports_an_unusable_snapshot_and_uses_the_previous_one(
     directory: Path, killed: KilledReplica, damage: Callable[[Path], None]

@@ -32,6 +32,7 @@ def leftfold(*arguments: str, **options: object) -> subprocess.CompletedProcess[
     )
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("name", [name for name, _ in COMMANDS])
 def test_every_command_has_help(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     code = call([name, "--help"])
@@ -363,6 +364,7 @@ def test_every_command_accepts_every_spelling_of_directory_and_address() -> None
     assert checked >= {"run", "status", "log stat", "bench bank", "join", "import", "members"}
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("name", dict(COMMANDS))
 def test_the_help_of_a_command_shows_its_whole_description(name, capsys):
     assert call([name, "--help"]) == 0

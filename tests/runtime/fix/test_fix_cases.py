@@ -28,6 +28,7 @@ def test_all_cases_are_there():
     assert len(CASES) == 59
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("name", CASES)
 def test_a_case_passes(name, translator):
     fold = Folded(app)

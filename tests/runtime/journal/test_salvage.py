@@ -164,6 +164,7 @@ def test_entries_that_no_snapshot_covers_are_noted_as_lost(tmp_path: Path) -> No
         journal.close()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("call", ["unlink", "sync", "rename_file", "write"])
 def test_a_failure_at_any_step_does_not_lose_the_note(tmp_path: Path, call: str) -> None:
     """The next start recovers the same state, whichever steps had completed."""

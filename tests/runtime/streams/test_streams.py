@@ -576,6 +576,7 @@ def test_a_refused_login_is_not_retried(link):
         run(Exporter(link.cluster, stream_at(url, "t"), None, "hold"))
 
 
+@pytest.mark.campaign
 @on("file")
 @pytest.mark.parametrize(
     "directives", ["create", "copytruncate\ncompress", "nocreate\ncompress\ndelaycompress"]

@@ -93,6 +93,7 @@ def test_a_query_string_can_hold_every_value(at):
     assert encode(message_of_parameters(app.messages[2], parameters)) == encode(sent)
 
 
+@pytest.mark.campaign
 @each_sample
 def test_openapi_describes_what_is_sent(at):
     document = json.loads(encode_json(openapi(Exposure(case(at)[0]), WebConfig(app="store:app"))))

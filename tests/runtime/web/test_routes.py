@@ -23,6 +23,7 @@ def get(static: Path | None, path: str) -> tuple[int, bytes]:
     return asyncio.run(run())
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("has_pages", [False, True])
 def test_a_missing_favicon_is_204_and_other_missing_files_are_404(
     tmp_path: Path, has_pages: bool

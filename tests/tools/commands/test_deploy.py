@@ -114,6 +114,7 @@ def test_the_web_section_is_carried_over_without_its_secret(platform, config, ho
     assert "[web]" not in Path(config.replace("d/", "without/", 1)).read_text()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("platform", "config", "members", "written"),
     [

@@ -49,6 +49,7 @@ def scrape(address: str) -> Samples:
     }
 
 
+@pytest.mark.campaign
 def test_a_scrape_matches_the_counters_of_a_running_and_a_dead_replica(tmp_path: Path) -> None:
     (tmp_path / "replica").mkdir()
     with endpoint(tmp_path / "replica") as address:

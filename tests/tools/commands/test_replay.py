@@ -40,6 +40,7 @@ def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.Comp
     return leftfold("replay", directory, *arguments, typed=typed)
 
 
+@pytest.mark.campaign
 def test_the_command_re_executes_with_the_hash_seed_of_the_replica(directory: Path) -> None:
     command = [
         sys.executable,

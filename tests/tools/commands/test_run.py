@@ -76,6 +76,7 @@ def status_of(directory: Path, capsys: pytest.CaptureFixture[str], code: int = 0
     return report
 
 
+@pytest.mark.campaign
 def test_a_replica_says_that_it_is_ready_and_ctrl_c_stops_it_without_a_traceback(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -185,6 +186,7 @@ def test_a_second_replica_in_the_same_directory_is_refused(directory: Path) -> N
     assert len(second.err.read_text().splitlines()) == 1
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

@@ -91,6 +91,7 @@ def test_a_compacted_log_is_read_from_its_snapshot(log: WrittenLog) -> None:
     assert "the retained log goes from 8 to 12" in process.stderr
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

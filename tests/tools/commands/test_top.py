@@ -306,6 +306,7 @@ def busy(tmp_path_factory: pytest.TempPathFactory) -> Reading:
     return take_reading(tmp_path)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("size", [(80, 24), (80, 50), (100, 30), (200, 80)], ids=str)
 @pytest.mark.parametrize("chosen", ["", *TABLES])
 def test_top_truncates_no_number_and_keeps_the_handlers_visible(

@@ -111,6 +111,7 @@ def test_only_the_first_page_of_a_sorted_grid_reads_all_actors(tmp_path: Path, m
         assert 1_000 * len(thousands) < STEPS
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("descending", [False, True])
 @pytest.mark.parametrize("actors", [30, 150])
 def test_a_kept_order_is_right_at_any_step_and_page(tmp_path, monkeypatch, actors, descending):

@@ -116,6 +116,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
 Capture = pytest.CaptureFixture[str]
 
 
+@pytest.mark.campaign
 def test_every_different_reply_is_listed_with_old_and_new(shop: Shop, capsys: Capture) -> None:
     shop.write(3)
     doubled = shop.sources("new", SHOP.replace("RATE = 1", "RATE = 2"))

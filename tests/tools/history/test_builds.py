@@ -102,6 +102,7 @@ def test_the_debugger_and_tracebacks_show_the_lines_of_that_time(shop: Shop) -> 
     assert re.search(line + "2 \\* command.cents", new.stderr)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("condition", "position"),
     [

@@ -98,6 +98,7 @@ def shop(tmp_path, monkeypatch):
         shop.log.close()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("position", [(4,), (4, 1), (5,), (6,), (7,)])
 def test_a_difference_is_found_wherever_the_replay_stops(shop, position):
     shop.buy(1)

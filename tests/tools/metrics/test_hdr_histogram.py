@@ -24,6 +24,7 @@ def recorded(tmp_path: Path, values: list[int]) -> HistogramSnapshot:
         return counters.histograms["ns"].snapshot()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     "draw",
     [

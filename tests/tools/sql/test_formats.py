@@ -65,6 +65,7 @@ def test_every_scalar_type_has_a_column():
     assert {*CONVERTERS, "Decimal", "None"} == {row.name for row in SCALARS.values()}
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
 def test_no_value_is_lost_in_any_format(database, sample):
     columns = [(hint, value) for hint, value in nestings(sample) if value is not None]

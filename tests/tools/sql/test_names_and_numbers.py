@@ -57,6 +57,7 @@ def test_every_field_has_a_name_that_reaches_it(ask):
     assert answer.notes == []
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("statement", "note"),
     [
@@ -86,6 +87,7 @@ def test_a_keyword_as_a_name_is_explained(ask):
     assert "keyword in double quotes" in worker._explain(refused.value)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("column", ["balance", "odd", "units", "mixed"])
 @pytest.mark.parametrize(
     "statement",

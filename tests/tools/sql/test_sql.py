@@ -119,6 +119,7 @@ def test_every_type_of_field_keeps_its_value(query: Query) -> None:
     }
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("statement", "expected"),
     [

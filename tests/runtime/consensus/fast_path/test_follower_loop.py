@@ -137,6 +137,7 @@ UNUSUAL_SLOTS: dict[str, Callable[[Follower], tuple[str, bytes]]] = {
 }
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("case", UNUSUAL_SLOTS)
 def test_unusual_slots_are_left_in_the_ring_for_python(c: Follower, case: str) -> None:
     ring, run = UNUSUAL_SLOTS[case](c)
@@ -257,6 +258,7 @@ def test_only_messages_from_the_leader_reset_the_election_timer(c: Follower) -> 
         c.rings.take("send")
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     "work",
     [

@@ -322,6 +322,7 @@ def run_script(processes, seed, steps, *, smallest, digests, size=1, calm=0):
     return native
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("digests", [False, True])
 @pytest.mark.parametrize("smallest", [False, True])
 def test_a_single_leader_has_the_same_output_and_state_in_c_and_python(
