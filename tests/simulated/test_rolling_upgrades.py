@@ -12,7 +12,7 @@ from simulated_cluster import Cluster, build_of, loaded, tallies
 from simulated_cluster.workload import SOURCE as TALLIES
 
 from leftfold import Rejected
-from leftfold.runtime.builds import build_loader
+from leftfold.actors.protocol.build_parts import PARTS_MAX
 
 SOURCE = '''
 from random import Random
@@ -81,7 +81,6 @@ def roll_out(cluster, build, between):
     cluster.run_until(lambda: all(r.machine.build.names == offered for r in cluster), "the upgrade")
 
 
-@pytest.mark.campaign
 def test_new_code_takes_effect_once_the_last_replica_has_it():
     def builds():
         load.wait_until_served()
@@ -176,11 +175,11 @@ def test_every_index_equals_a_scan_on_every_replica():
     assert outcomes["committed"] and outcomes["rolled back"]
 
 
-def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources(monkeypatch):
-    """Once allowed, it follows, leads and answers like the others. These sources are too large for an
-    entry."""
-    monkeypatch.setattr(build_loader, "PARTS_MAX", 1)
-    ballast = random.Random(0).randbytes(40_000).hex()
+@pytest.mark.campaign
+def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources():
+    """Once allowed, it follows, leads and answers like the others. These sources are too large for
+    the log."""
+    ballast = random.Random(0).randbytes(PARTS_MAX * 40_000).hex()
     source = f"{TALLIES.format(number=0, field='')}\nBALLAST = {ballast!r}\n"
     old, new = build_of(source), build_of(f"{source}ANOTHER_BUILD = True\n")
     add = old.Tally.add(0, b"")
