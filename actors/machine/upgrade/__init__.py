@@ -1,5 +1,10 @@
 """Hands the state to another build of the App.
 
+In this package, a *rollback* is an operator's return to the previous build (`leftfold upgrade --back`).
+It converts the current state like any other change of build, so `old` is the later release and `new`
+the earlier one. A failed command or migration is also "rolled back", but that is the undo log
+reverting one transaction.
+
 The steps:
 
 activation.py         the steps of the entry that names a build

@@ -53,6 +53,12 @@ def converting(old_schema: Schema, rules: Rules, *, sorts_sets: bool) -> Generat
 class Findings:
     """What is known about the actors that were examined.
 
+    The *fingerprint* decides whether a release that raised a class's version can be rolled back.
+    No upcaster runs backwards, so that is safe only while the actors still have their old values.
+    If the upcasters changed no actor, the release stores a hash of them all in
+    `State.fingerprints`. A rollback computes that hash again, and is refused if the stored one is
+    missing or differs. XOR lets a preparation replace one actor's share when a command changes it.
+
     Invariants: no table in `holders` is empty, and `fingerprint` is the XOR of `hashes`.
     """
 

@@ -85,8 +85,14 @@ class Handover:
     # The steps
 
     def judge(self, prepared: Mapping[int, Findings]) -> dict[int, Actors]:
-        """Raises BuildRefused or SnapshotRefused. `prepared` has the findings for the actor types
-        that a preparation has examined. Returns the actors that were converted on the way."""
+        """Check the stored values, and return the actors that the check has converted, by type.
+
+        Where a class has another version or a renamed field, checking an actor converts it. The
+        caller keeps these results, so that no upcaster has to run again. `prepared` has the
+        findings for the types that a preparation has examined; those are not examined again.
+
+        Raises BuildRefused or SnapshotRefused if the build must not take over.
+        """
         self._drop_classes()
         self.judge_code()
         converted: dict[int, Actors] = {}

@@ -101,13 +101,15 @@ class Copy:
     checker: Check | None
     """Examines each actor before it is converted, if its class has changed in a risky way."""
     instances: Instances = Factory(Instances)
-    """The converted actors. A huge one has the placeholder 0, which keeps its place in the order."""
+    """The converted actors. Each one in `huge` has the placeholder 0, which keeps its position."""
     changed: Table[bytes, None] = Factory(Table[bytes, None])
     """The actors that commits have changed since they were converted."""
     deleted: Table[bytes, None] = Factory(Table[bytes, None])
     """The actors that commits have deleted. Their keys may be in use again."""
     huge: set[bytes] = Factory(set[bytes])
-    """The actors that are left for the switch: huge ones, and those that the checker has refused."""
+    """The actors that are left for the switch. Besides the huge ones, these are actors of any size
+    that the checker has refused: they have no converted form, so they need a placeholder too. If a
+    command corrects such an actor, a later slice converts it and takes it out of this set."""
     suspects: set[bytes] = Factory(set[bytes])
     """The actors that have had the unique value of another."""
     _step: int = 1
