@@ -477,6 +477,8 @@ def test_sharding(reader: Reader):
 @pytest.mark.campaign
 @follows("running", "backup-restore", "membership", "monitoring", "console")
 def test_operations(reader: Reader, tmp_path: Path, monkeypatch):
+    reader.follow(until="leftfold up")
+    reader.stop(1)
     reader.follow(until="leftfold members")
     wait_for_cluster()
     reader.follow(until="leftfold transfer")
@@ -487,6 +489,7 @@ def test_operations(reader: Reader, tmp_path: Path, monkeypatch):
         reader.take_step()
     reader.stop(1)
     shutil.rmtree("leftfold-cluster")
+    reader.run("leftfold run bank:app")
     now = f"{datetime.now():%F %T.%f}"
     reader.actual |= {"/mnt/backups": "backups", "1h": "5s", "2026-12-23 14:00": now}
     with mock_bucket(tmp_path, monkeypatch):

@@ -52,10 +52,10 @@ def test_the_tasks_of_a_pools_worker_share_one_session_until_it_is_closed(tmp_pa
             pool.apply(methodcaller("close"), [client])
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("openssl"), reason="it needs openssl")
 def test_tls_survives_a_worker_that_gevent_patches_after_the_fork(tmp_path):
-    pytest.importorskip("gevent")
+    pytest.importorskip("gevent", reason="it needs `pip install --group frameworks`")
     tls = tmp_path / "tls"
     assert call(["certificates", str(tls), "--name", "127.0.0.1"]) == 0
     files = {"certificate": "127.0.0.1.pem", "key": "127.0.0.1.key", "authority": "ca.pem"}

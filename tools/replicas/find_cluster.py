@@ -94,6 +94,9 @@ class Target:
 
     def local_replica(self, id: int) -> LocalReplica:
         """The replica of `leftfold up` that a command is about to signal."""
+        if not self.is_given and _layout_in(self.directory) is None:
+            # The rule has chosen a single replica, which such a command cannot mean.
+            return Target(local_cluster.DEFAULT_DIRECTORY, is_given=True).local_replica(id)
         chosen = Layout.load(self.directory).replica(id)
         self._say(f"{chosen.directory} at {address_text((chosen.host, chosen.port))}")
         return chosen

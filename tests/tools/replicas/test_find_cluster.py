@@ -140,9 +140,10 @@ def test_all_commands_agree(running, stopped, expected, ports, monkeypatch, caps
         # These two are stopped before they say it, and so is any that compares several logs.
         if had_choice and expected != LOCAL and not line.startswith(("upgrade", "replay")):
             assert f"Using {expected}" in capsys.readouterr().err, line
+    means_local = LOCAL in present and expected not in ("flag", "variable")
     for line in SIGNALLING:
         chosen = choice(line + flag, "local_replica")
-        assert chosen == (Layout.load(Path(LOCAL)).replica(1) if expected == LOCAL else 1)
+        assert chosen == (Layout.load(Path(LOCAL)).replica(1) if means_local else 1)
 
 
 @pytest.mark.campaign
