@@ -35,7 +35,8 @@ def test_a_web_server_stops_without_a_traceback_if_a_task_is_running():
         command, capture_output=True, text=True, timeout=DEADLINE_S, check=True
     )
 
-    assert (process.stdout.splitlines()[1:], process.stderr) == (["Stopped."], "")
+    assert process.stdout.splitlines()[1:] == ["Stopped."]
+    assert process.stderr == "leftfold: Using 127.0.0.1:7700.\n"
 
 
 def test_the_work_ends_at_an_await_and_a_second_signal_lets_it_clean_up():
