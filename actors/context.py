@@ -43,6 +43,7 @@ from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
+from .machine_state.timer_causes import cause_of
 from .machine_state.timers import Schedule, Timer
 from .machine_state.wills import OnBehalf
 from .message import Command, as_inherited, message_id
@@ -158,6 +159,7 @@ JobChange = StoredJob | CancelJob
 Output = Lifetime | Send | Emit | EmitTo | SetTimer | Timer | CancelTimer | Post | JobChange
 """C sets a timer by adding the `Timer` itself (machine/timer_calls.c)."""
 Mode = Literal["handler", "query"]
+OnTimerSet = Callable[[int, object], None]
 
 
 def _by_rule(rule: str, active: object, before: object) -> Any:
@@ -235,6 +237,8 @@ class Context:
     _timer_routes: dict[type, Route] = attrs.field(
         factory=dict[type, Route], init=False, repr=False
     )
+    # In a migration, this is told each timer's id, and its `at`, `cron` or `every`.
+    _on_timer_set: OnTimerSet | None = attrs.field(default=None, init=False, repr=False)
 
     @property
     def position(self) -> tuple[int, int]:
@@ -448,7 +452,10 @@ class Context:
         if type(deadline_ns) is not int:
             raise ContextMisuse(WRONG_TIME)
         deadline_ns = min(max(deadline_ns, 0), NEVER_NS)  # Log time ends in the year 2262.
-        return self._put_timer(deadline_ns, route, route.message_id, message)
+        id = self._put_timer(deadline_ns, route, route.message_id, message)
+        if self._on_timer_set is not None:
+            self._on_timer_set(id, at)
+        return id
 
     def _timer_route(self, message: object) -> Route:
         self._check_handler("set_timer")
@@ -488,6 +495,8 @@ class Context:
         )
         id = Context.set_timer(self, message, at_ns=first_ns)
         cast(SetTimer, self._outputs[-1]).schedule = attrs.evolve(schedule, timer_id=id)
+        if self._on_timer_set is not None:
+            self._on_timer_set(id, cron or every)
         return id
 
     def cancel_timer(self, id: int) -> None:
@@ -566,7 +575,11 @@ class Context:
         if type(self._cause) is str:
             cause = OnBehalf.of_call(self._cause, self.position, self.time_ns)
         elif type(cause) is Timer:
-            cause = cause.id, cause.deadline_ns, cause.body
+            original = cause_of(cause)
+            actor_type, key, message_id = origin
+            if (actor_type, key) == cause.owner:  # A migration may have moved the timer here.
+                origin = original.actor_type, original.key, message_id
+            cause = original.id, cause.deadline_ns - original.delay_ns, original.body
         elif type(cause) is JobSteps:
             if cause.is_final and self._rules.jobs_accounted:
                 starts = cause.job.final_starts

@@ -407,7 +407,8 @@ class Executor(ABC):
             version = UNSET if is_result else self._app.versions.get(timer.message_id, 0)
             timers.drop(Dropped(timer, failure.replicated, version))
         elif failure is not None and timer.id in timers.schedules:
-            timers.park_run(timer, failure.replicated, self.context.position, self.timers_max)
+            position = self.context.position
+            timers.park_run(timer, failure.replicated, position, self.timers_max, self._rules)
         elif failure is not None:
             timers.park(timer, failure.replicated)
 

@@ -80,8 +80,10 @@ PyObject *unbuffered_timer(const struct transaction *self, const struct buffered
     PyObject *new_key = bytes_from(key_of(timer), timer->head.key_length);
     if (timer->head.kind == BUFFERED_CANCELLATION)
         return make_output(&self->timers.cancellation, (PyObject *[]){new_id, new_type, new_key});
+    PyObject *no_cause = ((struct timer_table *)self->timers.by_id)->no_cause;
     return make_output(&self->timers.timer, (PyObject *[]){new_id, PyLong_FromLongLong(timer->deadline_ns), new_type, new_key,
-                                                           PyLong_FromLong(timer->head.id), bytes_from(body_of(timer), body_bytes_of(timer))});
+                                                           PyLong_FromLong(timer->head.id), bytes_from(body_of(timer), body_bytes_of(timer)),
+                                                           Py_NewRef(no_cause)});
 }
 
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
@@ -312,7 +314,7 @@ int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject
                        &self->parked, table_type, &self->schedules, &PyType_Type,
                        &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
                        &self->timers_max, &self->ordinal_shift, &self->index_shift) &&
-           find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", NULL}) &&
+           find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", NULL}) &&
            find_output_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}) &&
            (self->time_at = slot_offset(context_type, "time_ns")) && (self->index_at = slot_offset(context_type, "_index")) &&
            (self->cause_at = slot_offset(context_type, "_cause")) && (self->next_id_at = slot_offset(Py_TYPE(self->all), "next_id")) &&

@@ -74,7 +74,7 @@ struct buffered_timer {
 /* An attrs class whose instances C adds to the outputs. */
 struct output_class {
     PyTypeObject *type;
-    size_t count, offsets[6];
+    size_t count, offsets[7];
 };
 
 /* What timer_calls.c needs. */

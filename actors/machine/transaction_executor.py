@@ -27,7 +27,7 @@ from ..access.private_events import only_the_owner
 from ..app_warnings import warn
 from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
-from ..context import CancelTimer, JobSteps, Lifetime, Output
+from ..context import CancelTimer, JobSteps, Lifetime, OnTimerSet, Output
 from ..errors import BuildRefused, NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..fields.constraints import checker
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
@@ -296,12 +296,18 @@ class TransactionExecutor(Executor):
         self.note_actor(target.route, key)
         return self._execute(target, key, write)
 
-    def migrate(self, routes: Sequence[Route], judge: Judge | None = None) -> str:
+    def migrate(
+        self,
+        routes: Sequence[Route],
+        judge: Judge | None = None,
+        on_timer_set: OnTimerSet | None = None,
+    ) -> str:
         """Run these migrations as one transaction. Returns why it was rolled back, if it was.
         `judge` sees their outputs before the commit, and may raise BuildRefused."""
         *earlier, last = routes
         self.begin(0, last.message_id)
         self.context._scan_max = sys.maxsize
+        self.context._on_timer_set = on_timer_set
         self._transaction.set_witnessed(True)  # The judge has to see their timers.
         try:
             self._transact(self._sends[last.message_id], NO_KEY, last.message(), earlier, judge)

@@ -4,6 +4,7 @@ state.py             `State`: the actors, and everything below
 sessions.py, .c      clients' sessions; each request is applied at most once
 session_table.c      the table of sessions as a Python object
 timers.py            messages scheduled for later
+timer_causes.py      what identifies a timer in the keys of its effects
 timer_table.c        finds timers by id, actor and deadline
 timer_queue.c        keeps them in the order of their deadlines
 timer_records.c      reads them from a snapshot

@@ -6,27 +6,35 @@
 #include "timer_table.h"
 
 struct stored_timer {
-    uint64_t numbers[TIMER_FIELDS]; /* for the key and the body, their lengths */
+    uint64_t numbers[TIMER_FIELDS]; /* for the key, the body and the cause, their lengths */
     const uint8_t *key, *body;
+    const uint8_t *cause; /* NULL: it has none */
 };
 
 static int read_stored(struct reader *reader, struct stored_timer *stored)
 {
-    static const char *const names[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body"};
-    static const int sorted[TIMER_FIELDS] = {TIMER_ACTOR_TYPE, TIMER_BODY, TIMER_DEADLINE, TIMER_ID, TIMER_KEY, TIMER_MESSAGE_ID};
+    static const char *const names[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause"};
+    static const int sorted[TIMER_FIELDS] = {TIMER_ACTOR_TYPE, TIMER_BODY, TIMER_CAUSE, TIMER_DEADLINE, TIMER_ID, TIMER_KEY, TIMER_MESSAGE_ID};
     const uint8_t *head = next(reader, 1);
-    if (!head || *head != 0x80 + TIMER_FIELDS)
+    if (!head)
         return 0;
-#pragma GCC unroll 6 /* so that the names and their lengths are constants */
+    int has_cause = *head == 0x80 + TIMER_FIELDS;
+    if (!has_cause && *head != 0x80 + TIMER_FIELDS - 1)
+        return 0;
+    stored->cause = NULL;
+#pragma GCC unroll 7 /* so that the names and their lengths are constants */
     for (int at = 0; at < TIMER_FIELDS; at++) {
         int field = sorted[at];
+        if (field == TIMER_CAUSE && !has_cause)
+            continue;
         uint64_t *number = &stored->numbers[field];
         const uint8_t *name = (head = next(reader, 1)) ? next_str(reader, *head, number) : NULL;
         if (!name || *number != strlen(names[field]) || !are_equal(name, (const uint8_t *)names[field], *number) || !(head = next(reader, 1)))
             return 0;
-        int is_read = field == TIMER_KEY    ? (stored->key = next_bytes(reader, *head, number)) != NULL
-                      : field == TIMER_BODY ? (stored->body = next_bytes(reader, *head, number)) != NULL
-                                            : next_int(reader, *head, number) && (*head == 0xcf || (int64_t)*number >= 0);
+        int is_read = field == TIMER_KEY     ? (stored->key = next_bytes(reader, *head, number)) != NULL
+                      : field == TIMER_BODY  ? (stored->body = next_bytes(reader, *head, number)) != NULL
+                      : field == TIMER_CAUSE ? (stored->cause = next_bytes(reader, *head, number)) != NULL
+                                             : next_int(reader, *head, number) && (*head == 0xcf || (int64_t)*number >= 0);
         if (!is_read)
             return 0;
     }
@@ -72,6 +80,8 @@ static struct timer *add_stored(struct timer_table *self, const struct stored_ti
 {
     const uint64_t *numbers = stored->numbers;
     struct timer *timer = allocate_timer((long)numbers[TIMER_ACTOR_TYPE], stored->key, numbers[TIMER_KEY], stored->body, numbers[TIMER_BODY]);
+    if (timer && stored->cause)
+        timer = append_cause(timer, stored->cause, numbers[TIMER_CAUSE]);
     if (!timer)
         return NULL;
     timer->id = (struct timer_id){numbers[TIMER_ID], 0};

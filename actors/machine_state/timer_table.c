@@ -160,9 +160,36 @@ struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_byt
     timer->actor_type = (uint16_t)actor_type;
     timer->key_bytes = (uint16_t)key_bytes;
     timer->body_bytes = (uint32_t)body_bytes;
+    timer->has_cause = 0;
     memcpy(timer->bytes, key, key_bytes);
     memcpy(timer->bytes + key_bytes, body, body_bytes);
     return timer;
+}
+
+struct timer *append_cause(struct timer *timer, const uint8_t *cause, size_t cause_bytes)
+{
+    uint32_t length = (uint32_t)cause_bytes;
+    size_t at = timer->key_bytes + timer->body_bytes;
+    struct timer *longer = PyMem_Realloc(timer, sizeof *timer + at + sizeof length + length);
+    if (!longer) {
+        PyMem_Free(timer);
+        PyErr_NoMemory();
+        return NULL;
+    }
+    longer->has_cause = 1;
+    memcpy(longer->bytes + at, &length, sizeof length);
+    memcpy(longer->bytes + at + sizeof length, cause, length);
+    return longer;
+}
+
+static PyObject *cause_object(const struct timer_table *self, const struct timer *timer)
+{
+    if (!timer->has_cause)
+        return Py_NewRef(self->no_cause);
+    const uint8_t *stored = timer->bytes + timer->key_bytes + timer->body_bytes;
+    uint32_t length;
+    memcpy(&length, stored, sizeof length);
+    return bytes_from(stored + sizeof length, length);
 }
 
 static struct timer *read_timer(const struct timer_table *self, PyObject *object)
@@ -181,10 +208,15 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
     long actor_type = PyLong_AsLong(timer_field(self, object, TIMER_ACTOR_TYPE));
     if (!PyErr_Occurred() && (!has_id || !has_deadline || message_id < 0 || message_id > UINT16_MAX))
         PyErr_SetString(PyExc_ValueError, "a timer's id, deadline or message id is out of range");
-    Py_ssize_t key_bytes, body_bytes;
+    Py_ssize_t key_bytes, body_bytes, cause_bytes = 0;
+    const uint8_t *cause = NULL;
+    if (!PyErr_Occurred() && timer_field(self, object, TIMER_CAUSE) != self->no_cause)
+        cause = bytes_of(timer_field(self, object, TIMER_CAUSE), &cause_bytes);
     const uint8_t *key = PyErr_Occurred() ? NULL : bytes_of(timer_field(self, object, TIMER_KEY), &key_bytes);
     const uint8_t *body = key ? bytes_of(timer_field(self, object, TIMER_BODY), &body_bytes) : NULL;
     struct timer *timer = body ? allocate_timer(actor_type, key, (size_t)key_bytes, body, (size_t)body_bytes) : NULL;
+    if (timer && cause)
+        timer = append_cause(timer, cause, (size_t)cause_bytes);
     if (timer) {
         timer->id = id;
         timer->deadline_ns = deadline.high ? UINT64_MAX : deadline.low;
@@ -202,6 +234,7 @@ PyObject *timer_object(const struct timer_table *self, const struct timer *timer
         bytes_from(timer->bytes, timer->key_bytes),
         PyLong_FromLong(timer->message_id),
         bytes_from(timer->bytes + timer->key_bytes, timer->body_bytes),
+        cause_object(self, timer),
     };
     PyObject *new_timer = PyErr_Occurred() ? NULL : PyType_GenericAlloc(self->timer_type, 0);
     for (int field = 0; field < TIMER_FIELDS; field++) {
@@ -501,13 +534,14 @@ static PyObject *timers_clear(PyObject *self, PyObject *unused)
 static PyObject *timers_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
-    static const char *fields[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body"};
-    PyObject *timer_type;
-    struct timer_table *self = PyArg_ParseTuple(arguments, "O!", &PyType_Type, &timer_type) ? new_instance(type) : NULL;
+    static const char *fields[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause"};
+    PyObject *timer_type, *no_cause;
+    struct timer_table *self = PyArg_ParseTuple(arguments, "O!O", &PyType_Type, &timer_type, &no_cause) ? new_instance(type) : NULL;
     if (!self)
         return NULL;
     self->pending.is_heap = 1;
     self->timer_type = (PyTypeObject *)Py_NewRef(timer_type);
+    self->no_cause = Py_NewRef(no_cause);
     for (int field = 0; self && field < TIMER_FIELDS; field++)
         if (!(self->offsets[field] = slot_offset(self->timer_type, fields[field])))
             Py_CLEAR(self);
@@ -518,6 +552,7 @@ static void timers_end(PyObject *self)
 {
     clear_timers(table_of(self));
     Py_XDECREF((PyObject *)table_of(self)->timer_type);
+    Py_XDECREF(table_of(self)->no_cause);
     end_instance(self);
 }
 
@@ -535,12 +570,12 @@ static PyMethodDef methods[] = {
     {"kinds", timers_kinds, METH_NOARGS, "Each (message id, actor type) that a timer has."},
     {"check", timers_check, METH_NOARGS, "Raise AssertionError unless the table's invariants hold."},
     {"clear", timers_clear, METH_NOARGS, "Remove all timers."},
-    {"__sizeof__", timers_bytes, METH_NOARGS, "Its bytes, without the keys and bodies."},
+    {"__sizeof__", timers_bytes, METH_NOARGS, "Its bytes, without the keys, bodies and causes."},
     {NULL, NULL, 0, NULL},
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(the class Timer): timers by id."},
+    {Py_tp_doc, "(the class Timer, the `cause` of one that has none): timers by id."},
     {Py_tp_new, timers_new},
     {Py_tp_dealloc, timers_end},
     {Py_tp_methods, methods},

@@ -23,12 +23,12 @@ struct timer {
     uint32_t place;                /* in its queue */
     uint32_t body_bytes;
     uint16_t key_bytes, message_id;
-    uint16_t is_held;
+    uint8_t is_held, has_cause;
     uint16_t actor_type; /* with the key that follows it, the name of its actor */
-    uint8_t bytes[];     /* the key, and then the body */
+    uint8_t bytes[];     /* the key and the body; then, in the few timers that have a cause, its length as a u32 and its bytes */
 };
 
-enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_FIELDS };
+enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_CAUSE, TIMER_FIELDS };
 
 /* The method `check` verifies what is said here. */
 struct timer_table {
@@ -43,6 +43,7 @@ struct timer_table {
      * timers were returned as due, and have been neither removed nor woken since. */
     struct timer_queue pending, held;
     PyTypeObject *timer_type;
+    PyObject *no_cause; /* the `cause` of a `Timer` that has none */
     size_t offsets[TIMER_FIELDS];
 };
 
@@ -67,6 +68,8 @@ void remove_timer(struct timer_table *self, struct timer *timer);
 
 /* The caller sets the id, the deadline and the message id. */
 struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_bytes, const uint8_t *body, size_t body_bytes);
+/* Give a cause to a timer that is in no table yet, and return its new address. A failure frees it. */
+struct timer *append_cause(struct timer *timer, const uint8_t *cause, size_t cause_bytes);
 /* As `put_timer`. The table owns the timer from here on, also after a failure. */
 int add_timer(struct timer_table *self, struct timer *timer);
 /* A new `Timer`. */

@@ -18,6 +18,7 @@ import msgspec
 from attrs import define, evolve, field, frozen, setters
 
 from .. import _native
+from ..protocol.rules import Rules
 from ..table import Table
 from .pending_effects import (
     CANCELLED_NS,
@@ -28,6 +29,7 @@ from .pending_effects import (
     Phase,
     decode_effect,
 )
+from .timer_causes import cause_of, with_cause
 
 ORDINAL_SHIFT = 14
 """Enough bits for all the timers that one command can set."""
@@ -58,11 +60,20 @@ class Timer:
     key: bytes
     message_id: int
     body: bytes
+    cause: bytes | msgspec.UnsetType = field(default=msgspec.UNSET, repr=False)
+    """The encoded `TimerCause`, if the timer is no longer as it was set (timer_causes.py)."""
 
     @property
     def owner(self) -> tuple[int, bytes]:
         """The type and the key of its actor."""
         return self.actor_type, self.key
+
+    def rewritten(self, id: int, body: bytes, rules: Rules) -> "Timer":
+        """Return the same call under another id, or in another encoding."""
+        timer = Timer(id, self.deadline_ns, self.actor_type, self.key, self.message_id, body)
+        if rules.timer_causes_kept:
+            return with_cause(timer, cause_of(self))
+        return timer
 
 
 @frozen
@@ -107,7 +118,7 @@ class TimerTable(_native.TimerTable, Mapping[int, Timer]):
     __slots__ = ()
 
     def __new__(cls) -> Self:
-        return super().__new__(cls, Timer)
+        return super().__new__(cls, Timer, msgspec.UNSET)
 
     def __iter__(self) -> Iterator[int]:
         return (timer.id for timer in self.values())
@@ -191,7 +202,7 @@ class Timers:
         self.parked[timer.id] = Parked(timer.id, timer.deadline_ns, failure)
 
     def park_run(
-        self, run: Timer, failure: str, position: tuple[int, int], timers_max: int
+        self, run: Timer, failure: str, position: tuple[int, int], timers_max: int, rules: Rules
     ) -> None:
         """Park the failed run of a schedule as a timer of its own, so that the schedule continues.
         If too many runs are parked, or there are `timers_max` timers, the schedule itself is parked
@@ -199,7 +210,7 @@ class Timers:
         schedule = self.schedules[run.id]
         failed = tuple(id for id in schedule.failed_runs if id in self.by_id)
         if len(failed) < PARKED_RUNS_MAX and len(self.by_id) < timers_max:
-            run = evolve(run, id=self.reserve(position))
+            run = run.rewritten(self.reserve(position), run.body, rules)
             self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
         self.park(run, failure)
 
@@ -227,6 +238,14 @@ class Timers:
         """Remove the marks of `orphan_dropped`, which older cluster versions do not record."""
         for item in self.all_dropped():
             self.drop(evolve(item, is_orphaned=msgspec.UNSET))
+
+    def forget_causes(self) -> None:
+        """Make each timer its own cause, since older cluster versions record no other."""
+        for timer in self.by_id.values():
+            if timer.cause is not msgspec.UNSET:
+                self.restore(evolve(timer, cause=msgspec.UNSET))
+        for id, item in self.dropped_timers.items():
+            self.dropped_timers[id] = evolve(item, timer=evolve(item.timer, cause=msgspec.UNSET))
 
     def all_dropped(self) -> list[Dropped]:
         """Return the dropped results, and then the dropped timers."""

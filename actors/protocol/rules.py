@@ -205,6 +205,9 @@ class Rules:
     """A change of build checks the meaning of every stored value, consent is for one field, and a
     rollback is judged by the values (machine/upgrade/handover.py). Each converted value has its
     declared type. Before, the verdicts were those of machine/upgrade/version_8.py."""
+    timer_causes_kept = Rule(9)
+    """A timer's effects keep their keys when it is upcast, retried, or replaced by a migration
+    (machine_state/timer_causes.py). Before, they got new ones, so a restore could repeat them."""
     builds_in_parts = Rule(9)
     """The sources of a build may take several entries (build_parts.py). Before, the log did not keep
     those that needed more than one."""

@@ -106,6 +106,8 @@ class Reader:
     is_upgrade: bool = False
     compares_types: bool = True
     stack: ExitStack = Factory(ExitStack)
+    # The rules of the snapshot's active build.
+    _rules: Rules = Factory(lambda: Rules(FIRST))
     # The versions of the messages in timers, by message id.
     _timer_versions: dict[int, int] = Factory(dict[int, int])
     # The expected number of actors, by type.
@@ -199,7 +201,8 @@ class Reader:
         state.fingerprints = builds.fingerprints or {}
         build = BuildRecord.read(state.build)
         if build is not None:
-            RUNNING_ENTRY.rules = Rules(build.rules)
+            self._rules = Rules(build.rules)
+            RUNNING_ENTRY.rules = self._rules
             if self.load is not None:
                 self.app = self.load(build)
         self.app = self.app.numbered(state.ids)
@@ -309,7 +312,8 @@ class Reader:
                 self._effects.add(effect.message_id)
                 timers.restore(timer, effect)
             else:
-                put(evolve(timer, body=self.app.lift(id, versions[id], timer.body)))
+                body = self.app.lift(id, versions[id], timer.body)
+                put(timer.rewritten(timer.id, body, self._rules))
 
     def _parked(self, payload: memoryview) -> None:
         self.state.timers.parked |= {

@@ -436,6 +436,8 @@ class RetryDeadLetter(Command[Done]):
     post: Post | None = None
     sender: str = ""
     unreadable: str = ""
+    position: StreamPosition = added(since=9, default="")
+    checksum: Uint32 = added(since=9, default=0)
 
 
 @system_message(44, since=6)

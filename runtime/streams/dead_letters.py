@@ -149,7 +149,13 @@ class Retrier:
     def _request(self, letter: Letter) -> RetryDeadLetter:
         message = letter.message
         content = Content(unreadable=LOST) if message is None else self.read(message)
-        return RetryDeadLetter(self.name, letter.series, letter.number, *content)
+        position = letter.position
+        if position.startswith(RETRY_MARK):  # Its position in the stream is in another file.
+            position = ""
+        checksum = crc32(message or b"")
+        return RetryDeadLetter(
+            self.name, letter.series, letter.number, *content, position, checksum
+        )
 
     async def _store(self, retried: Mapping[int, Letter]) -> SourceState:
         outage = self.cluster.outage_of(f"the importer of {self.name!r}")

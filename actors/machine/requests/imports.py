@@ -117,8 +117,7 @@ class Imports:
         sources[request.source] = source
         source.position, source.checksum = request.position, request.checksum
         source.taken += 1
-        cause = request.source, request.position, request.checksum, streams.forgotten
-        failure = self._execute(request, source, cause)
+        failure = self._execute(request, source)
         if failure is not None:
             self._dead_letter(source, request.position, failure)
         return Done(True)
@@ -137,8 +136,7 @@ class Imports:
         if not is_next or source.set_aside - tracking.stored >= DEAD_LETTERS_MAX:
             return Done(False)
         tracking.retried = request.number
-        cause = request.source, request.series, request.number
-        failure = self._execute(request, source, cause)
+        failure = self._execute(request, source)
         if failure is not None:
             self._dead_letter(source, f"{RETRY_MARK}{request.number}", failure)
         return Done(True)
@@ -162,15 +160,21 @@ class Imports:
             raise Rejected("the source of these dead letters was forgotten")
         return self.state.streams.sources[name], tracking
 
-    def _execute(
-        self, request: ImportMessage | RetryDeadLetter, source: Source, cause: object
-    ) -> str | None:
+    def _cause_of(self, request: ImportMessage | RetryDeadLetter) -> object:
+        """Return what identifies a message in the keys of its effects. A restored cluster may have
+        other dead letters than the lost one had, so a retry has the cause of the first attempt."""
+        if isinstance(request, RetryDeadLetter) and not request.position:
+            return request.source, request.series, request.number  # As before cluster version 9.
+        return request.source, request.position, request.checksum, self.state.streams.forgotten
+
+    def _execute(self, request: ImportMessage | RetryDeadLetter, source: Source) -> str | None:
         """Returns the reason to dead-letter the message, or None."""
         streams = self.state.streams
         post = request.post
         if post is None:
-            command = request.command
-            return request.unreadable if command is None else self._run(command, cause)
+            if request.command is None:
+                return request.unreadable
+            return self._run(request.command, self._cause_of(request))
         if not CLUSTER_NAME.fullmatch(request.sender):
             return CLUSTER_NAME_RULE
         has_lifetimes = self.executor.context._rules.transactions  # pyright: ignore[reportPrivateUsage]

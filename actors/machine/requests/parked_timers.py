@@ -125,9 +125,10 @@ class ParkedTimers:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected("the active build has no method that can take it") from None
-        if timer.id in timers.by_id:  # It is the run of a schedule, which goes on.
-            timer = evolve(timer, id=timers.reserve(self.executor.context.position))
-        return evolve(timer, body=body)
+        id = timer.id
+        if id in timers.by_id:  # It is the run of a schedule, which goes on.
+            id = timers.reserve(self.executor.context.position)
+        return timer.rewritten(id, body, self.executor.rules)
 
     def _rows(
         self, items: Iterable[tuple[Timer, str]], failures: Failures

@@ -13,6 +13,7 @@ kept_types.py         which classes need not be encoded
 removed_fields.py     takes the fields that are gone out of effects and wills
 cluster_versions.py   adapts the state to the new build's cluster version
 former_state.py       what a migration sees of the previous build
+timer_successors.py   which timers a migration has set in place of those that it took
 preparation.py        converts the actors in slices before the switch
 
 The verdict:

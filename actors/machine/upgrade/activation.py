@@ -32,6 +32,7 @@ from .cluster_versions import Stage, Switch
 from .former_state import serving_former_state
 from .handover import ABORTED, Handover
 from .preparation import Preparation, Prepared, is_worthwhile
+from .timer_successors import TimerSuccessors
 from .version_8 import Version8Handover
 
 REFUSAL_MAX = 4_000
@@ -328,8 +329,14 @@ def _run_migrations(
         return f"the migration {names[0]} needs cluster version 6 or later"
     routes = [machine.app.migrations[name] for name in names]
     machine.on_migrations({route.message_id: route.method.name for route in routes})
-    with serving_former_state(handover):
-        failure = executor.migrate(routes, handover and handover.judge_timers)
+    timers = machine.state.timers
+    successors = TimerSuccessors(timers, timers.next_id)
+    keeps_causes = executor.rules.timer_causes_kept
+    on_timer_set = successors.note_set if keeps_causes else None
+    with serving_former_state(handover, successors):
+        failure = executor.migrate(routes, handover and handover.judge_timers, on_timer_set)
+    if keeps_causes and not failure:
+        successors.pass_on_causes()
     machine.migration_error = executor.last_error
     return failure
 

@@ -171,6 +171,10 @@ def _forget_fingerprints(switch: Switch) -> None:
     switch.state.fingerprints = {}
 
 
+def _forget_timer_causes(switch: Switch) -> None:
+    switch.state.timers.forget_causes()
+
+
 def _forget_admissions(switch: Switch) -> None:
     switch.state.wills.forget_admissions()
 
@@ -203,6 +207,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("dropped_orphans_refused", When.BEGINS | When.ENDS, _adapt_dropped_orphans),
         ("stored_values_checked", When.BEGINS, _give_up_outdated_timers),
         ("stored_values_checked", When.IS_OFF, _forget_fingerprints),
+        ("timer_causes_kept", When.ENDS, _forget_timer_causes),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

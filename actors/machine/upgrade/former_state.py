@@ -31,7 +31,8 @@ from ...schema.schema import Description
 from ...snapshot.writer import named
 from ...table import Table
 from .dropped_values import Losses
-from .handover import Handover
+from .handover import Handover, PendingTimer
+from .timer_successors import TimerSuccessors
 
 MAPPINGS: tuple[Any, ...] = (Counter, OrderedDict, Table, dict)
 COLLECTIONS: tuple[Any, ...] = (list, tuple, deque)
@@ -39,9 +40,9 @@ SETS: tuple[Any, ...] = (set, frozenset)
 
 
 @contextmanager
-def serving_former_state(handover: Handover | None) -> Generator[None]:
+def serving_former_state(handover: Handover | None, successors: TimerSuccessors) -> Generator[None]:
     """Migrations run in this block. Under older rules there is no handover."""
-    Migrating.previous = handover and FormerState(handover)
+    Migrating.previous = handover and FormerState(handover, successors)
     try:
         yield
     finally:
@@ -84,6 +85,7 @@ class FormerState:
     """Serves `former` and `take_timers` (migration.py) during one upgrade."""
 
     _handover: Handover
+    _successors: TimerSuccessors
     _timers: dict[int, dict[bytes, list[Timer]]] = Factory(dict[int, dict[bytes, list[Timer]]])
     """The timers of the methods that were asked for, by message id and key."""
     _copiers: dict[type, Callable[[Any], object]] = Factory(dict[type, Callable[[Any], object]])
@@ -118,7 +120,8 @@ class FormerState:
             by_key = self._timers[id] = {}
             for timer in self._handover.timers_with({id}):
                 by_key.setdefault(timer.key, []).append(timer)
-        taken = [self._describe(timer) for timer in self._timers[id].pop(key, ())]
+        pending = map(self._handover.with_details, self._timers[id].pop(key, ()))
+        taken = [self._successors.note_taken(each, self._describe(each)) for each in pending]
         for each in taken:
             actor.context.cancel_timer(each.id)
         return sorted(taken, key=lambda each: (each.due, each.id))
@@ -134,10 +137,10 @@ class FormerState:
         routes = self._handover.old.timers.items()
         return {(route.actor.id, route.method.name.rpartition(".")[2]): id for id, route in routes}
 
-    def _describe(self, timer: Timer) -> FormerTimer:
-        pending = self._handover.with_details(timer)
+    def _describe(self, pending: PendingTimer) -> FormerTimer:
+        timer = pending.timer
         message = self._handover.old.timers[timer.message_id].decode(timer.body)
-        due = datetime_of((pending.parked or timer).deadline_ns)
+        due = datetime_of(pending.due_ns)
         described = FormerTimer(timer.id, due, self._fields(message))
         if (schedule := pending.schedule) is None:
             return described

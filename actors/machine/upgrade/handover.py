@@ -54,6 +54,11 @@ class PendingTimer:
     parked: Parked | None
     schedule: Schedule | None
 
+    @property
+    def due_ns(self) -> int:
+        """When the timer is due, or was due before it was parked."""
+        return (self.parked or self.timer).deadline_ns
+
 
 @define(eq=False, slots=False)
 class Handover:

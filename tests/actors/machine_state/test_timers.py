@@ -4,6 +4,7 @@ import random
 import sys
 
 import pytest
+from msgspec import UNSET
 from sample_bank import LIMITS, Account, Balance, Deposit, Hold, Misbehave, Unhold, app
 
 from leftfold.actors import Rejected
@@ -76,8 +77,9 @@ def test_the_table_agrees_with_a_dict(first_id: int) -> None:
             id = id if id in model and roll < 0.1 else timers.reserve()
             actor = model.get(id) or Timer(0, 0, rng.randint(1, 2), rng.choice(keys), 0, b"")
             body = rng.randbytes(rng.randrange(40))
+            cause = rng.choice([UNSET, rng.randbytes(rng.randrange(40))])
             model[id] = Timer(
-                id, rng.randrange(99), actor.actor_type, actor.key, rng.randint(1, 3), body
+                id, rng.randrange(99), actor.actor_type, actor.key, rng.randint(1, 3), body, cause
             )
             timers.restore(model[id])
             held.discard(id)
@@ -121,6 +123,7 @@ def test_a_record_is_loaded_as_msgspec_decodes_it(count: int) -> None:
             rng.randbytes(rng.choice([0, 8, 300])),
             rng.choice([0, 7, 40_000]),
             rng.randbytes(rng.choice([1, 70_000])),
+            rng.choice([UNSET, b"a cause", bytes(70_000)]),
         )
         for id in range(count)
     ]

@@ -9,6 +9,7 @@ import attrs
 import pytest
 from campaign_length import in_long, rounds
 from services.external_services import FoldedCluster
+from simulated_cluster import build_of
 
 from leftfold import App, Command, Context, Fields, actor, handler, message, upcast
 from leftfold.actors import ledger
@@ -110,6 +111,55 @@ def test_two_importers_and_two_retries_share_one_file(tmp_path):
     run(job.retrier(), job.retrier())
 
     assert job.pay_in(1) == 10**6 + 1 - sum(range(251))
+
+
+PAYER = """
+from leftfold import *
+
+@effect
+class Transfer(Effect[None]):
+    pass
+
+class Payer(Actor[str]):
+    blocked: int = 0
+    keys: dict[int, str] = {}
+
+    @command
+    def block(self, invoice: int) -> None:
+        self.blocked = invoice
+
+    @command
+    def pay(self, invoice: int) -> None:
+        if invoice == self.blocked:
+            raise Rejected("blocked")
+        self.keys[invoice] = self.context.start(Transfer())
+
+app = App(actors=[Payer])
+"""
+
+
+def test_the_keys_of_effects_do_not_depend_on_which_messages_were_retried(tmp_path):
+    """A restored cluster imports the same stream again, and may reject other messages."""
+    build = build_of(PAYER)
+    read = MessageReader(build.app)
+    path = tmp_path / "in.jsonl"
+    lines = ({"key": "a", "message": "Payer.pay", "fields": {"invoice": n}} for n in (1, 2))
+    path.write_text("".join(f"{json.dumps(line)}\n" for line in lines))
+
+    def keys_after_retrying(invoice):
+        cluster = FoldedCluster(build.app)
+        file = DeadLetterFile(tmp_path / f"letters-{invoice}")
+        payer = cluster.fold.at(build.Payer, "a")
+        payer.block(invoice)
+        run(Importer(cluster, stream_at(str(path), ""), read, "in", False, True, file))
+        run(Retrier(cluster, file, read, "in"))  # It fails again, and gets another number.
+        payer.block(0)
+        run(Retrier(cluster, file, read, "in"))
+        return cluster.fold.actor(build.Payer, "a").keys
+
+    keys = keys_after_retrying(1)
+    assert keys == keys_after_retrying(2)
+    assert keys[1] != keys[2]
 
 
 def test_an_import_stops_when_it_cannot_store_and_loses_nothing(tmp_path):

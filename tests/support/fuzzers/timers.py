@@ -2,9 +2,10 @@
 
 from contextlib import nullcontext
 
+import msgspec
+
 from fuzzers.sample_app import folded
-from leftfold.actors._native import TimerTable
-from leftfold.actors.machine_state.timers import Timer
+from leftfold.actors.machine_state.timers import Timer, TimerTable
 from leftfold.actors.snapshot.format import Kind, decode_timers, split
 
 ALL = 1 << 20
@@ -14,7 +15,8 @@ USUAL_MESSAGES = {1}
 
 def seeds():
     records = split(folded().machine.snapshot())
-    return [bytes(record.payload) for record in records if record.kind == Kind.TIMERS]
+    stored = [bytes(record.payload) for record in records if record.kind == Kind.TIMERS]
+    return [*stored, msgspec.msgpack.encode([Timer(1, 2, 3, b"key", 4, b"body", b"cause")])]
 
 
 def checker():
@@ -22,7 +24,7 @@ def checker():
 
 
 def check(data):
-    table = TimerTable(Timer)
+    table = TimerTable()
     if table.load(data, USUAL_MESSAGES) is None:
         assert not table
         return

@@ -1,0 +1,47 @@
+"""What identifies a timer in the keys of the effects and jobs that its method starts.
+
+A restored cluster fires a timer again, and must give its effects the keys that they had in the lost
+history. The keys depend on the timer as it was first set. An upcaster, a retry or a migration may have
+changed it in only one of the two histories, so from cluster version 9 on, whatever changes a timer
+records the original in `Timer.cause`. All other timers are their own cause, and store nothing.
+
+The cause has the whole message, and not its hash, so that a timer's keys are the same under every
+cluster version. It cannot do without the message: a restored cluster gives the ids of lost timers to
+new ones.
+"""
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from attrs import evolve
+from msgspec import UNSET
+
+from ..codec.integers import decode_untyped, encode
+
+if TYPE_CHECKING:
+    from .timers import Timer
+
+
+class TimerCause(NamedTuple):
+    """A timer as it was first set."""
+
+    id: int
+    actor_type: int
+    key: bytes
+    body: bytes
+    delay_ns: int = 0
+    """How much later than the original the timer is due. Unlike a deadline, this holds for every run
+    of a schedule."""
+
+
+def cause_of(timer: "Timer") -> TimerCause:
+    """Return the original for which this timer stands."""
+    if timer.cause is UNSET:
+        return TimerCause(timer.id, timer.actor_type, timer.key, timer.body)
+    return TimerCause(*decode_untyped(timer.cause))
+
+
+def with_cause(timer: "Timer", cause: TimerCause) -> "Timer":
+    """Return the timer, made to stand for this original."""
+    if cause == cause_of(timer):
+        return timer
+    return evolve(timer, cause=encode(tuple(cause)))
