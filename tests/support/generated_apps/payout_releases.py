@@ -196,6 +196,13 @@ MIGRATION = """
 def backfill_{order}() -> None:
     Market.at("").pay_out({order}, "BONUS", 0, "all")
 """
+NEW_TIMERS = """
+@migration(again=True)
+def replace_timers_{number}() -> None:
+    for seller in Seller.all():
+        for old in take_timers(seller, "due"):
+            seller.context.set_timer(Seller.due(*old.arguments.values()), at=old.due)
+"""
 
 
 def source_of(release):
@@ -211,6 +218,9 @@ def source_of(release):
         UPCASTER.format(version=version, duration_ns=duration_ns, sellers=release.slow_sellers)
         for version, duration_ns in enumerate(release.upcasters)
     )
+    migrations = [MIGRATION.format(order=order) for order in release.backfills]
+    if release.changes and release.is_harmless:
+        migrations.append(NEW_TIMERS.format(number=release.number))
     return SOURCE.format(
         number=release.number,
         version=len(release.upcasters),
@@ -221,5 +231,5 @@ def source_of(release):
         amount=amount,
         store_kind=store_kind,
         regions=REGIONS,
-        migrations="".join(MIGRATION.format(order=order) for order in release.backfills),
+        migrations="".join(migrations),
     )
