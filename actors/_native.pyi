@@ -1,5 +1,5 @@
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from typing import Any, NoReturn, Self, TypeAlias
+from typing import Any, Literal, NoReturn, Self, TypeAlias
 
 from . import table
 from .machine_state.timers import Timer
@@ -152,6 +152,18 @@ class CommandLoop:
         skips: set[tuple[int, int]] | None,
         /,
     ) -> bool: ...
+    def run_enclosed(
+        self, id: int, version: int, key: bytes, body: bytes, /
+    ) -> tuple[int, int, bytes] | None:
+        """Run the command in the running system request, for its session's caller (web_calls.c)."""
+    def admit_enclosed(
+        self, id: int, version: int, key: bytes, body: bytes, caller: str, /
+    ) -> Literal[True] | tuple[int, int, bytes] | None:
+        """Check the guard of a query. Returns True or the refusal."""
+    def answer_admitted(
+        self, id: int, version: int, key: bytes, body: bytes, caller: str, /
+    ) -> tuple[int, int, bytes] | None:
+        """Run a query whose guard has been checked."""
     def visit(
         self,
         call: tuple[int, int, bytes],

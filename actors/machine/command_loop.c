@@ -6,6 +6,8 @@
  */
 #include "command_loop.h"
 
+#include <structmember.h>
+
 /* The loop */
 
 /* Whether an operator had this command skipped; -1: an exception is set. */
@@ -184,13 +186,13 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
     Py_ssize_t route;
     static char *names[] = {"decode", "instances", "call",  "replies",      "actor",       "actor_type", "version",
                             "row",    "codec",     "state", "reply_codecs", "table_paths", "route",      "guard",
-                            "allow",  "leaves",    "key_type", NULL};
+                            "allow",  "leaves",    "key_type", "is_function", NULL};
     target.id = (uint16_t)PyLong_AsUnsignedLong(id);
     if (PyErr_Occurred() ||
-        !parse_named(fields, "OO!OO!OHHHOOO!O!niOps", names, &target.decode, table_type, &target.instances, &target.call,
+        !parse_named(fields, "OO!OO!OHHHOOO!O!niOpsp", names, &target.decode, table_type, &target.instances, &target.call,
                      &PyDict_Type, &target.replies, &target.actor, &target.actor_type, &target.version, &target.row,
                      &codec, &state, &PyDict_Type, &target.reply_codecs, &PyTuple_Type, &target.table_paths, &route, &target.guard,
-                     &target.allow, &target.leaves, &key_type))
+                     &target.allow, &target.leaves, &key_type, &target.is_function))
         return 0;
     target.key_type_bytes = strlen(key_type);
     if (target.key_type_bytes > sizeof target.key_type || (target.guard && self->transaction == Py_None)) {
@@ -348,6 +350,15 @@ static int add_executor(struct command_loop *self, PyObject *executor)
            (self->name_key = PyUnicode_InternFromString("_key"));
 }
 
+/* For the calls of web_calls.c. */
+static int introduce_to_executor(struct command_loop *self)
+{
+    PyObject *new_proxy = PyWeakref_NewProxy((PyObject *)self, NULL);
+    int done = new_proxy && PyObject_SetAttrString(self->executor, "command_loop", new_proxy) == 0;
+    Py_XDECREF(new_proxy);
+    return done;
+}
+
 static PyObject *loop_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
     static char *names[] = {"executor", "sessions", "events", "slots", "targets", "versions", "position", "refusals",
@@ -380,7 +391,7 @@ static PyObject *loop_new(PyTypeObject *type, PyObject *arguments, PyObject *nam
     self->reply_bytes_max = reply_bytes_max;
     self->slow = slow;
     if (!add_executor(self, executor) || !add_targets(self, targets) || !add_versions(self, versions) ||
-        !add_refusals(self, refusals) || !add_position(self, position)) {
+        !add_refusals(self, refusals) || !add_position(self, position) || !introduce_to_executor(self)) {
         Py_DECREF((PyObject *)self);
         return NULL;
     }
@@ -457,6 +468,8 @@ static void loop_end(PyObject *object)
 {
     struct command_loop *self = (struct command_loop *)object;
     PyObject_GC_UnTrack(object);
+    if (self->weak_references)
+        PyObject_ClearWeakRefs(object);
     loop_clear(object);
     Py_XDECREF((PyObject *)self->sessions);
     Py_XDECREF((PyObject *)self->events);
@@ -484,9 +497,17 @@ static PyMethodDef methods[] = {
     {"apply", loop_apply, METH_VARARGS, "(body, index, time_ns, clock_ns, skips or None): every slot, in order. Whether one failed."},
     {"answer", answer_query, METH_VARARGS, "See command_loop.h."},
     {"answer_queries", answer_queries, METH_VARARGS, "See Machine.answer_queries."},
+    {"run_enclosed", run_enclosed, METH_VARARGS, "See _native.pyi."},
+    {"admit_enclosed", admit_enclosed, METH_VARARGS, "See _native.pyi."},
+    {"answer_admitted", answer_admitted, METH_VARARGS, "See _native.pyi."},
     {"visit", visit_actors, METH_VARARGS, "See Visits._visit_in_c."},
     {"apply_entries", apply_entries, METH_VARARGS, "See Machine.apply_entries."},
     {NULL, NULL, 0, NULL},
+};
+
+static PyMemberDef members[] = {
+    {"__weaklistoffset__", T_PYSSIZET, offsetof(struct command_loop, weak_references), READONLY, NULL},
+    {NULL, 0, 0, 0, NULL},
 };
 
 static PyType_Slot parts[] = {
@@ -497,6 +518,7 @@ static PyType_Slot parts[] = {
     {Py_tp_traverse, loop_traverse},
     {Py_tp_clear, loop_clear},
     {Py_tp_methods, methods},
+    {Py_tp_members, members},
     {0, NULL},
 };
 

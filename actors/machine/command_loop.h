@@ -29,6 +29,7 @@ struct target {
     enum guard guard;
     PyObject *allow;     /* the guard's function, or None */
     int leaves;          /* it never creates its actor */
+    int is_function;     /* its actor is the one without a key */
     uint8_t key_type[8]; /* its name in an EncodedCommand */
     size_t key_type_bytes;
     size_t tables_count;
@@ -68,6 +69,8 @@ struct command_loop {
     const struct target *context_target; /* whose actor and ... */
     PyObject *context_key;               /* ... which key the context holds; NULL: unknown */
     struct key table_key;                /* the same, for the table of actors */
+    const struct execution *enclosing;   /* the system request that Python is running, if C may run the command in it */
+    PyObject *weak_references;           /* the executor has one */
 };
 
 /* UTF-8. An anonymous caller has the length 0. */
@@ -84,6 +87,8 @@ struct execution {
     struct session *session;
     struct caller_name caller;
     const struct execution *wrapper; /* the AskAs or QueryAs in which it came, or NULL */
+    int is_enclosed;                 /* Python has called web_calls.c, and gets (status, id, text) in place of a slot */
+    PyObject **enclosed_answer;      /* where that goes, for a command */
     uint64_t index;
     uint32_t ordinal;
     int64_t time_ns, clock_ns;
@@ -121,6 +126,12 @@ struct target *unwrap(struct command_loop *self, const struct execution *wrapper
 /* Like `run` and `answer_execution`. */
 int run_system_request(struct command_loop *self, const struct execution *execution, int has_skips);
 PyObject *answer_system_query(struct command_loop *self, const struct execution *execution);
+
+/* web_calls.c; _native.pyi describes them. */
+
+PyObject *run_enclosed(PyObject *self, PyObject *arguments);
+PyObject *admit_enclosed(PyObject *self, PyObject *arguments);
+PyObject *answer_admitted(PyObject *self, PyObject *arguments);
 
 /* prefetch.c */
 
@@ -160,6 +171,11 @@ PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t byt
 PyObject *answer_execution(struct command_loop *self, const struct execution *execution);
 /* The same for Python: (slot, index). */
 PyObject *answer_query(PyObject *self, PyObject *arguments);
+/* The first step of a query: find its target and its actor, and check any guard that is not a function. NULL: the query is
+ * left to Python, or an exception is set. */
+struct target *reach_for_query(struct command_loop *self, const struct execution *execution, PyObject **instance);
+/* The last step of a query, once its guard's function has admitted the caller. */
+PyObject *run_query(struct command_loop *self, struct target *target, const struct execution *execution, PyObject *instance);
 /* Send and keep the reply to a command that was applied. */
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes);

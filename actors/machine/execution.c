@@ -14,6 +14,10 @@
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes)
 {
+    if (execution->is_enclosed) {
+        *execution->enclosed_answer = answer_parts(status, id, text, text_bytes);
+        return *execution->enclosed_answer != NULL;
+    }
     struct session *session = execution->session;
     const uint8_t *reply = put_reply(self, execution, status, id, text, text_bytes);
     if (!reply || !fifo_append(&session->replies, reply, slot_padded(REPLY_BYTES + text_bytes)))
@@ -57,6 +61,8 @@ static int answer_with(struct command_loop *self, const struct execution *execut
 
 static int run_slowly(struct command_loop *self, const struct execution *execution)
 {
+    if (execution->is_enclosed)
+        return 1; /* without an answer, Python goes on by itself */
     if (execution->wrapper)
         execution = execution->wrapper;
     const struct command *command = execution->command;
@@ -426,20 +432,33 @@ static int is_at_shared_limit(const struct command_loop *self)
            (self->holds != Py_None && PyDict_Size(self->holds) >= self->holds_max);
 }
 
+/* `run_transaction` after the guard's function, if there is one. This is the last step, so Python never runs the function
+ * again. */
+static inline int run_guarded(struct command_loop *self, const struct execution *execution, struct target *target, PyObject *instance)
+{
+    if (target->allow != Py_None) {
+        PyObject *new_refusal = run_guard(self, target, execution, instance);
+        if (new_refusal != Py_None)
+            return answer_with(self, execution, new_refusal);
+        Py_DECREF(new_refusal);
+    }
+    return run_transaction(self, execution, target, instance);
+}
+
 /* Run a command whose actor does not exist. Python has the refusals. */
 static int run_creation(struct command_loop *self, const struct execution *execution, struct target *target)
 {
     /* Version 6 ran it in Python, where the commit copies the arguments and so drops their undeclared attributes. */
     if (!((struct transaction *)self->transaction)->log.covers_all_writes)
         return run_slowly(self, execution);
-    if (target->leaves || target->allow != Py_None)
+    if (target->leaves)
         return run_slowly(self, execution);
     PyObject *new_refusal = PyObject_CallMethod(self->executor, "refusal_for", "OO", target->actor, self->context_key);
     if (!new_refusal)
         return 0;
-    int is_admitted = new_refusal == Py_None;
+    int may_be_created = new_refusal == Py_None;
     Py_DECREF(new_refusal);
-    return is_admitted ? run_transaction(self, execution, target, NULL) : run_slowly(self, execution);
+    return may_be_created ? run_guarded(self, execution, target, NULL) : run_slowly(self, execution);
 }
 
 int run(struct command_loop *self, const struct execution *execution)
@@ -461,19 +480,12 @@ int run(struct command_loop *self, const struct execution *execution)
     int quarantined = is_quarantined(self, target);
     if (quarantined)
         return quarantined < 0 ? 0 : run_slowly(self, execution);
-    if (target->allow != Py_None) { /* it comes last, so that Python never runs the function again */
-        PyObject *new_refusal = run_guard(self, target, execution, instance);
-        if (new_refusal != Py_None)
-            return answer_with(self, execution, new_refusal);
-        Py_DECREF(new_refusal);
-    }
-    return (target->route ? run_transaction : run_handler)(self, execution, target, instance);
+    return (target->route ? run_guarded : run_handler)(self, execution, target, instance);
 }
 
 /* Queries */
 
-static PyObject *run_query(struct command_loop *self, struct target *target, const struct execution *execution,
-                           PyObject *instance)
+PyObject *run_query(struct command_loop *self, struct target *target, const struct execution *execution, PyObject *instance)
 {
     struct transaction *transaction = (struct transaction *)self->transaction;
     const struct command *query = execution->command;
@@ -521,17 +533,24 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
     return new_answer;
 }
 
-PyObject *answer_execution(struct command_loop *self, const struct execution *execution)
+struct target *reach_for_query(struct command_loop *self, const struct execution *execution, PyObject **instance)
 {
     struct target *target = target_of(self, execution->command->tag);
     if (!target || !target->route || !target->route->is_query || target->version != execution->command->version || self->slow ||
         PyDict_Size(self->quarantined) || (target->guard && !may_admit(target, execution)))
-        Py_RETURN_NONE;
-    PyObject *instance;
-    if (!set_context(self, target, execution, &instance))
         return NULL;
-    if (!instance)
-        Py_RETURN_NONE;
+    if (!set_context(self, target, execution, instance))
+        return NULL;
+    int needs_no_actor = target->is_function && !execution->command->key_length;
+    return *instance || needs_no_actor ? target : NULL;
+}
+
+PyObject *answer_execution(struct command_loop *self, const struct execution *execution)
+{
+    PyObject *instance;
+    struct target *target = reach_for_query(self, execution, &instance);
+    if (!target)
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
     if (target->allow != Py_None) {
         PyObject *new_refusal = run_guard(self, target, execution, instance);
         if (new_refusal != Py_None)

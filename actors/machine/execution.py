@@ -90,6 +90,8 @@ class Executor(ABC):
     """Runs commands, timers and queries on a state. What C uses (command_loop.c) is public."""
 
     is_among = staticmethod(is_among)
+    command_loop: _native.CommandLoop
+    """The loop sets this to a weak proxy of itself, so that both are freed without a collection."""
 
     def __init__(
         self,

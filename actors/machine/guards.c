@@ -134,18 +134,15 @@ static PyObject *lists_caller(const struct command_loop *self, const struct targ
 /* In Python, `lists_caller`, `Guard.lists` and `Guard.names` use this much of the function's stack allowance. */
 enum { PYTHON_CALLS = 3 };
 
-/* Run it like a handler, in a transaction that is rolled back. Returns True, False, or the exception that it has raised. */
-static PyObject *verdict_of(const struct command_loop *self, const struct target *target, PyObject *instance, PyObject *caller)
+/* `lists_caller`, with the checks and the stack of a handler. */
+static PyObject *run_like_handler(const struct command_loop *self, const struct target *target, PyObject *instance, PyObject *caller)
 {
     struct transaction *transaction = (struct transaction *)self->transaction;
-    if (!begin_transaction(transaction, target->route->is_query))
-        return NULL;
     int calls_max = transaction->times->calls_max;
     struct stack_limits limits = allow_stack(calls_max ? calls_max - PYTHON_CALLS : 0);
     struct handler_thread thread = begin_handlers();
     int outer_mode = thread.running->mode;
     thread.running->mode = transaction->times->mode;
-    Py_INCREF(instance); /* the function may delete it until the rollback */
 
     PyObject *new_verdict = lists_caller(self, target, instance, caller);
 
@@ -154,11 +151,36 @@ static PyObject *verdict_of(const struct command_loop *self, const struct target
         new_verdict = end_refused(new_verdict);
     end_handlers(&thread);
     end_allowance(limits);
+    return new_verdict;
+}
+
+/* Create the missing actor until the rollback, so that the function sees its defaults. NULL: an exception is set. */
+static PyObject *create_for_guard(const struct command_loop *self, const struct target *target)
+{
+    PyObject *key = self->context_key;
+    if (!create_actor((struct transaction *)self->transaction, target->route->actors, key))
+        return NULL;
+    return PyObject_GetItem(target->instances, key);
+}
+
+/* Run the function in a transaction that is rolled back. Returns True, False, or the exception that it has raised. */
+static PyObject *verdict_of(const struct command_loop *self, const struct target *target, PyObject *instance, PyObject *caller)
+{
+    struct transaction *transaction = (struct transaction *)self->transaction;
+    if (!begin_transaction(transaction, target->route->is_query))
+        return NULL;
+    int takes_actor = target->guard == ALLOWS_LISTED_BY_ACTOR;
+    PyObject *new_instance = Py_XNewRef(instance); /* the function may delete it until the rollback */
+    if (takes_actor && !instance)
+        new_instance = create_for_guard(self, target);
+    PyObject *new_verdict = NULL;
+    if (new_instance || !takes_actor)
+        new_verdict = run_like_handler(self, target, new_instance, caller);
     if (!new_verdict)
         new_verdict = take_raised();
     if (!roll_back_transaction(transaction))
         Py_CLEAR(new_verdict);
-    Py_DECREF(instance);
+    Py_XDECREF(new_instance);
     return new_verdict;
 }
 

@@ -16,6 +16,6 @@ struct caller_name owner_of(const struct actors *actors, const uint8_t *key, siz
 /* Whether the target's guard admits the caller, or has a function that may. 0 leaves the request to Python. */
 int may_admit(const struct target *target, const struct execution *execution);
 
-/* Run the guard's function for an actor that exists. Returns None if it names the caller, and otherwise Python's refusal,
- * as (status, id, text). NULL: an exception is set. */
+/* Run the guard's function. The instance is NULL if the actor does not exist; its key must then be valid. Returns None if the
+ * function names the caller, and otherwise Python's refusal, as (status, id, text). NULL: an exception is set. */
 PyObject *run_guard(struct command_loop *self, const struct target *target, const struct execution *execution, PyObject *instance);

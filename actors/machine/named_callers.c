@@ -53,18 +53,36 @@ static PyObject *decode_caller(const struct execution *execution)
     return new_caller;
 }
 
+/* Python has to run the command within a request if it is skipped or witnessed, and under the rules by which its result can
+ * depend on its path (see `run_creation`). */
+static int may_run_inner(const struct command_loop *self, int has_skips)
+{
+    if (has_skips || self->transaction == Py_None)
+        return 0;
+    const struct transaction *transaction = (struct transaction *)self->transaction;
+    return transaction->log.covers_all_writes && !transaction->timers.is_witnessed;
+}
+
+static int run_in_python(struct command_loop *self, const struct execution *execution, int has_skips)
+{
+    self->ran_system_request = 1;
+    if (may_run_inner(self, has_skips))
+        self->enclosing = execution;
+    int done = run(self, execution);
+    self->enclosing = NULL;
+    return done;
+}
+
 int run_system_request(struct command_loop *self, const struct execution *execution, int has_skips)
 {
     struct transaction *transaction = (struct transaction *)self->transaction;
     struct execution inner;
     struct command command;
     PyObject *new_caller = NULL;
-    if (!has_skips && unwrap(self, execution, &inner, &command) && !transaction->timers.is_witnessed)
+    if (may_run_inner(self, has_skips) && unwrap(self, execution, &inner, &command))
         new_caller = decode_caller(&inner);
-    if (!new_caller) {
-        self->ran_system_request = 1;
-        return run(self, execution);
-    }
+    if (!new_caller)
+        return run_in_python(self, execution, has_skips);
     set_context_slot(transaction, transaction->timers.cause_at, new_caller);
     int done = run(self, &inner);
     set_context_slot(transaction, transaction->timers.cause_at, Py_None);

@@ -36,9 +36,17 @@ static inline const uint8_t *put_reply(struct command_loop *self, const struct e
     return room;
 }
 
+/* An `Answer` of execution.py. */
+static inline PyObject *answer_parts(enum status status, uint16_t id, const uint8_t *text, size_t text_bytes)
+{
+    return Py_BuildValue("iHy#", (int)status, id, text, (Py_ssize_t)text_bytes);
+}
+
 static inline PyObject *make_answer(const struct command_loop *self, const struct execution *execution, enum status status,
                                     uint16_t id, const uint8_t *text, size_t text_bytes)
 {
+    if (execution->is_enclosed)
+        return answer_parts(status, id, text, text_bytes);
     size_t length = REPLY_BYTES + text_bytes, padded = slot_padded(length);
     struct reply reply = {
         .length = (uint32_t)length,

@@ -76,6 +76,7 @@ class Target(NamedTuple):
             "allow": guard.allow if guard and guard.is_function else None,
             "leaves": self.route.method.leaves,
             "key_type": self.actor.key.__name__,
+            "is_function": self.actor.is_keyless,
         }
 
 

@@ -18,6 +18,7 @@ from uuid import UUID
 from attrs import define, field, frozen
 from rich.table import Table
 
+from ...actors.machine_state.receipts import UNITS_MAX
 from ...actors.message import message_version
 from ...actors.post import EncodedCommand, by_name
 from ...actors.protocol.slot_layout import (
@@ -37,6 +38,7 @@ from ...actors.system_messages.system_requests import (
     LeaseEffect,
     ReadyEffects,
 )
+from ...actors.system_messages.web_requests import DIGEST_BYTES, RunOnce, TrackQuery
 from ...actors.testing import Folded, slots_of
 from ..terminal.console import stdout_console
 from .load import options_app
@@ -56,6 +58,10 @@ class Case:
     caller: str = "ann"
     names_caller: bool = False
     """Whether the call has `caller=`, rather than the session."""
+    is_enclosed: bool = False
+    """Whether a web server sends it with an idempotency key, or as a live query."""
+    creates: bool = False
+    """Whether each message goes to a new actor."""
     status: Status = Status.OK
 
 
@@ -72,6 +78,11 @@ def _cases(app: Any) -> dict[str, Case]:
         "caller=, allow=function": Case(account.by_member("bob", 1), names_caller=True),
         "caller=, a UUID key": Case(app.Card.pay("bob", 1), card, str(card), names_caller=True),
         "caller=, a tuple key": Case(app.Seat.pay("bob", 1), ("row", 1), names_caller=True),
+        "a new actor": Case(app.Tab.plain("bob", 1), creates=True),
+        "a new actor, allow=function": Case(app.Tab.by_guest("bob", 1), creates=True),
+        "a new actor with mutable defaults": Case(account.plain("bob", 1), creates=True),
+        "an idempotency key": Case(account.plain("bob", 1), is_enclosed=True),
+        "an idempotency key, allow=function": Case(account.by_member("bob", 1), is_enclosed=True),
         "context.caller": Case(account.with_caller("bob", 1)),
         "web, frees and leaves": Case(account.marked("bob", 1)),
         "a function": Case(app.pay("ann", "bob", 1), NO_KEY),
@@ -101,6 +112,9 @@ def _cases(app: Any) -> dict[str, Case]:
         'query, allow="owner"': Case(account.own_balance()),
         'query, caller=, allow="owner"': Case(account.own_balance(), names_caller=True),
         "query, caller=, allow=function": Case(account.shared_balance(), names_caller=True),
+        "query, a function": Case(app.balance_of("ann"), NO_KEY),
+        "query, live": Case(account.balance(), is_enclosed=True),
+        "query, live, allow=function": Case(account.shared_balance(), is_enclosed=True),
     }
 
 
@@ -147,13 +161,18 @@ class Trial:
         app = self._fold.app
         cls = case.message.__class__
         actor: Any = app.route_for(cls).actor
-        key = actor.encode_key(case.key)
+        key = actor.encode_key(str(self._requests) if case.creates else case.key)
         id, body = app.encode(case.message)
+        command = EncodedCommand(actor.key.__name__, key, id, 0, body)
+        if case.is_enclosed and app.is_query(cls):
+            return self._system_slot(TrackQuery(id, 0, key, body, case.caller), is_query=True)
+        if case.is_enclosed:
+            digest = self._requests.to_bytes(DIGEST_BYTES)
+            return self._system_slot(RunOnce(digest, digest, UNITS_MAX, command))
         if not case.names_caller:
             return self._slot(id, 0, key, body, app.is_query(cls))
-        command = by_name(EncodedCommand(actor.key.__name__, key, id, 0, body), cls)
         wrapper = QueryAs if app.is_query(cls) else AskAs
-        return self._system_slot(wrapper(case.caller, command), app.is_query(cls))
+        return self._system_slot(wrapper(case.caller, by_name(command, cls)), app.is_query(cls))
 
     def _system_slot(self, request: object, is_query: bool = False) -> bytes:
         return self._slot(

@@ -116,17 +116,21 @@ class TrackedQueries:
         if id == SYSTEM:
             answer = verdict(self.app, self.executor, request.body, caller, self._reads)
             return None if answer[0] == Status.OK else answer
-        if self._is_guarded(id):
-            return self.executor.check_query_access(id, request.key, caller)
-        return None
+        if not self._is_guarded(id):
+            return None
+        query = id, request.version, request.key, request.body, caller
+        in_c = self.executor.command_loop.admit_enclosed(*query)
+        if in_c is True:
+            return None
+        return in_c or self.executor.check_query_access(id, request.key, caller)
 
     def _run_body(self, request: TrackQuery, caller: str) -> Answer:
         id = request.message_id
         if id == SYSTEM:
             return Status.OK, 0, b""
-        return self.executor.run_query(
-            id, request.version, request.key, request.body, caller, is_admitted=True
-        )
+        query = id, request.version, request.key, request.body, caller
+        in_c = self.executor.command_loop.answer_admitted(*query)
+        return in_c or self.executor.run_query(*query, is_admitted=True)
 
     def _outcome(self, request: TrackQuery, answer: Answer) -> Outcome:
         status, id, body = answer

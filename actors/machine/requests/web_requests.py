@@ -63,7 +63,11 @@ class WebRequests:
             return Outcome(status, id, version, session.replies[0][REPLY.size : length])
         if not state.receipts.has_room(caller, request.keys_max):
             return Outcome(requests.NO_KEYS_LEFT, 0, 0, b"")
-        outcome = self._outcome(self._run(request.command, None))
+        command = request.command
+        answer = self.executor.command_loop.run_enclosed(
+            command.message_id, command.version, command.key, command.body
+        )
+        outcome = self._outcome(answer or self._run(command, None))
         if outcome.status not in NOT_RUN:
             reply = outcome.status, outcome.message_id, outcome.version, outcome.body
             expires_ns = state.clock_ns + RETENTION_NS

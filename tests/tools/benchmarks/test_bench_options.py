@@ -11,6 +11,13 @@ from leftfold.runtime.client.codec import Codec
 from leftfold.tools.benchmarks import options
 
 CALLS_MAX = {
+    "a new actor": 2,
+    "a new actor, allow=function": 2,
+    "a new actor with mutable defaults": 32,
+    "an idempotency key": 19,
+    "an idempotency key, allow=function": 19,
+    "query, live": 25,
+    "query, live, allow=function": 25,
     "context.caller": 1,
     "context.now": 1,
     "a list of records": 2,

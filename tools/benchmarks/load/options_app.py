@@ -233,6 +233,20 @@ class Seat(Actor[tuple[str, int]], allow="users"):
         Account.at(to).cents += cents
 
 
+class Tab(Actor[str]):
+    """Its defaults need no copy."""
+
+    guest: str = "ann"
+
+    @command
+    def plain(self, to: str, cents: int) -> None:
+        Account.at(to).cents += cents
+
+    @command(allow=lambda tab: tab.guest)
+    def by_guest(self, to: str, cents: int) -> None:
+        Account.at(to).cents += cents
+
+
 class Order(Actor[str], indexes=[Index("market", "side", "status", "price", "placed")]):
     """It has indexes."""
 
@@ -284,4 +298,10 @@ def pay(source: str, to: str, cents: int) -> None:
     Account.at(to).cents += cents
 
 
-app = App(actors=[Account, Wallet, Club, Card, Seat, Order])
+@query
+def balance_of(account: str) -> int:
+    """The query as a function."""
+    return Account.at(account).cents
+
+
+app = App(actors=[Account, Wallet, Club, Card, Seat, Tab, Order])
