@@ -16,8 +16,13 @@ class LiveAnswers:
         self.world = world
         self.pages = LivePages(world.scenario)
         self.actors = set()
+        self.machine = world.scenario.machine
 
     def check(self):
+        if self.machine is not self.world.scenario.machine:
+            # A replica that restarts ends the web server's connection.
+            self.machine = self.world.scenario.machine
+            self.pages.live.restart()
         for number, key in self.world.model.state:
             if (number, key) not in self.actors:
                 self._watch(number, key)
