@@ -228,11 +228,9 @@ def _repr(message: Any) -> str:
 
 def box_of(request: type, hint: object) -> type:
     """The message whose one field, `value`, carries a reply that is not a message with an id."""
-    body = {"__module__": request.__module__, "__annotations__": {"value": hint}}
+    body = {"__module__": request.__module__, "__annotations__": {"value": hint}, "__boxed__": True}
     names = tuple(f"{name}:reply" for name in message_names(request))
-    defined: Any = make_message(type(names[0], (), body), None, names, is_implicit=True)
-    defined.__boxed__ = True
-    return defined
+    return make_message(type(names[0], (), body), None, names, is_implicit=True)
 
 
 def is_boxed(cls: type) -> bool:

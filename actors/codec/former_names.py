@@ -2,7 +2,8 @@
 
 Every decoder accepts a field under any of its names. An actor is written with the current names. A
 message is written with the *oldest* ones, because it outlives its build: older clients read it, and
-it waits in timers, effects and retained events. So a rename changes no byte of any message.
+it waits in timers, effects and retained events. So a rename changes no byte of any message. JSON
+has a field under *all* of its names, because nothing tells which one its reader knows.
 
 msgspec knows only the current names, so the others are replaced in the plain values. A process that
 defines no former name pays nothing for this.
@@ -65,6 +66,21 @@ def current_name(_: type, names: tuple[str, ...]) -> Iterable[str]:
 def oldest_name(_: type, names: tuple[str, ...]) -> Iterable[str]:
     """The naming of messages."""
     return names[-1:]
+
+
+def all_names(_: type, names: tuple[str, ...]) -> Iterable[str]:
+    """The naming of JSON for clients."""
+    return names
+
+
+def _with_choice(naming: Naming, owner: type, name: str) -> Naming:
+    """The naming inside a field that is written under this name. If the field recurs there, as in a
+    tree, it keeps that name; otherwise each level would double the size."""
+
+    def inner(cls: type, names: tuple[str, ...]) -> Iterable[str]:
+        return [name] if cls is owner and name in names else naming(cls, names)
+
+    return inner
 
 
 @define(eq=False)
@@ -186,10 +202,14 @@ def _renamed_fields(fields: dict[Any, Any], record: _Record, naming: Naming) -> 
             result[written] = value
             continue
         names, place = record.fields[written]
-        for name in naming(record.cls, names):
-            if name in result:
+        chosen = [*naming(record.cls, names)]
+        for name in chosen:
+            inner = _with_choice(naming, record.cls, name) if len(chosen) > 1 else naming
+            renamed = _renamed(value, place, inner)
+            if name in result and result[name] != renamed:
                 raise msgspec.ValidationError(
-                    f"{record.cls.__name__}.{names[0]} is given under two of its names"
+                    f"{record.cls.__name__}.{names[0]} has different values under two of its "
+                    f"names: give only one of {', '.join(names)}"
                 )
-            result[name] = _renamed(value, place, naming)
+            result[name] = renamed
     return result

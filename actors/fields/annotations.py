@@ -157,11 +157,41 @@ def _without_was(owner: type, name: str, hint: Any) -> Any:
     former = tuple(name for note in notes if isinstance(note, Was) for name in note.names)
     if not former:
         return hint
+    if "__boxed__" in vars(owner):
+        raise DefinitionError(
+            f"{owner.__qualname__}: Was cannot rename a return value, or a field of a rejection; "
+            "remove it from this type"
+        )
     known: dict[str, tuple[str, ...]] = vars(owner).get("__former_names__", {})
     cast(Any, owner).__former_names__ = known | {name: former}
     Renamer.is_needed = True
     others = [note for note in notes if not isinstance(note, Was)]
     return cast(Any, Annotated)[(inner, *others)] if others else inner
+
+
+def _wrapped_by(hint: Any) -> Any:
+    """The type behind a NewType or an alias; None for any other hint."""
+    if isinstance(hint, ALIAS):
+        return hint.__value__
+    return getattr(hint, "__supertype__", None)
+
+
+def _leads_to_was(hint: Any, seen: set[int]) -> bool:
+    """Whether there is a `Was` in a type, or in a class inside it."""
+    if isinstance(hint, Was) or (_has_fields(hint) and former_names_of(hint)):
+        return True
+    parts = get_args(hint)
+    if is_tagged_union(hint):
+        parts = hint.alternatives
+    elif is_collection(hint):
+        parts = [hint.plain]
+    elif _has_fields(hint) and id(hint) not in seen:
+        seen.add(id(hint))
+        parts = [field for _, _, field in _hints(hint)]
+    elif _wrapped_by(hint) is not None and id(hint) not in seen:
+        seen.add(id(hint))
+        parts = [_wrapped_by(hint)]
+    return any(_leads_to_was(part, seen) for part in parts)
 
 
 def _check_former_names(cls: type, taken: set[str]) -> None:
@@ -241,6 +271,9 @@ def _rewrite(
         except DefinitionError as error:
             raise DefinitionError(f"{where}: {error}") from error
         return _rewrite(value, where, contents, (*aliases, alias), sample, notes)
+    if _wrapped_by(hint) is not None and _leads_to_was(hint, set()):
+        # Other such wrappers stay, since stored builds rely on how msgspec reads what is in them.
+        return _rewrite(_wrapped_by(hint), where, contents, aliases, sample, notes)
     if isinstance(hint, typing.ForwardRef):
         # get_type_hints resolves every quoted name, except an alias that it is already expanding.
         name = hint.__forward_arg__
@@ -284,10 +317,15 @@ def _rewrite(
         return _union(parts, where)
     if all(part is argument for part, argument in zip(parts, arguments, strict=True)):
         return hint
+    return _subscripted(origin, parts)
+
+
+def _subscripted(origin: Any, parts: tuple[Any, ...]) -> Any:
+    is_union = origin in (Union, UnionType)
     if is_union or origin is Table:
         return cast(Any, Union if is_union else Table)[parts]
     if getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly"):
-        return cast(Any, origin)[parts[0]]
+        return origin[parts[0]]
     return GenericAlias(cast(type, origin), parts)
 
 
@@ -297,7 +335,8 @@ def _rewrite_annotated(
     inner, *notes = get_args(hint)
     if any(isinstance(note, Was) for note in notes):
         raise DefinitionError(
-            f'{where}: put Was around the whole type, as in Annotated[int | None, Was("cents")]'
+            f"{where}: put Was around the whole type, and outside any NewType or `type` alias, as "
+            'in Annotated[int | None, Was("cents")]'
         )
     if (inner in DATETIME and AWARE in notes) or (inner is time and NAIVE in notes):
         return hint

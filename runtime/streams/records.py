@@ -21,7 +21,8 @@ from attrs import Factory, define, field, frozen
 
 from ...actors.access.private_events import decode_audience
 from ...actors.app import App
-from ...actors.codec.former_names import current_name, renamer_for
+from ...actors.codec.client_json import encode_for_clients
+from ...actors.codec.former_names import all_names, renamer_for
 from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_input import NESTING, decode_json, unknown_field
 from ...actors.codec.json_values import encode_json
@@ -127,10 +128,10 @@ class EventRecords:
             try:
                 plain = decode_untyped(body)
                 if renamer := renamer_for(app.messages[id]):
-                    plain = renamer.renamed(plain, current_name)
+                    plain = renamer.renamed(plain, all_names)
                 value = encode_json(plain, is_untyped=True)
             except (TypeError, msgspec.DecodeError):  # An object as a dict's key needs its class.
-                value = encode_json(app.decode(id, body))
+                value = encode_for_clients(app.decode(id, body), app.messages[id])
         else:
             message = app.decode(id, body, version)
             located = position_in(self.ids.cluster_id, position)

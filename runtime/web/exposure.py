@@ -13,6 +13,7 @@ from attrs import define, field
 from ...actors.access import ANYONE, OWNER, USERS, class_guard
 from ...actors.access.private_events import encode_audience
 from ...actors.app import App
+from ...actors.codec.client_json import encode_for_clients
 from ...actors.message import is_boxed
 from ...actors.protocol.rejection import details_in, without_details
 from ...actors.protocol.slot_layout import EVENT, SlotType, Status
@@ -54,7 +55,7 @@ class Exposure:
     actors: frozenset[str] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        schema = web_schema(self.app)
+        schema = web_schema(self.app, with_former_names=True)
         self.schema, self.actors = msgspec.json.encode(schema), frozenset(schema["actors"])
         for number, message in schema["messages"].items():
             id, name = int(number), message["name"]
@@ -147,6 +148,18 @@ class Exposure:
             return self.app.decode(id, body, version)
         except Exception as error:  # An upcaster or a validator may raise anything.
             raise Unreadable(self.name_of(id)) from error
+
+    def json_of(self, id: int, version: int, body: bytes) -> bytes:
+        """A reply or an event for HTTP clients. Raises Unreadable."""
+        return encode_for_clients(self.decode(id, version, body), self.app.messages.get(id))
+
+    def json_of_rejection(self, name: str, fields: dict[str, Any]) -> dict[str, msgspec.Raw]:
+        """The fields that `rejection` has returned, for HTTP clients."""
+        boxes = boxes_of(self.app.rejections[name]) if fields else {}
+        return {
+            field: msgspec.Raw(encode_for_clients(value, boxes[field]))
+            for field, value in fields.items()
+        }
 
     def is_current(self, id: int, version: int) -> bool:
         """Whether this build writes the message in this version. Id 0 is the reply None."""

@@ -271,7 +271,7 @@ class HttpApi:
             detail = server.reason(status, outcome.body).decode(errors="replace")
             problem = Problem(STATUSES.get(status, HTTPStatus.INTERNAL_SERVER_ERROR), title, detail)
             if rejection := server.exposure.rejection(status, outcome.body):
-                fields = msgspec.Raw(encode_json(rejection[1]))
+                fields = server.exposure.json_of_rejection(*rejection)
                 problem.members["rejection"] = {"name": rejection[0], "fields": fields}
             raise problem
         reply = outcome.message_id, outcome.version, outcome.body
@@ -280,7 +280,7 @@ class HttpApi:
                 server.exposure.current(*reply)
             except Unreadable:
                 await server.check_build(index)
-            return web.json_response(body=encode_json(server.exposure.decode(*reply)))
+            return web.json_response(body=server.exposure.json_of(*reply))
         except Unreadable as error:
             server.may_skip(index, error)
             detail = "The request was executed, but the web server cannot decode the reply."
@@ -372,8 +372,8 @@ class HttpApi:
         for event in frames.Decoder().receive(run):
             assert isinstance(event, frames.EventFrame)
             key = exposure.app.decode_key(event.actor_type, event.key)
-            message = exposure.decode(event.message_id, event.version, event.body)
-            data = encode_json({"key": key, "event": message})
+            message = exposure.json_of(event.message_id, event.version, event.body)
+            data = b'{"key":%s,"event":%s}' % (encode_json(key), message)
             chunks.append(self._id(event.position) + b"data: %s\n\n" % data)
         return b"".join(chunks)
 

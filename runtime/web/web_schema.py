@@ -14,6 +14,9 @@ word and what it is made of: ["dict", "int", ["list", "str"]]. Replies are expos
 method is named without its actor, a reply that is `boxed` stands for its one field, and the actor that
 is `keyless` for the functions of the app. Ids are those of one cluster, so pages use names alone.
 A command that `leaves` is marked as the one for leaving.
+
+For the script, a renamed field is listed under each of its names, as if it had a default, so that the
+script of an earlier release accepts any of them. A fourth item has all these names, oldest last.
 """
 
 from collections.abc import Iterator
@@ -22,6 +25,7 @@ from typing import Any, cast
 from ...actors.app import App
 from ...actors.message import ID_MAX
 from ...actors.rejections import boxes_of
+from ...actors.schema.field_compatibility import names_of
 from ...actors.schema.schema import split_type
 from ..errors import OperatorError
 
@@ -29,7 +33,7 @@ SAFE_INTEGER_MAX = 2**53 - 1
 KINDS = {"handler": "command", "query": "query"}
 
 
-def web_schema(app: App) -> dict[str, Any]:
+def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
     """The schema. Raises OperatorError if the App lists nothing."""
     if not app.web:
         raise OperatorError(
@@ -40,6 +44,9 @@ def web_schema(app: App) -> dict[str, Any]:
     all_boxes = (box for fields in boxes.values() for box in fields.values())
     ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
     schema = app.schema({id: box for box, id in ids.items()})
+    if with_former_names:
+        for entry in (*schema["messages"].values(), *schema["classes"].values()):
+            entry["fields"] = [*_under_all_names(entry["fields"])]
     rejections = {
         name: [
             [field, _fields(schema["messages"][str(ids[box])])[0][1], False]
@@ -101,8 +108,23 @@ def _actor(schema: dict[str, Any], id: int | str, actors: dict[str, Any]) -> str
     return name
 
 
+def _under_all_names(fields: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    for field in fields:
+        if "was" in field:
+            names = names_of(field)
+            yield from (field | {"name": name, "default": True, "names": names} for name in names)
+        else:
+            yield field
+
+
 def _fields(entry: dict[str, Any]) -> list[Any]:
-    return [[field["name"], _plain(field["type"]), field["default"]] for field in entry["fields"]]
+    rows: list[Any] = []
+    for field in entry["fields"]:
+        row = [field["name"], _plain(field["type"]), field["default"]]
+        if "names" in field:
+            row.append(field["names"])
+        rows.append(row)
+    return rows
 
 
 def _plain(type_: Any) -> Any:

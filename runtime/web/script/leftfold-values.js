@@ -243,22 +243,43 @@ function write(out, type, value, where, schema) {
   }
 }
 
+/** The name under which an object has a renamed field. A former one wins, since only the page can have put it there,
+ *  as in `{ ...address, street }`. */
+function givenName(value, names) {
+  const given = names.filter(name => fieldOf(value, name) !== undefined);
+  return given.filter(name => Object.hasOwn(value, name)).at(-1) ?? given[0];
+}
+
 export function writeFields(out, fields, value, where, schema) {
   const known = typesOf(fields);
   const extra = Object.keys(value).find(name => !known.has(name) && name !== TAG);
   if (extra !== undefined) throw new TypeError(`${where} has no field ${extra}, but ${[...known.keys()].join(", ") || "none"}`);
-  const present = fields.filter(([name]) => fieldOf(value, name) !== undefined);
+  const present = fields.filter(([name, , , names]) =>
+    (names ? name === givenName(value, names) : fieldOf(value, name) !== undefined));
   const missing = fields.find(([name, , optional]) => !optional && fieldOf(value, name) === undefined);
   if (missing) throw new TypeError(`${where} needs ${missing[0]}`);
   out.head(present.length, 0x80, 16, [0xde, 0xdf]);
-  for (const [name, type] of present) {
-    out.string(name);
+  for (const [name, type, , names] of present) {
+    out.string(names?.at(-1) ?? name); // The oldest name is still understood after a rollback.
     write(out, type, value[name], `${where}.${name}`, schema);
   }
 }
 
 const tooLarge = big => new RangeError(`${big} is too large for a number: use connect({ bigint: true })`);
 const constructors = new WeakMap();
+
+/** The class of the objects with these fields. A former name of a field reads and writes the current one. */
+function classFor(fields, className) {
+  const constructor = { [className]: class {} }[className];
+  for (const [name, , , [current] = [name]] of fields) {
+    if (name === current) continue;
+    Object.defineProperty(constructor.prototype, name, {
+      get() { return this[current]; },
+      set(value) { this[current] = value; },
+    });
+  }
+  return constructor;
+}
 
 export class Reader {
   at = 0;
@@ -369,7 +390,7 @@ export class Reader {
 
   fields(length, fields, name) {
     const types = typesOf(fields);
-    if (!constructors.has(fields)) constructors.set(fields, { [name]: class {} }[name]);
+    if (!constructors.has(fields)) constructors.set(fields, classFor(fields, name));
     const record = new (constructors.get(fields))();
     for (let left = length; left > 0; left--) {
       const field = this.value("str");

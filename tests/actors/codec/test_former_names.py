@@ -2,11 +2,13 @@
 
 import msgspec
 import pytest
+from samples.accounts import account, started
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, Folded
 from leftfold.actors.codec.json_input import decode_json, unknown_field
 from leftfold.actors.machine.machine import Machine
+from leftfold.runtime.web.exposure import Exposure
 from leftfold.runtime.web.json_requests import message_of_parameters
 
 # ruff: noqa: F811 (tests take that fixture)
@@ -85,11 +87,12 @@ def test_replies_and_events_keep_their_bytes(release, strict):
     assert len(digests) == 1
 
 
-def test_json_may_have_either_name_but_not_both(release):
+def test_json_may_have_either_name_or_the_same_value_under_both(release):
     new = shop(release, "line")
     expected = new.Account.move("x", new.Address("y"))
     cls, sent = type(expected), {"street": "x", "held": {"street": "y"}}
     assert decode_json(msgspec.json.encode(sent), cls) == expected
+    assert decode_json(msgspec.json.encode(sent | {"line": "x"}), cls) == expected
     assert unknown_field(sent, cls) is None
     assert message_of_parameters(cls, [("street", "x"), ("held", '{"line": "y"}')]) == expected
     with pytest.raises(msgspec.ValidationError, match="two of its names"):
@@ -127,3 +130,44 @@ class Account(Actor[str]):
 def test_an_unclear_rename_is_refused(release, fields, error):
     with pytest.raises(DefinitionError, match=error):
         release(f"from typing import Annotated\nclass Account(Actor[str]):\n    {fields}")
+
+
+def test_a_new_type_hides_no_rename(release):
+    imports = "from typing import NewType\n"
+
+    def version(name):
+        address = f"@dataclass\nclass Address:\n    {FIELDS[name]} = ''\n"
+        homes = "Home = NewType('Home', Address)\nHomes = NewType('Homes', list[Home])\n"
+        return release(imports + address + homes + account("homes: Homes = []"))
+
+    old = version("street")
+    new = version("line")
+    fold = started(old, a="self.homes = [Address('x')]")
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").homes == [new.Address("x")]
+    fold.roll_back()
+    assert fold.actor(old.Account, "a").homes == [old.Address("x")]
+
+    price = "Price = NewType('Price', Annotated[int, Was('euros')])\n"
+    for use in (
+        account("x: Price = 0"),
+        account("", "    @command\n    def put(self, x: Price) -> None: ..."),
+    ):
+        with pytest.raises(DefinitionError, match="outside any NewType"):
+            release(imports + price + use)
+
+
+def test_a_return_value_has_no_name_to_change(release):
+    with pytest.raises(DefinitionError, match="cannot rename a return value"):
+        release(account("", "    @query\n    def get(self) -> Annotated[int, Was('a')]: ..."))
+
+
+def test_a_json_reply_has_all_names_and_a_tree_does_not_double_at_each_level(release):
+    node = "@dataclass\nclass Node:\n    parts: Annotated[list['Node'], Was('kids')]\n"
+    new = release(node + account("", "    @query(web=True)\n    def get(self) -> Node: ..."))
+    (route,) = new.app.queries.values()
+    (box,) = route.replies
+    id, body = new.app.encode(box(new.Node([new.Node([])])))
+    text = Exposure(new.app).json_of(id, 0, body)
+    assert text == b'{"parts":[{"parts":[]}],"kids":[{"kids":[]}]}'
+    assert decode_json(text, new.Node) == new.Node([new.Node([])])

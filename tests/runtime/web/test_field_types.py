@@ -20,7 +20,7 @@ import jsonschema
 import pytest
 from samples.edge_values import SAMPLES, Cash, nestings
 
-from leftfold import App, Command, Context, Unbounded, actor, handler, message, query
+from leftfold import App, Command, Context, Unbounded, Was, actor, handler, message, query
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json
 from leftfold.actors.protocol.slot_layout import RawEvent
@@ -270,6 +270,20 @@ def test_javascript_confuses_neither_names_nor_containers(tmp_path):
         tmp_path, "written(given, { either: [7], valueOf: 5 })", web_schema.web_schema(app)
     )
     assert app.decode(1, bytes.fromhex(body)) == Put([7], 1, 5, 3)
+
+
+def test_pages_of_both_builds_read_and_write_a_renamed_field(tmp_path):
+    app, Put, _ = app_of({"tags": Annotated[set[str], Was("labels", "marks")]})
+    script = """[
+      put => put,
+      put => ({ ...put, tags: [...put.tags, "b"] }),
+      put => ({ ...put, labels: [...put.labels, "b"] }),
+      put => ({ marks: put.marks.add("b") }),
+    ].map(edit => written(given[0], edit(new Reader(unhex(given[1]), given[0]).message(1))))"""
+    given = json.loads(Exposure(app).schema), encode(Put({"a"})).hex()
+    same, *edited = in_node(tmp_path, script, given)
+    assert same == given[1]
+    assert edited == [encode(Put({"a", "b"})).hex()] * 3
 
 
 def test_javascript_prefers_a_constant_to_a_float(tmp_path):
