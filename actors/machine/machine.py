@@ -102,9 +102,9 @@ class Machine:
         self.limits = limits or Limits()
         self.seed = seed
         self.state = state or writer.empty(self.limits)
-        self.refused_name = ""
+        self.refused_name = self.state.withdrawn_build if self.state.build_refusal else ""
         """The last build that an entry named, if it could not load the state."""
-        self.refused_build = ""
+        self.refused_build = self.state.build_refusal
         """Why it could not."""
         self.unsettled: list[quarantines.QuarantineRecord] = []
         """What the leader has to put into the log after this entry (quarantines.py)."""

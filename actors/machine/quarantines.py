@@ -30,7 +30,7 @@ import msgspec
 from attrs import evolve, frozen
 
 from ..app import App
-from ..machine_state.state import Quarantine, State
+from ..machine_state.state import UNKNOWN_FINGERPRINT, Quarantine, State
 from ..machine_state.timers import Schedule, Timer
 from ..protocol.failure import Code
 from ..schema.routes import ActorType, encode_body
@@ -86,7 +86,9 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     """Apply a QUARANTINE entry. Returns the record with the actor's state, if the leader has
     to put that into the log."""
     record = QuarantineRecord.read(body)
-    state.fingerprints.clear()  # Replicas may have computed them from different actors.
+    for id in state.fingerprints:
+        if id == record.actor_type or record.quarantine is None:
+            state.fingerprints[id] = UNKNOWN_FINGERPRINT
     if record.is_first:
         state.digest = crc32(body)
     actor = app.actor_types.get(record.actor_type)

@@ -17,6 +17,9 @@ from .streams import Streams
 from .timers import Timers
 from .wills import Wills
 
+UNKNOWN_FINGERPRINT = -1
+"""In `State.fingerprints`, for a type with a quarantine: replicas may have hashed different actors."""
+
 
 @frozen
 class Quarantine:
@@ -45,6 +48,22 @@ class AppliedMigration:
     """Those that it reads, of any object."""
 
 
+@frozen
+class FormerEventClass:
+    """An event class as an earlier build had it (machine/upgrade/former_events.py)."""
+
+    message_id: int
+    version: int
+    until_index: int
+    """The entry that replaced that build."""
+    schema: bytes
+    """The JSON of a schema with only this class, and the types inside it."""
+
+    def is_for(self, message_id: int, version: int | None) -> bool:
+        """Whether it describes this version of a message."""
+        return self.message_id == message_id and self.version == version
+
+
 @define
 class State:
     """The replicated state of one machine."""
@@ -66,8 +85,10 @@ class State:
     # that hold none.
     build: bytes = b""
     previous_build: bytes = b""
-    # The name of the build that an operator rolled back or aborted. Only an UPGRADE entry reactivates it.
+    # The name of the build that was rolled back, aborted or refused. Only an UPGRADE entry activates it.
     withdrawn_build: str = ""
+    # What to tell operators if that build was refused or aborted; from cluster version 9 on.
+    build_refusal: str = field(default="", repr=False, kw_only=True)
     # Left out of the repr, which can reach a reply through a handler's context.
     streams: Streams = field(factory=Streams, repr=False)
     # The name of the build that was active before calls were checked (rules.py), if it stayed.
@@ -89,6 +110,8 @@ class State:
     # By actor type whose version the active build has raised without changing a value: a hash of all
     # its actors at that time, by which a rollback sees whether any was written since.
     fingerprints: dict[int, int] = field(factory=dict[int, int], repr=False, kw_only=True)
+    # The classes of the retained events that the active build does not fully describe, oldest first.
+    former_events: tuple[FormerEventClass, ...] = field(default=(), repr=False, kw_only=True)
     creations: Creations = field(factory=Creations, repr=False)
     # Up to cluster version 6: the minor version of the Python that writes the entries, if the log
     # names it. It is not in a snapshot's content (Machine.note_sole_writer).

@@ -12,6 +12,10 @@ without a body rolls back to the previous build.
 From cluster version 8 on, an operator may let an UPGRADE entry drop stored values. Then the highest
 bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK. From version 9 on, either body of a
 rollback may go on with the classes whose actors it drops, each after DROPPING_ACTORS.
+
+Once all voters know version 9, a leader whose preparation has failed says so in an UPGRADE entry:
+
+    REFUSING │ the reason, on one line │ newline │ the names of the build
 """
 
 import re
@@ -27,6 +31,7 @@ from attrs import evolve, field, frozen
 END_OF_NAMES = b"\0"
 DROPPING_ROLLBACK = b"back, dropping values"
 DROPPING_ACTORS = b"\ndropping the actors of "
+REFUSING = b"refusing, because "
 _RULES = Struct("<H")
 _MAY_DROP = 1 << 15
 _PYTHON_IN_NAME = re.compile(rb"^[0-9a-f]{16} leftfold-\S+ python-3\.(\d{1,3})$", re.MULTILINE)
@@ -98,6 +103,20 @@ def dropping_values(body: bytes) -> bytes:
     if record is None:
         return DROPPING_ROLLBACK
     return evolve(record, rules=record.rules | _MAY_DROP).encode()
+
+
+def refusing(names: str, reason: str) -> bytes:
+    """The body of an UPGRADE entry that records the refusal of the build with these names."""
+    line = re.sub("[\0\n]", " ", reason)
+    return REFUSING + f"{line}\n{names}".encode(errors="backslashreplace")
+
+
+def refusal_in(body: bytes) -> tuple[str, str] | None:
+    """The names and the reason in such a body; None for any other."""
+    if not body.startswith(REFUSING) or END_OF_NAMES in body:
+        return None
+    reason, _, names = body.removeprefix(REFUSING).decode(errors="replace").partition("\n")
+    return names, reason
 
 
 @frozen

@@ -208,6 +208,9 @@ class Rules:
     timer_causes_kept = Rule(9)
     """A timer's effects keep their keys when it is upcast, retried, or replaced by a migration
     (machine_state/timer_causes.py). Before, they got new ones, so a restore could repeat them."""
+    refusals_remembered = Rule(9)
+    """The state names a refused build, which then waits for an operator (machine/upgrade/activation.py).
+    Before, a restart or a new leader could try it again."""
     builds_in_parts = Rule(9)
     """The sources of a build may take several entries (build_parts.py). Before, the log did not keep
     those that needed more than one."""

@@ -98,6 +98,7 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         jobs=Jobs(),
         forgetting=Forgetting(),
         fingerprints={},  # A difference in them is one in an actor.
+        former_events=(),  # They follow from the events.
     )
     for record in Writer(app, bare, seed, False).records():
         hasher.add(record)

@@ -199,6 +199,8 @@ class Reader:
         state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds[:4]
         state.ids, state.migrations = builds.ids or {}, builds.migrations or {}
         state.fingerprints = builds.fingerprints or {}
+        state.former_events = builds.former_events
+        state.build_refusal = builds.refusal
         build = BuildRecord.read(state.build)
         if build is not None:
             self._rules = Rules(build.rules)

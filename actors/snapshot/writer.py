@@ -137,7 +137,14 @@ class Writer:
         RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
         RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
         if state.build:
-            optional = [state.unchecked_build, state.ids, state.migrations, state.fingerprints]
+            optional = [
+                state.unchecked_build,
+                state.ids,
+                state.migrations,
+                state.fingerprints,
+                state.former_events,
+                state.build_refusal,
+            ]
             while optional and not optional[-1]:  # Older releases know only the first items.
                 optional.pop()
             builds = [state.build, state.previous_build, state.withdrawn_build, *optional]

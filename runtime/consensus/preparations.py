@@ -5,8 +5,8 @@ how far they are, and asking is what starts them. It proposes the build once it 
 ready. None of this is replicated: a replica that is not ready reaches the same state, only later.
 A replica of an older release counts as ready, as does one without memory for a second copy.
 
-If the new build cannot read the leader's state, the leader says why, and the build waits for
-`leftfold upgrade --now`. A replica that is no longer asked frees its copy.
+If the new build cannot read the leader's state, the leader puts the reason into the log, and the build
+waits for `leftfold upgrade --now`. A replica that is no longer asked frees its copy.
 
 For `leftfold upgrade --back` and `--now`, the leader asks whenever that command asks it, and proposes
 nothing until the command requests the switch. So a new leader has nothing to inherit, and a command

@@ -586,6 +586,10 @@ class Consensus:
         body = self.upgrades.due(now_ns) if may_propose else None
         if body is None:
             preparations.forget()
+        elif refusal := self.upgrades.noting_failure(preparations.failure):
+            if self._has_room_for(len(refusal)):
+                self.upgrades.proposed = self.propose(EntryKind.UPGRADE, refusal, now_ns)
+                preparations.forget()
         elif preparations.is_ready(
             self.upgrades.common_version() or 0, now_ns
         ) and self._has_room_for(min(len(body), self.config.limits.entry_bytes_max)):

@@ -16,7 +16,7 @@ from typing import Any
 from attrs import define, evolve, field
 
 from ...actors.protocol.build_parts import PART_BYTES_MAX, split_build
-from ...actors.protocol.build_record import BuildRecord, dropping_values
+from ...actors.protocol.build_record import BuildRecord, dropping_values, refusing
 from ...actors.protocol.rules import Rules
 from ...raft import Raft
 from ..protocol.build_names import Build
@@ -94,6 +94,13 @@ class Upgrades:
             return None
         self._different_since_ns, self._is_reported = 0, False
         return self.record(rules) if self._is_wanted(rules) else None
+
+    def noting_failure(self, failure: str) -> bytes | None:
+        """The body of an UPGRADE entry that records why the offered build could not be prepared;
+        None if nothing has failed, or if a voter would not understand it."""
+        if failure and Rules(self.common_version() or 0).refusals_remembered:
+            return refusing(self.offered.names, failure)
+        return None
 
     def refusal(self, *, back: bool) -> str:
         """Why an operator cannot change the build now; empty if the change is allowed."""

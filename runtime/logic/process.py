@@ -415,7 +415,6 @@ class Logic:
         """Tell consensus and the operator if an entry has activated or refused a build."""
         machine = self.machine
         build, refused = machine.build, machine.refused_build
-        self.counters.counters["build_refused"].set(self.offered.is_called(machine.refused_name))
         if build is None or (machine.state.build == before and not refused):
             return
         if machine.state.build != before:
@@ -448,6 +447,8 @@ class Logic:
             )
 
     def _active_build(self) -> ActiveBuild:
+        is_refused = self.offered.is_called(self.machine.refused_name)
+        self.counters.counters["build_refused"].set(is_refused)
         self.running_command.words[MAY_ARCHIVE] = may_archive(self.machine.app)
         return evolve(active_build_of(self.machine), since=self.build_since)
 
@@ -618,7 +619,7 @@ class Logic:
         withdrawn, build = self.machine.state.withdrawn_build, self.machine.build
         if build is not None and self.offered.is_called(withdrawn):
             message = (
-                f"Build {withdrawn} of the app, with which this replica was started, was rolled back or aborted: build {build.name} "
+                f"Build {withdrawn} of the app, with which this replica was started, was refused, rolled back or aborted: build {build.name} "
                 "stays active until `leftfold upgrade --now`."
             )
             self.report({"notice": message})

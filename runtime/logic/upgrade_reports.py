@@ -28,7 +28,7 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
             if migrations.is_undone(name):
                 warning = (
                     f"The rollback has dropped what the migration {name} wrote. The next build must "
-                    "mark it `repeatable=True`, or leave it out."
+                    "mark it `repeatable=True`, or restore those values in another one."
                 )
                 report({"warning": warning})
             elif name not in machine.app.migrations:

@@ -45,7 +45,7 @@ class ActiveBuild:
     has_previous: bool = False
     """Whether the log has a build before it and its sources, so that a rollback is possible."""
     withdrawn: str = ""
-    """The first name of the build that an operator rolled back."""
+    """The first name of the build that was rolled back, aborted or refused."""
     refused: str = ""
     """The first name of the build that failed to load the state."""
     refusal: str = field(default="", kw_only=True)

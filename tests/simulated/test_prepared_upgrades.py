@@ -110,13 +110,15 @@ def test_a_build_that_cannot_read_the_state_waits_for_an_operator():
         second = roll_out(cluster)
         cluster.run(3)
         assert cluster.leader().said("is not used") and is_active(cluster, first)
-        assert "ZeroDivisionError" in members(cluster)["preparation_failure"]
-        assert not any(replica.machine.refused_build for replica in cluster), "no entry has tried"
+        assert all("ZeroDivisionError" in replica.machine.refused_build for replica in cluster)
 
         cluster.ask(3, first.Tally.add())
-        cluster.restart(cluster.leader(), second)
+        for replica in [*cluster.followers(), cluster.leader()]:
+            cluster.restart(replica, second)
         cluster.run(5)
         assert is_active(cluster, first)
+        assert "refused earlier" in cluster.control(cluster.leader(), "status")["build_refusal"]
+        assert all(replica.counter("build_refused", "logic") for replica in cluster)
 
         cluster.control(cluster.leader(), "upgrade", operation="now")
 

@@ -24,7 +24,7 @@ from ...actors.machine.targets import CORRECTION
 from ...actors.machine_state.jobs import read_batch
 from ...actors.machine_state.pending_effects import Outcome
 from ...actors.message import message_names
-from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.build_record import BuildRecord, refusal_in
 from ...actors.protocol.plain_text import str_of
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
 from ...actors.schema.routes import ActorType
@@ -112,6 +112,9 @@ def _entry_line(entry: EntryHeader, body: memoryview) -> Line:
     build = BuildRecord.read(bytes(body)) if entry.kind in BUILD_KINDS else None
     if build is not None:
         line |= {"build": build.name, "rules": build.rules}
+    elif entry.kind == EntryKind.UPGRADE and (refusal := refusal_in(bytes(body))):
+        names, reason = refusal
+        line |= {"refused_build": names.partition("\n")[0], "refusal": reason}
     return line
 
 

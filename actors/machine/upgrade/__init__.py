@@ -21,13 +21,16 @@ The verdict:
 handover.py           refuses a build that would misread data, or lose it without consent
 inventory.py          every part of the state that holds an app's values
 meanings.py           whether one stored value means the same to another build
-stored_classes.py     the schemas and the defaults that it compares
+item_origins.py       pairs the items of a collection with an upcaster's results
+stored_classes.py     the schemas and the defaults that the check compares
 actor_check.py        applies that check to actors
 message_check.py      applies it to the rest of the inventory
+former_events.py      applies it to the events that only an earlier build describes
 obstacles.py          the wording of a refusal
 migration_history.py  which migrations count as having run
 migration_code.py     what the code of a migration or an upcaster reads
 upgrade_checks.py     tries upcasters on samples, and warns of broken clients
+upcaster_state.py     finds what an upcaster keeps between its calls
 version_8.py          the verdicts of cluster version 8
 dropped_values.py     which fields a class loses, for that version and for `former`
 

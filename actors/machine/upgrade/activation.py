@@ -4,7 +4,8 @@
 
 - The outcome depends only on the entry, the state and the code of the two builds, so it is the same
   on all replicas, whether or not they have prepared for it.
-- After a refusal, the old build is active and loaded, and the state is as it was.
+- After a refusal, the old build is active and loaded, and the state is as it was. It only notes
+  the refusal, so that neither a restart nor a new leader tries that build again.
 """
 
 from collections.abc import Callable
@@ -18,8 +19,14 @@ from ...errors import ActorsError
 from ...limits import MIGRATION_OUTPUTS_MAX, Limits
 from ...machine_state.state import State
 from ...machine_state.timers import Timers
-from ...protocol.build_record import BuildRecord, dropped_classes, is_rollback, may_drop_values
-from ...protocol.rules import FIRST, Rules
+from ...protocol.build_record import (
+    BuildRecord,
+    dropped_classes,
+    is_rollback,
+    may_drop_values,
+    refusal_in,
+)
+from ...protocol.rules import FIRST, NEWEST, Rules
 from ...protocol.slot_layout import EntryKind
 from ...snapshot.jobs import check_jobs_can_continue
 from ...snapshot.reader import LoadBuild
@@ -37,6 +44,8 @@ from .version_8 import Version8Handover
 
 REFUSAL_MAX = 4_000
 """The maximum stored length of the reason why a build could not load the state."""
+REFUSED_EARLIER = "it was refused earlier, and `leftfold upgrade --check` with its code shows why"
+"""What the state keeps instead of that reason, which may quote an exception or personal data."""
 
 
 class Upgradable(Protocol):
@@ -95,6 +104,9 @@ def change_build(machine: Upgradable, kind: int, body: bytes, *, is_skipped: boo
     """Switch to the build that a TERM_START or UPGRADE entry names, if any."""
     if is_skipped:
         _abort(machine, BuildRecord.read(body))
+    elif kind == EntryKind.UPGRADE and (refusal := refusal_in(body)):
+        names, reason = refusal
+        _note_refusal(machine, BuildRecord(names, NEWEST), reason, is_rollout=True)
     elif request := _request_in(machine, kind, body):
         Activation(
             machine, request, machine.build, machine.app, machine.state, machine.indexes
@@ -119,7 +131,7 @@ def _request_in(machine: Upgradable, kind: int, body: bytes) -> Request | None:
     if body == state.build:
         return None
     if kind == EntryKind.TERM_START and record.is_called(state.withdrawn_build):
-        return None  # An election must not undo an operator's rollback.
+        return None  # An election must not undo a rollback, or overrule a refusal.
     return Request(record, body, withdrawn, may_drop, classes)
 
 
@@ -130,8 +142,21 @@ def _abort(machine: Upgradable, record: BuildRecord | None) -> None:
         return
     if Rules(record.rules).values_kept:
         machine.state.withdrawn_build = record.name
-        machine.refused_name = record.name
-        machine.refused_build = ABORTED
+        _note_refusal(machine, record, ABORTED, is_rollout=True)
+
+
+def _note_refusal(
+    machine: Upgradable, record: BuildRecord, reason: str, *, is_rollout: bool
+) -> None:
+    """Report a refusal. A build that was being rolled out waits for an operator from now on."""
+    machine.refused_name = record.name
+    machine.refused_build = reason[:REFUSAL_MAX]
+    is_other_code = machine.build is not None and not record.is_called(machine.build.name)
+    if is_rollout and is_other_code and Rules(record.rules).refusals_remembered:
+        state = machine.state
+        state.withdrawn_build = record.name
+        if machine.active_rules.refusals_remembered:  # An older snapshot has no place for it.
+            state.build_refusal = ABORTED if reason == ABORTED else REFUSED_EARLIER
 
 
 @define(eq=False)
@@ -163,6 +188,7 @@ class Activation:
             if app is not None:
                 self._take_over(app)
         except ActorsError as refused:
+            self._reload_old_build()
             self._refuse(str(refused))
             return
         indexes = self._new_indexes()
@@ -175,7 +201,8 @@ class Activation:
         # 3. Run the new migrations as one transaction. This is the last step that can fail.
         if failure := migrate(machine, self.migrations, self.handover, indexes):
             restore_timers()
-            self._return_to_old_build(switch, failure)
+            self._return_to_old_build(switch)
+            self._refuse(failure)
             return
 
         # 4. Make the changes that could not have been undone.
@@ -270,6 +297,7 @@ class Activation:
             # A rollback cannot itself be rolled back.
             state.previous_build = b"" if request.withdrawn else switch.old_build
             state.withdrawn_build = request.withdrawn
+            state.build_refusal = ""
             state.fingerprints = {}
         state.build = request.build
         return switch
@@ -280,7 +308,7 @@ class Activation:
         record = self.request.record
         return record.name == self.old_record.name or record.is_called(self.old_record.name)
 
-    def _return_to_old_build(self, switch: Switch, reason: str) -> None:
+    def _return_to_old_build(self, switch: Switch) -> None:
         """Undo the first two steps, after the migrations were rolled back."""
         machine = self.machine
         assert self.takeover is not None, "only another App has new migrations"
@@ -288,19 +316,21 @@ class Activation:
             adoption.release_all(machine.app, switch.state)
         machine.app = self.old_app
         machine.state = self.old_state
-        self._refuse(reason)
+        self._reload_old_build()
         if self.takeover.undo(self.old_app, self.old_state):
             machine.renew_executor(indexes=self.old_indexes)
         else:
             machine.renew_executor()
 
     def _refuse(self, reason: str) -> None:
+        request = self.request
+        _note_refusal(self.machine, request.record, reason, is_rollout=not request.withdrawn)
+
+    def _reload_old_build(self) -> None:
         machine = self.machine
         assert machine.load is not None, "only a build that was loaded can be refused"
         if self.handover is not None:
             self.handover.restore_timers()
-        machine.refused_name = self.request.record.name
-        machine.refused_build = reason[:REFUSAL_MAX]
         # Handlers import from the modules of the build that was loaded last.
         machine.load(self.old_record or BuildRecord("", FIRST))
 

@@ -167,8 +167,10 @@ def _give_up_outdated_timers(switch: Switch) -> None:
             dropped[id] = evolve(item, version=UNREADABLE_VERSION)
 
 
-def _forget_fingerprints(switch: Switch) -> None:
+def _forget_notes_on_builds(switch: Switch) -> None:
     switch.state.fingerprints = {}
+    switch.state.former_events = ()
+    switch.state.build_refusal = ""
 
 
 def _forget_timer_causes(switch: Switch) -> None:
@@ -206,7 +208,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("wills_admitted", When.ENDS, _forget_admissions),
         ("dropped_orphans_refused", When.BEGINS | When.ENDS, _adapt_dropped_orphans),
         ("stored_values_checked", When.BEGINS, _give_up_outdated_timers),
-        ("stored_values_checked", When.IS_OFF, _forget_fingerprints),
+        ("stored_values_checked", When.IS_OFF, _forget_notes_on_builds),
         ("timer_causes_kept", When.ENDS, _forget_timer_causes),
     ],
 }

@@ -2,7 +2,7 @@
 
 A schema says nothing about the data, so every field and every timer counts as being in use, and
 upcasters are tried on samples. A saved one has the key "migrations" besides those of
-schema/schema.py: an `AppliedMigration` by name.
+`schema_with_indexes`: an `AppliedMigration` by name.
 """
 
 from collections.abc import Iterator
@@ -21,14 +21,15 @@ from .meanings import Harm, Meanings, Problem
 from .migration_code import described, intent_of, is_read, repeated_migration, unmet_dependency
 from .obstacles import remedy_for
 from .stored_classes import StoredClass, StoredClasses
-from .upgrade_checks import invented_fields, upcast_samples
+from .upgrade_checks import impure_upcasters, invented_fields, upcast_samples
+from .way_back import schema_with_indexes
 
 
 def to_freeze(old: Schema | None, app: App) -> Schema:
     """The App's schema in the form to save, which remembers what `old` does."""
     own = {name: described(app, route) for name, route in app.migrations.items()}
     migrations = msgspec.json.decode(msgspec.json.encode(applied_migrations(old or {}) | own))
-    return kept(old, app.schema()) | ({"migrations": migrations} if migrations else {})
+    return kept(old, schema_with_indexes(app)) | ({"migrations": migrations} if migrations else {})
 
 
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
@@ -38,6 +39,7 @@ def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     applied = applied_migrations(old)
     starting = {name: described(app, app.migrations[name]) for name in app.migrations_after(ids)}
     findings = [_weighed(each, old, applied, starting) for each in compare(old, new)]
+    findings += impure_upcasters(old, app)
     findings += invented_fields(old, app)
     broken = {(each.kind, each.id) for each in findings if each.breaks}
     harms = _harms(old, new, app, [*applied.values(), *starting.values()])

@@ -25,7 +25,7 @@ from ...app import App
 from ...context import CancelTimer, Lifetime, Output
 from ...errors import BuildRefused
 from ...machine_state.pending_effects import EFFECT, decode_effect
-from ...machine_state.state import State
+from ...machine_state.state import UNKNOWN_FINGERPRINT, State
 from ...machine_state.timers import Parked, Schedule, Timer
 from ...protocol.rules import NEWEST, Rules
 from ...schema.field_compatibility import FieldComparison, Schema
@@ -33,15 +33,16 @@ from ...snapshot import reader, writer
 from .actor_check import ActorCheck, Check, Findings, Instances, converting
 from .build_change import Actors, as_written, guesses_renames
 from .dropped_values import Losses
-from .inventory import PARTS, TIMERS, Part, Stake, timers_with
+from .former_events import FormerEvents
+from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
 from .meanings import Harm, Meanings, Problem
 from .message_check import Harmed, MessageCheck
 from .migration_code import intent_of, is_read
-from .migration_history import MigrationHistory
+from .migration_history import DroppedPart, MigrationHistory
 from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
 from .removed_fields import strip_removed_fields
 from .stored_classes import StoredClasses
-from .upgrade_checks import invented_fields
+from .upgrade_checks import impure_upcasters, invented_fields
 
 ABORTED = "an operator has aborted its activation"
 
@@ -110,6 +111,8 @@ class Handover:
                 if check.converts:
                     converted[id] = Actors(passed, {}, untracked=passed)
         obstacles = [*self._actor_obstacles(), *self._message_obstacles()]
+        if not self.is_rollback:
+            obstacles += self.migrations.obstacles(self.old_classes, self.new_classes)
         if not self.pending:
             obstacles += self._timer_obstacles(())
         self.dropped += self._overcome(obstacles)
@@ -152,14 +155,11 @@ class Handover:
         if self._dropped_types:
             for name in [name for name, _ in state.creations if name[0] in self._dropped_types]:
                 state.creations.remove(name)
-        for id, check in self.checks.items():
-            is_upcast = self.new.actor_types[id].version > self.old.actor_types[id].version
-            is_unchanged = len(check.findings.hashes) == len(self.state.actors.get(id, ()))
-            # Replicas may hold different values for a quarantined actor.
-            if is_upcast and is_unchanged and not self.state.quarantined:
-                state.fingerprints[id] = check.findings.fingerprint
-        if self.rules.values_kept:
-            self.migrations.record(state, set(self._dropped_by_rollback()))
+        state.fingerprints.update(self._fingerprints())
+        state.former_events = self._former_events.after_switch()
+        self.migrations.record(state)
+        if self.is_rollback and self.rules.values_kept:
+            self.migrations.record_rollback(state, set(self._dropped_by_rollback()))
 
     def restore_timers(self) -> None:
         """Undo `set_timers_aside`, since the build is refused."""
@@ -282,6 +282,9 @@ class Handover:
         """Yield the reasons to refuse the build. Some strings are empty."""
         if not self.compares_types:
             yield from map(self._why_class_cannot_return, sorted(self.old.actor_types))
+        if self.rules.stored_values_checked:
+            impure = impure_upcasters(self.old_classes.schema, self.new)
+            yield from (each.sentence for each in impure)
         yield from (each.sentence for each in invented_fields(self.old_classes.schema, self.new))
         yield from self._unawaited_effects()
         yield from self.migrations.faults()
@@ -305,10 +308,12 @@ class Handover:
 
     def _version_has_risen(self, id: int) -> str:
         actor = self.old.actor_types[id]
-        return (
-            f"{actor.name} has version {self.new.actor_types[id].version} in it, and an upcaster or "
-            f"a command has written actors of version {actor.version}"
-        )
+        cause = f"an upcaster or a command has written actors of version {actor.version}"
+        if self.state.fingerprints.get(id) == UNKNOWN_FINGERPRINT:
+            cause = (
+                "since a quarantine it is unknown whether its actors still have their old values"
+            )
+        return f"{actor.name} has version {self.new.actor_types[id].version} in it, and {cause}"
 
     def _unawaited_effects(self) -> Iterator[str]:
         gone = self.old.results.keys() - self.new.results.keys()
@@ -380,26 +385,37 @@ class Handover:
             remedy = "change these actors with commands or `leftfold set`, and try again"
         return Obstacle(f"{sentence} ({some_keys(actor, holders)})", remedy, can_be_dropped=False)
 
-    def _dropped_by_rollback(self) -> Iterator[tuple[int, str]]:
-        """Yield what `MigrationHistory.record` takes."""
-        if not self.is_rollback:
-            return
-        yield from ((id, "") for id in self._dropped_types if self.state.actors.get(id))
+    def _fingerprints(self) -> Iterator[tuple[int, int]]:
+        """Yield the items of `State.fingerprints` for the new build."""
+        in_quarantine = {actor_type for actor_type, _ in self.state.quarantined}
+        for id, check in self.checks.items():
+            if self.new.actor_types[id].version <= self.old.actor_types[id].version:
+                continue
+            if id in in_quarantine:
+                yield id, UNKNOWN_FINGERPRINT
+            elif len(check.findings.hashes) == len(self.state.actors.get(id, ())):
+                yield id, check.findings.fingerprint
+
+    def _dropped_by_rollback(self) -> Iterator[DroppedPart]:
+        yield from (DroppedPart(id, "") for id in self._dropped_types if self.state.actors.get(id))
         for id, check in self.checks.items():
             for problem in check.findings.holders:
-                yield id, problem.name
-                if problem.owner != self.old.actor_types[id].name:
-                    yield id, problem.owner  # Its constructor may have been given the value.
+                is_nested = problem.owner != self.old.actor_types[id].name
+                yield DroppedPart(id, problem.name, problem.owner if is_nested else "")
         for id in {timer.message_id for timer, _ in self._harmed_timers}:
             route = self.old.timers[id]
-            yield route.actor.id, route.method.name.rpartition(".")[2]
-            yield route.actor.id, route.message.__name__
+            method = route.method.name.rpartition(".")[2]
+            yield DroppedPart(route.actor.id, method, route.message.__name__)
 
     # Messages
 
     @cached_property
     def _message_check(self) -> MessageCheck:
         return MessageCheck(self.old, self.new, self.old_classes, self.new_classes)
+
+    @cached_property
+    def _former_events(self) -> FormerEvents:
+        return FormerEvents(self.old_classes, self.new_classes, self.new, self.state)
 
     def _harmed(self, part: Part) -> list[Harmed]:
         if self.old.schema_json() == self.new.schema_json():
@@ -413,6 +429,9 @@ class Handover:
             if part is TIMERS:
                 continue
             harmed = self._harmed(part)
+            if part in (EVENTS, HELD_EVENTS):
+                with self.converting():
+                    harmed += self._former_events.misread(part, besides=harmed)
             self._to_give_up += ((part, thing) for thing, _ in harmed)
             obstacles = self._obstacles_in(part, harmed)
             if part.stake is Stake.SPARE:

@@ -34,7 +34,7 @@ UNCHECKED = {
     "quarantined timers.parked streams": "they hold errors and positions as text",
     "timers.schedules timers.effects timers._dropped_for jobs.by_owner": "they refer to other parts",
     "build previous_build withdrawn_build unchecked_build build_parts": "they describe code",
-    "ids migrations fingerprints writer_python": "they describe code",
+    "ids migrations fingerprints former_events build_refusal writer_python": "they describe code",
     "actors_count index time_ns jumps_ns digest timers.next_id": "they are leftfold's own numbers",
     "random_key forgetting creations": "they are leftfold's own numbers",
 }
@@ -88,8 +88,9 @@ class Part:
 
     @property
     def harms_of_rollback(self) -> frozenset[Harm]:
-        """A rollback retires no member of an enum: it is only unreadable until the next release."""
-        if Harm.UNREADABLE in self.harms:
+        """A rollback retires no member of an enum in an event, which a later release can read
+        again (former_events.py)."""
+        if Harm.UNREADABLE in self.harms or self.stake is Stake.SPARE:
             return self.harms
         return self.harms - {Harm.RETIRED}
 
@@ -251,17 +252,17 @@ def _give_up_receipt(state: State, receipt: Receipt) -> None:
 
 
 def _events(state: State, messages: Collection[int], *, are_held: bool) -> Iterator[Item]:
-    """An event's item is its log time. A post is not among them: another cluster's app reads it."""
+    """An event's item is its slot. A post is not among them: another cluster's app reads it."""
     positions = [hold.position for hold in state.streams.holds.values() if not hold.dropped]
     exported = min(positions, default=None)
     if are_held and exported is None:
         return
     for slot in state.events.all():
-        length, _, id, *_, key_bytes, word, time_ns = EVENT.unpack_from(slot)
+        length, _, id, *_, key_bytes, word, _ = EVENT.unpack_from(slot)
         if id in messages and are_held == (exported is not None and position_of(slot) > exported):
             audience_bytes, version = divmod(word, 1 << 16)
             body = slot[EVENT.size + key_bytes : length - audience_bytes]
-            yield Item(time_ns, [Message(id, version, body)])
+            yield Item(slot, [Message(id, version, body)])
 
 
 def _held_events(state: State, messages: Collection[int]) -> Iterator[Item]:
@@ -272,8 +273,9 @@ def _other_events(state: State, messages: Collection[int]) -> Iterator[Item]:
     return _events(state, messages, are_held=False)
 
 
-def _give_up_event(state: State, time_ns: int) -> None:
+def _give_up_event(state: State, slot: bytes) -> None:
     """The events have no gaps, so the older ones go too. A late subscriber learns of the loss."""
+    *_, time_ns = EVENT.unpack_from(slot)
     state.events.expire(time_ns)
 
 
@@ -308,19 +310,20 @@ EVENTS = Part(
     remedy=f"keep it as it was, declare a rename with `Was`, or {ADD_AN_UPCASTER}",
     give_up=_give_up_event,
 )
+HELD_EVENTS = Part(
+    noun="unexported event",
+    fields="events",
+    classes=_event_classes,
+    items=_held_events,
+    stake=Stake.UNDER_WAY,
+    harms=SILENT_HARMS,
+    remedy=f"wait until the exporters have caught up, or {ADD_AN_UPCASTER}",
+)
 PARTS = (
     TIMERS,
     EFFECTS,
     EVENTS,
-    Part(
-        noun="unexported event",
-        fields="events",
-        classes=_event_classes,
-        items=_held_events,
-        stake=Stake.UNDER_WAY,
-        harms=SILENT_HARMS,
-        remedy=f"wait until the exporters have caught up, or {ADD_AN_UPCASTER}",
-    ),
+    HELD_EVENTS,
     Part(
         noun="running job",
         fields="jobs.running",

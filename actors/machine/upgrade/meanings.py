@@ -10,18 +10,15 @@ changed is their business, and what they hand on is judged as if they were not t
 Bounds, validators and hooks are left to the new class's decoder, which refuses such a value loudly.
 """
 
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
-from enum import Enum, IntEnum, auto
+from enum import IntEnum, auto
 from types import NoneType
 from typing import Any
 
 from attrs import Factory, define, frozen
 
-from ... import _native
-from ...codec.integers import decode_any, encode
-from ...codec.records import field_names, is_record
+from ...codec.integers import encode
 from ...codec.unions import TAG
 from ...schema.field_compatibility import (
     FLOAT_EXACT_MAX,
@@ -33,7 +30,7 @@ from ...schema.field_compatibility import (
     within,
 )
 from ...schema.schema import Type, split_type, text_of
-from ...table import Table
+from .item_origins import as_plain, matches
 from .stored_classes import StoredClass
 
 GONE = "is gone"
@@ -167,6 +164,11 @@ class Meanings:
             if name == field.name and self._is_risky(field, set())
         ]
         """The fields of the class itself that lead to a risk."""
+
+    @property
+    def class_pairs(self) -> list[tuple[StoredClass, StoredClass]]:
+        """The old class and each one inside it, with the new class that reads its objects."""
+        return [(record.old, record.new) for record in (self._root, *self._records.values())]
 
     # Types
 
@@ -393,7 +395,7 @@ class Meanings:
         choice = next((choice for choice in choices if _is_of(choice, stored)), None)
         if choice is None:
             return
-        upcast = _as_plain(upcast)
+        upcast = as_plain(upcast)
         if choice.tests and _is_unchanged(stored, upcast):
             yield from (problem for problem, test in choice.tests if test(stored))
         if not issubclass(upcast.__class__, choice.plain_classes):
@@ -401,11 +403,20 @@ class Meanings:
         if choice.record and _is_of(choice, upcast):
             yield from self._in_record(choice.record, stored, upcast)
         elif choice.items:
-            for item, upcast_item in _matching_items(stored, upcast):
-                yield from self._in_value(choice.items, item, upcast_item)
+            for origins, item in matches(stored, upcast):
+                yield from self._in_item(choice.items, origins, item)
         elif choice.positions:
             for position in zip(choice.positions, stored, upcast, strict=False):
                 yield from self._in_value(*position)
+
+    def _in_item(
+        self, choices: list[_Choice], origins: list[Any], upcast: Any
+    ) -> Iterator[Problem]:
+        """A value counts as handed on only if all of the item's possible origins have it."""
+        found = [set(self._in_value(choices, stored, upcast)) for stored in origins]
+        for problem in set[Problem]().union(*found):
+            if problem.is_loss or all(problem in problems for problems in found):
+                yield problem
 
 
 def _always(_: object) -> bool:
@@ -456,38 +467,5 @@ def _is_of(choice: _Choice, value: Any) -> bool:
     return value.__class__ in choice.plain_classes
 
 
-def _as_plain(value: Any) -> Any:
-    """An upcaster may return real objects. With `types`, it gets them from the new build's decoder,
-    and may hand them on without knowing that they were misread."""
-    if isinstance(value, Enum):
-        return value.value
-    if issubclass(value.__class__, (set, frozenset, deque, Table)):
-        return decode_any(_encoded(value))
-    if is_record(value.__class__):
-        fields = {name: getattr(value, name) for name in field_names(value.__class__)}
-        return fields | {TAG: value.__class__.__name__}
-    return value
-
-
-def _encoded(value: object) -> bytes:
-    """An upcaster may return a set, whose own order differs between replicas."""
-    return _native.with_sorted_sets(encode, value)
-
-
 def _is_unchanged(stored: object, upcast: object) -> bool:
     return stored is upcast or (type(stored) is type(upcast) and stored == upcast)
-
-
-def _matching_items(stored: Any, upcast: Any) -> Iterable[tuple[Any, Any]]:
-    """Pair the items of an array or a dict with what an upcaster has made of each."""
-    if issubclass(stored.__class__, dict):
-        stored = [*stored.items()]
-        upcast = [*upcast.items()]
-    if stored == upcast:
-        return zip(stored, upcast, strict=True)
-    results = {*map(_encoded, upcast)}
-    has_changed_an_item = any(_encoded(item) not in results for item in stored)
-    if has_changed_an_item and len(stored) == len(upcast):
-        return zip(stored, upcast, strict=True)
-    # It has sorted, added or removed items, so only those that it has handed on can be recognized.
-    return ((item, item) for item in stored if _encoded(item) in results)

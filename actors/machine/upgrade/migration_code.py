@@ -101,21 +101,29 @@ def intent_of(versions: Versions, version: int) -> Intent:
     out the field's name. Unlike watching it run, that does not depend on the data.
     """
     upcasters: list[Any] = [lift for step, (_, lift) in versions.steps.items() if step >= version]
-    packages = packages_of(upcasters)
     droppable = {name for each in upcasters for name in each.__drops__}
-    waiting = list(upcasters)
-    seen = set(upcasters)
-    while waiting:
-        function = waiting.pop()
-        droppable.update(strings_in(function.__code__))
-        for value in values_named_by(function):
-            if not isinstance(value, FunctionType):
-                droppable.update(strings_in(value))
-            elif value not in seen and _is_authors(value, packages):
-                seen.add(value)
-                waiting.append(value)
+    for function in with_helpers(upcasters):
+        for value in function.__code__, *values_named_by(function):
+            droppable.update(strings_in(value))
     reinterpreted = frozenset(name for each in upcasters for name in each.__reinterprets__)
     return Intent(frozenset(droppable), reinterpreted)
+
+
+def with_helpers(upcasters: list[Any]) -> list[FunctionType]:
+    """These upcasters, and the app's functions that they name, directly or not."""
+    packages = packages_of(upcasters)
+    functions = list(upcasters)
+    for function in functions:  # The loop appends the helpers that it finds.
+        for value in values_named_by(function):
+            is_cached = hasattr(type(value), "cache_info")
+            helper = getattr(value, "__wrapped__", None) if is_cached else value
+            if (
+                isinstance(helper, FunctionType)
+                and helper not in functions
+                and _is_authors(helper, packages)
+            ):
+                functions.append(helper)
+    return functions
 
 
 def strings_in(constant: object) -> Iterator[str]:

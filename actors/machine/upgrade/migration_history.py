@@ -1,13 +1,21 @@
 """Which migrations count as having run, when one build follows another.
 
-A migration has run once the log knows its name, its jobs are complete or discarded, and no rollback has
-dropped what it wrote. Only then does it satisfy `after=`, or vouch for the removal of a field.
+A migration has run once the log knows its name, its jobs are complete or discarded, and its release
+has not been rolled back since. Only then does it satisfy `after=`, or vouch for the removal of a field.
+
+A rollback leaves two kinds of mark, which hold whether or not a later build still has the migration:
+
+    outdated   the old build has run since, and the migration has not seen what that wrote
+    undone     the rollback has also dropped what the migration wrote
+
+They are ordinary entries of `State.migrations`, so that they survive a rollback to cluster version 8.
+They name no actor type, and so vouch for nothing there.
 """
 
 from collections.abc import Collection, Iterator
 from functools import cached_property
 
-from attrs import define
+from attrs import define, frozen
 
 from ...app import App
 from ...machine_state.state import AppliedMigration, State
@@ -23,10 +31,48 @@ from .migration_code import (
     types_used_by,
     unmet_dependency,
 )
+from .obstacles import Obstacle
+from .stored_classes import StoredClasses
 
-UNDONE = AppliedMigration("", (), ())
-"""Marks a migration whose work was dropped, under `_undone_key`. It is an ordinary entry of
-`State.migrations`, so that it survives a rollback to cluster version 8."""
+
+@frozen
+class DroppedPart:
+    """A part of an actor type whose values a rollback has dropped."""
+
+    actor_type: int
+    name: str
+    """The name of a field, or of a timer's method; empty for the actors themselves."""
+    constructor: str = ""
+    """A class by which code can write this part without spelling out its name."""
+
+    def is_among(self, names: Collection[str]) -> bool:
+        """Whether code that uses the actor type and these names may write this part."""
+        if not self.name or self.name in names:
+            return True
+        return bool(self.constructor) and self.constructor in names
+
+
+def _mark(parts: Collection[DroppedPart] = ()) -> AppliedMigration:
+    texts = (f"{part.actor_type} {part.name} {part.constructor}" for part in parts)
+    return AppliedMigration("", (), tuple(sorted(texts)))
+
+
+def _parts_in(mark: AppliedMigration) -> Iterator[DroppedPart]:
+    for text in mark.attributes:
+        actor_type, name, constructor = text.split(" ", 2)
+        yield DroppedPart(int(actor_type), name, constructor)
+
+
+def _written_by(app: App, migration: str, parts: Collection[DroppedPart]) -> list[DroppedPart]:
+    if not parts:
+        return []
+    names = names_used_by(app, app.migrations[migration])
+    types = types_used_by(app, app.migrations[migration])
+    return [part for part in parts if part.actor_type in types and part.is_among(names)]
+
+
+def _outdated_key(migration_id: int) -> str:
+    return f"outdated {migration_id}"
 
 
 def _undone_key(migration_id: int) -> str:
@@ -61,11 +107,16 @@ class MigrationHistory:
         """Whether a rollback has dropped what this migration wrote."""
         return _undone_key(self._id_of(name)) in self.state.migrations
 
-    def is_returning(self, name: str) -> bool:
-        """Whether the new build brings back this applied migration, as it does after a rollback.
-        The migration has not seen what the active build has written since."""
+    def is_outdated(self, name: str) -> bool:
+        """Whether this applied migration's release has been rolled back since it ran."""
+        return _outdated_key(self._id_of(name)) in self.state.migrations
+
+    def _has_missed_writes(self, name: str) -> bool:
+        # Cluster version 8 left no mark, and neither does a release that reverts the code. Then
+        # the only sign is that the new build brings the migration back.
         id = self._id_of(name)
-        return id in self.new.messages and id not in self.old.messages
+        is_returning = id in self.new.messages and id not in self.old.messages
+        return is_returning or self.is_outdated(name)
 
     def unfinished_job(self, name: str) -> int | None:
         """The id of a job of this migration that still runs, or has missed an actor."""
@@ -86,7 +137,7 @@ class MigrationHistory:
         have_run = [
             migration
             for name, migration in self.applied.items()
-            if not (self.is_undone(name) or self.is_returning(name) or self.unfinished_job(name))
+            if not (self._has_missed_writes(name) or self.unfinished_job(name))
         ]
         # A job of the new build comes too late to see a field that this build removes.
         read_at_once = [
@@ -103,7 +154,7 @@ class MigrationHistory:
             reads_it = actor_type in migration.actor_types and field in migration.attributes
             if reads_it and (job := self.unfinished_job(name)):
                 return f"first finish or discard job {job} of the migration {name}"
-            if reads_it and self.is_returning(name):
+            if reads_it and self._has_missed_writes(name):
                 return (
                     f"the migration {name} ran before a rollback, and does not run again: read "
                     "these values in a new @migration"
@@ -118,28 +169,69 @@ class MigrationHistory:
             elif not mark_of(self.new.migrations[name]).repeatable:
                 yield (
                     f"a rollback has dropped what the migration {name} wrote: if it is safe to run "
-                    "it again, write @migration(repeatable=True); otherwise remove it, or replace "
-                    "it with one that restores only the dropped values"
+                    "it again, write @migration(repeatable=True); otherwise replace it with one "
+                    "that restores only the dropped values"
                 )
+        for versions, version in self._stored_versions():
+            yield from self._unmet(versions, version)
+
+    def obstacles(self, old: StoredClasses, new: StoredClasses) -> Iterator[Obstacle]:
+        """Where the new build counts on the work of a migration that was rolled back."""
+        for name in sorted(self.applied):
+            if parts := self._left_empty(name, old, new):
+                yield Obstacle(
+                    f"a rollback has dropped what the migration {name} wrote, and this build "
+                    f"brings back {', '.join(parts)} without it",
+                    f"keep {name} as a @migration(repeatable=True), with an empty body if nothing "
+                    "needs restoring, or add a migration that restores these values",
+                )
+        for versions, version in self._stored_versions():
+            for upcaster, name in dependencies(versions, version):
+                if self.is_outdated(name):
+                    yield Obstacle(
+                        f"{upcaster} relies on the migration {name}, which ran before a rollback "
+                        "and has not seen what was written then",
+                        "first release a migration that catches up, and name that one in `after=`",
+                    )
+
+    def record(self, state: State) -> None:
+        """Note in the new state that the pending migrations have run."""
+        for id in map(self._id_of, self.pending):
+            state.migrations.pop(_undone_key(id), None)
+            state.migrations.pop(_outdated_key(id), None)
+
+    def record_rollback(self, state: State, dropped: Collection[DroppedPart]) -> None:
+        """Mark the migrations of the release that is rolled back, in the new state."""
+        for name, route in self.old.migrations.items():
+            if route.message_id in self.new.messages:
+                continue
+            state.migrations[_outdated_key(route.message_id)] = _mark()
+            if parts := _written_by(self.old, name, dropped):
+                state.migrations[_undone_key(route.message_id)] = _mark(parts)
+
+    def _left_empty(self, name: str, old: StoredClasses, new: StoredClasses) -> list[str]:
+        """Name what an undone migration had filled, if it returns and no migration fills it."""
+        id = self._id_of(name)
+        if not self.is_undone(name) or id in self.new.messages:
+            return []
+        parts = {
+            part
+            for part in _parts_in(self.state.migrations[_undone_key(id)])
+            if new.count_parts(part.actor_type, part.name)
+            > old.count_parts(part.actor_type, part.name)
+        }
+        for pending in self.pending:
+            parts.difference_update(_written_by(self.new, pending, parts))
+        actors = self.new.actor_types
+        return sorted(f"{actors[part.actor_type].name}.{part.name}".rstrip(".") for part in parts)
+
+    def _stored_versions(self) -> Iterator[tuple[Versions, int]]:
+        """Yield the new build's upcasters for each class, with the version that it has now."""
         for id, actor in self.old.actor_types.items():
             if id in self.new.actor_types and self.state.actors.get(id):
-                yield from self._unmet(self.new.actor_types[id].versions, actor.version)
+                yield self.new.actor_types[id].versions, actor.version
         for id in sorted(self.old.messages.keys() & self.new.versions.keys()):
-            versions = message_versions(self.new.messages[id])
-            yield from self._unmet(versions, self.old.versions.get(id, 0))
-
-    def record(self, state: State, dropped: Collection[tuple[int, str]]) -> None:
-        """Note the outcome in the new state. `dropped` has what a rollback has dropped: pairs of
-        an actor type and the name of a field or a timer's method, or "" for all its actors."""
-        for name in self.pending:
-            state.migrations.pop(_undone_key(self._id_of(name)), None)
-        for route in self.old.migrations.values():
-            if not dropped or route.message_id in self.new.messages:
-                continue
-            used = {"", *names_used_by(self.old, route)}
-            types = types_used_by(self.old, route)
-            if any(id in types and what in used for id, what in dropped):
-                state.migrations[_undone_key(route.message_id)] = UNDONE
+            yield message_versions(self.new.messages[id]), self.old.versions.get(id, 0)
 
     def _unmet(self, versions: Versions, version: int) -> Iterator[str]:
         yield unmet_dependency(self.new, versions, version, self.state.ids)

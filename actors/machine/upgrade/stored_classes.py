@@ -14,9 +14,9 @@ from attrs import Factory, define
 
 from ...app import App
 from ...codec.integers import decode_any, encode
-from ...schema.field_compatibility import Schema, alternatives
+from ...schema.field_compatibility import Schema, alternatives, names_of
 from ...schema.schema import Description, split_type
-from .dropped_values import NO_DEFAULT, default_of
+from .dropped_values import ARRAYS, NO_DEFAULT, default_of
 
 
 @define(eq=False, slots=False)
@@ -29,6 +29,22 @@ class StoredClasses:
     def find(self, table: str, id: int | str) -> "StoredClass | None":
         """The class with this id in the schema's table "actors" or "messages"."""
         return StoredClass(self, table, str(id)) if str(id) in self.schema[table] else None
+
+    def count_parts(self, actor_type: int, name: str) -> int:
+        """How many fields, at any depth, and timer methods of an actor type have this name. The
+        empty name stands for the class itself."""
+        actor = self.find("actors", actor_type)
+        if actor is None:
+            return 0
+        names = [""]
+        for body in actor.body, *actor.excerpt()["classes"].values():
+            for field in body["fields"]:
+                names += names_of(field)
+        for message in self.schema["messages"].values():
+            taken = message.get("taken")
+            if taken and taken["kind"] == "on_timer" and taken["actor"] == actor_type:
+                names.append(taken["method"].rpartition(".")[2])
+        return names.count(name)
 
     def class_of(self, table: str, key: str) -> type | None:
         """The real class behind an entry of the schema; None without an App."""
@@ -84,6 +100,24 @@ class StoredClass:
     def nested(self, name: str) -> "StoredClass":
         """A class that one of its types names."""
         return StoredClass(self.build, "classes", name)
+
+    def excerpt(self) -> Schema:
+        """A schema with only this class, and the classes and enums inside it."""
+        classes: Schema = {}
+        enums: Schema = {}
+        waiting = [field["type"] for field in self.body["fields"]]
+        while waiting:
+            kind, inner, _ = split_type(waiting.pop())
+            if kind == "enum":
+                enums[inner] = self.schema["enums"][inner]
+            elif kind == "class" and inner not in classes:
+                classes[inner] = self.schema["classes"][inner]
+                waiting += (field["type"] for field in classes[inner]["fields"])
+            elif kind in ("dict", "tuple", "union"):
+                waiting += inner
+            elif kind in ARRAYS:
+                waiting.append(inner)
+        return {self.table: {self.key: self.body}, "classes": classes, "enums": enums}
 
     def is_default(self, field: str, value: object) -> bool:
         """Whether a plain value is the default of this field."""

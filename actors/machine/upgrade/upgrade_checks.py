@@ -1,6 +1,6 @@
 """What an upgrade would break although the new build can read the state: methods that clients can no
-longer call, upcasters that compute with or compare the text of a Decimal, and those that write a field
-which their class lacks.
+longer call, upcasters that compute with or compare the text of a Decimal, those that write a field
+which their class lacks, and those whose results depend on more than their input.
 
 The results depend on the code of the two builds alone, so all replicas agree on them.
 """
@@ -11,8 +11,10 @@ from datetime import UTC, datetime
 from decimal import Decimal, localcontext
 from typing import Any, NoReturn, cast
 
+from ... import _native
 from ...app import App
 from ...app_warnings import warn
+from ...codec.integers import encode
 from ...codec.records import field_names, is_record
 from ...codec.unions import TAG
 from ...errors import UpcastFailed
@@ -23,6 +25,7 @@ from ...schema.field_compatibility import Schema, alternatives, names_of
 from ...schema.schema import split_type
 from ...versions import Versions
 from .migration_code import strings_in
+from .upcaster_state import state_of
 
 DECIMAL = "7531"
 """Every Decimal in a sample. Multiplying it, or adding two, repeats this text."""
@@ -85,6 +88,40 @@ def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool =
         elif step := _comparing_step(schema, was, now, variants):
             problem = f"{step[0]} compares the text of a Decimal, so 9 would be greater than 10"
             warn("W205", problem, remedy, at=step[1])
+
+
+def impure_upcasters(old: Schema, new: App) -> Iterator[Incompatibility]:
+    """The upcasters that could give replicas different results for the same fields."""
+    for table, id, was, now in _versioned(old, new):
+        if problem := _kept_state(was, now) or _varying_result(old, was, now):
+            sentence = (
+                f"{problem}, so replicas would disagree: compute its result from the fields alone, "
+                "and number or compare actors in a @migration"
+            )
+            yield Incompatibility(table.removesuffix("s"), int(id), True, sentence)
+
+
+def _kept_state(was: Schema, now: Versions) -> str:
+    for step in range(was["version"], now.current):
+        name, upcaster = now.steps[step]
+        if variables := state_of(upcaster):
+            return f"{name} keeps state between its calls in {', '.join(variables)}"
+    return ""
+
+
+def _varying_result(old: Schema, was: Schema, now: Versions) -> str:
+    """Convert one sample twice. That shows the state which an object or a library hides."""
+    samples = [_record(old, was, 0, 0), _record(old, was, 0, 0)]
+    # An upcaster need not cope with a sample, or make anything of it that can be encoded.
+    with suppress(UpcastFailed, TypeError, ValueError, OverflowError, RecursionError):
+        for step in range(was["version"], now.current):
+            for at, fields in enumerate(samples):
+                with localcontext():
+                    samples[at] = now.lift_once(step, fields)
+            first, second = (_native.with_sorted_sets(encode, fields) for fields in samples)
+            if first != second:
+                return f"{now.steps[step][0]} gives different results for the same fields"
+    return ""
 
 
 def invented_fields(old: Schema, new: App) -> Iterator[Incompatibility]:

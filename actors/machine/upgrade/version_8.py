@@ -50,6 +50,9 @@ class Version8History(MigrationHistory):
     def is_undone(self, name: str) -> bool:
         return False
 
+    def is_outdated(self, name: str) -> bool:
+        return False
+
     def unfinished_job(self, name: str) -> int | None:
         return None
 

@@ -1,15 +1,18 @@
 """What could prevent the rollback of a release, as far as the two schemas tell.
 
 This is the check of meanings.py in reverse, over the actors and the inventory, and without any data.
-A schema does not show unique indexes, validators or hooks. If only the old build has one of those, it
-can refuse a rollback too.
+A schema shows that a class has a validator or a hook, but not what that accepts. So one that a release
+removes is noticed, and one that it only relaxes is not.
 """
 
 from collections.abc import Iterator
+from typing import cast
 
 from attrs import frozen
 
-from ...schema.field_compatibility import Schema
+from ...app import App
+from ...indexes.indexes import DeclaredIndex
+from ...schema.field_compatibility import Schema, heirs_of
 from .inventory import EFFECTS, PARTS, Part, Stake, effect_classes
 from .meanings import Harm, Intent, Meanings, Problem
 from .stored_classes import StoredClasses
@@ -19,23 +22,40 @@ DROP_VALUES = "--drop-values"
 
 @frozen
 class Condition:
-    """Something that stands in the way of a rollback."""
+    """Something that stands in the way of a rollback, or that a rollback cannot restore."""
 
     when: str
     flag: str | None = None
     """The option of `leftfold upgrade --back` that overcomes it, if there is one."""
+    blocks: bool = True
+    """If false, the rollback goes ahead, and `when` says with what loss."""
 
     def __str__(self) -> str:
+        if not self.blocks:
+            return f"It goes ahead {self.when}."
         verdict = "is refused" if self.flag is None else f"needs {self.flag}"
         return f"It {verdict} {self.when}."
 
 
+def schema_with_indexes(app: App) -> Schema:
+    """The App's schema, in which each actor lists the fields of its `unique` indexes, if any."""
+    schema = app.schema()
+    for id, actor in app.actor_types.items():
+        indexes = cast(dict[str, DeclaredIndex], actor.indexes).values()
+        if unique := sorted([*index.names] for index in indexes if index.is_unique):
+            schema["actors"][str(id)]["unique"] = unique
+    return schema
+
+
 def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
-    """The conditions for a return from `new` to `old`, with those that no flag overcomes first."""
+    """The conditions for a return from `new` to `old`, with those that no flag overcomes first.
+    Both schemas come from `schema_with_indexes`."""
     previous = StoredClasses(old)
     active = StoredClasses(new)
     conditions = [*_of_actors(active, previous), *_of_messages(active, previous)]
-    return sorted(dict.fromkeys(conditions), key=lambda each: each.flag is not None)
+    return sorted(
+        dict.fromkeys(conditions), key=lambda each: (not each.blocks, each.flag is not None)
+    )
 
 
 def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
@@ -54,9 +74,49 @@ def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condi
                 f"once an upcaster or a command has changed an actor of {name}, whose version rises"
             )
         else:
-            for risk in sorted(Meanings(now, was, Intent(), may_rename=True).risks):
+            meanings = Meanings(now, was, Intent(), may_rename=True)
+            yield from _of_unique_indexes(actor, was.body)
+            yield from _of_removed_fields(meanings)
+            for risk in sorted(_risks(meanings)):
                 flag = DROP_VALUES if risk.is_loss else None
                 yield Condition(f"while an actor of {name} {_has(risk)}", flag)
+
+
+def _of_unique_indexes(active: Schema, previous: Schema) -> Iterator[Condition]:
+    heirs = heirs_of(previous, active)
+    for fields in previous.get("unique", ()):
+        kept = {heirs[name]["name"] for name in fields if name in heirs}
+        if not any(map(kept.issuperset, active.get("unique", ()))):
+            yield Condition(
+                f"while two actors of {active['name']} have the same {' and '.join(fields)}, which "
+                "only the old build keeps unique"
+            )
+
+
+def _of_removed_fields(meanings: Meanings) -> Iterator[Condition]:
+    for active, previous in meanings.class_pairs:
+        heirs = heirs_of(previous.body, active.body)
+        for field in previous.body["fields"]:
+            if field["default"] and field["name"] not in heirs:
+                yield Condition(
+                    f"without the values of the removed field {previous.name}.{field['name']}, "
+                    "which returns with its default",
+                    blocks=False,
+                )
+
+
+def _risks(meanings: Meanings) -> set[Problem]:
+    """The risks of the types, and those of the checks that only the old build makes."""
+    risks = set(meanings.risks)
+    for active, previous in meanings.class_pairs:
+        heirs = heirs_of(previous.body, active.body)
+        for field in previous.body["fields"]:
+            if "validator" in field and "validator" not in heirs.get(field["name"], field):
+                risks.add(Problem(previous.name, field["name"], "has a validator", Harm.UNREADABLE))
+        for hook in previous.body.get("hooks", ()):
+            if hook not in active.body.get("hooks", ()):
+                risks.add(Problem(previous.name, hook, "may refuse it", Harm.UNREADABLE))
+    return risks
 
 
 def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
@@ -85,7 +145,7 @@ def _risks_of_message(active: StoredClasses, previous: StoredClasses, id: str) -
     was = previous.find("messages", id)
     assert now is not None
     if was is not None and was.body["version"] >= now.body["version"]:
-        return Meanings(now, was, Intent(), may_rename=False).risks
+        return _risks(Meanings(now, was, Intent(), may_rename=False))
     return {Problem(now.name.removesuffix(":reply"), "", harm=Harm.UNREADABLE)}
 
 

@@ -1,0 +1,132 @@
+"""An upcaster is checked whatever it does to a collection, and must depend on its input alone."""
+
+import pytest
+from samples.accounts import account, errors, started, upcaster
+from samples.releases import release  # noqa: F401 (a fixture)
+
+from leftfold.testing import UpgradeRefused
+
+# ruff: noqa: F811 (tests take that fixture)
+V1 = ", version=1"
+LINE = """
+Status = Enum("Status", {!r})
+
+@dataclass(frozen=True)
+class Line:
+    id: int
+    status: Status
+    price: int
+    note: str = ""
+"""
+LINES = "[Line(n, Status(1 + n % 3), 7 + n, 'fragile') for n in range(6)]"
+CONTAINERS = {
+    "list[Line] = []": ("{}", "fields['x']", "lines"),
+    "dict[int, Line] = {}": (
+        "dict(enumerate({}))",
+        "fields['x'].values()",
+        "{line['id']: line for line in lines}",
+    ),
+    "list[list[Line]] = []": ("[[], {}]", "fields['x'][1]", "[lines]"),
+}
+"""For each field: how it is filled, how an upcaster gets its lines, and how it puts them back."""
+EDITS = {
+    "line | {'price': 100 * line['price']}": "as CHARGING",
+    "{'id': line['id'], 'status': 1, 'price': 0}": "note is left out",
+    "line | {'price': 0, 'status': line['status'] + (line['status'] > 1)}": "",
+}
+
+
+@pytest.mark.parametrize("edit", EDITS, ids=["hands on", "overlooks", "converts"])
+@pytest.mark.parametrize(
+    "choice",
+    [
+        "lines[1:]",
+        "lines[1:2]",
+        "lines[::-1]",
+        "[*lines[2:], lines[0] | {'id': 9}]",
+    ],
+)
+@pytest.mark.parametrize("field", CONTAINERS)
+def test_items_that_are_edited_and_also_moved_are_checked(release, field, choice, edit):
+    filled, taken, returned = CONTAINERS[field]
+    code = f"lines = [{edit} for line in {taken}]; lines = {choice}; fields['x'] = {returned}"
+    old = release(LINE.format("HELD PAID SENT") + account(f"x: {field}"))
+    new = release(
+        LINE.format("HELD CHARGING PAID SENT") + account(f"x: {field}", upcaster(code), V1)
+    )
+    fold = started(old, a=f"self.x = {filled.format(LINES)}")
+    if EDITS[edit]:
+        with pytest.raises(UpgradeRefused, match=EDITS[edit]):
+            fold.upgrade(new.app)
+    else:
+        fold.upgrade(new.app)
+        assert fold.app.written is new.app
+
+
+STATE = """
+import functools, itertools, uuid
+NUMBERS = itertools.count()
+SEEN = {}
+CALLS = []
+RATES = {5: 6}
+
+def counter():
+    last = 0
+    def advance():
+        nonlocal last
+        last += 1
+        return last
+    return advance
+advance = counter()
+
+@functools.cache
+def number_of(value):
+    return next(NUMBERS)
+
+@functools.cache
+def successor(value):
+    return value + 1
+
+class Serial:
+    last = 0
+"""
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "fields['cents'] = next(NUMBERS)",
+        "if fields['cents'] == 5: fields['cents'] = advance()",
+        "fields['cents'] = number_of(fields['cents'])",
+        "fields['cents'] = SEEN.setdefault(fields['cents'], 1)",
+        "SEEN[fields['cents']] = 1; fields['cents'] = len(SEEN)",
+        "CALLS.append(1); fields['cents'] = len(CALLS) // 100",
+        "Serial.last += 1; fields['cents'] = Serial.last",
+        "fields['cents'] = uuid.uuid4().int",
+    ],
+)
+def test_an_upcaster_with_hidden_state_is_refused_however_often_it_has_run(release, code):
+    old = release(account())
+    new = release(STATE + account("", upcaster(code), V1))
+    fold = started(old, a="self.cents = 5")
+    for _ in range(2):
+        with pytest.raises(UpgradeRefused, match=r"Account\.from_0 .* replicas would disagree"):
+            fold.upgrade(new.app)
+    assert "replicas would disagree" in errors(old, new)
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "fields['cents'] = RATES[fields['cents']]",
+        "fields['cents'] = RATES.copy().pop(5)",
+        "fields['cents'] = successor(fields['cents'])",
+        "CALLS.append(1); fields['cents'] += counter()()",
+        "numbers = itertools.count(6); fields['cents'] = max(next(numbers) for _ in 'a')",
+    ],
+)
+def test_constants_caches_and_local_state_are_allowed(release, code):
+    new = release(STATE + account("", upcaster(code), V1))
+    fold = started(release(account()), a="self.cents = 5")
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").cents == 6
