@@ -23,6 +23,8 @@ from .release_model import VALUES, Installation, draw_releases, source_of
 MODE = "releases"
 KEYS = ("ann", "bob", "cy")
 STEPS = 40
+UNFORESEEABLE = ("failed:", "a rollback", "retained event")
+"""Refusals with these words may depend on a history that a saved schema does not have."""
 
 
 @frozen
@@ -71,9 +73,9 @@ class History:
         for key in KEYS:
             self.model.create(key)
             self.scenario.ask(key, self.module.Account.put("total", 0))
-        steps = self.put, self.mark, self.note, self.wait, self.advance
+        steps = self.put, self.mark, self.close, self.note, self.wait, self.advance
         steps += self.restart, self.deploy, self.back
-        for step in self.rng.choices(steps, (4, 2, 2, 2, 1, 1, 5, 3), k=length):
+        for step in self.rng.choices(steps, (4, 2, 3, 2, 2, 1, 1, 5, 3), k=length):
             self.told.append(step.__name__)
             step()
             self.check_state()
@@ -85,8 +87,15 @@ class History:
             actor = self.scenario.actor(self.module.Account, key)
             shown = {name: getattr(actor, name) for name in expected}
             shown["status"] = actor.status.value
+            shown["steps"] = [
+                dataclasses.asdict(step) | {"status": step.status.value} for step in actor.steps
+            ]
             expect("state", shown | {"notes": [*map(dataclasses.asdict, actor.notes)]}, expected)
         expect("number of timers", len(self.scenario.timers), len(self.model.timers))
+        retained = len(self.scenario.machine.state.events)
+        if self.model.misread_events():  # With consent, these go with all that are not newer.
+            del self.model.events[: len(self.model.events) - retained]
+        expect("events", (retained, self.model.misread_events()), (len(self.model.events), []))
 
     # What customers do
 
@@ -98,8 +107,19 @@ class History:
 
     def mark(self):
         key, status = self.rng.choice(KEYS), self.rng.choice([*self.module.Status])
-        self.model.accounts[key]["status"] = status.value
+        account = self.model.accounts[key]
+        account["steps"] = [
+            {"name": "from", "status": account["status"], "is_upcast": False},
+            {"name": "to", "status": status.value, "is_upcast": False},
+        ]
+        account["status"] = status.value
         self.scenario.ask(key, self.module.Account.mark(status))
+
+    def close(self):
+        reason = self.rng.choice([*self.module.Reason][-2:])
+        if self.model.release.has_event:
+            self.model.events.append((reason.value, reason.name))
+        self.scenario.ask(self.rng.choice(KEYS), self.module.Account.close(reason.value))
 
     def note(self):
         key, fields = self.rng.choice(KEYS), self.model.release.note_fields.items()
@@ -129,7 +149,7 @@ class History:
         app = self.modules[number].app
         findings = findings_for(self.frozen, app.numbered(self.frozen["ids"]))
         before, refusal = self.active, self.switch(number, partial(self.upgrade, number))
-        is_foreseeable = "failed:" not in refusal and "ran before a rollback" not in refusal
+        is_foreseeable = not any(words in refusal for words in UNFORESEEABLE)
         if refusal and is_foreseeable and not any(each.breaks for each in findings):
             # It cannot know which timers a migration takes, and only warns of them.
             expect("verdict of `schema check`", "pending timer" in refusal and bool(findings), True)
@@ -140,7 +160,9 @@ class History:
             apps = self.modules[number].app, self.module.app
             conditions = rollback_conditions(*(app.schema() for app in apps))
             if self.switch(number, partial(self.roll_back, number), True):
-                expect("forecast of a refused rollback", bool(conditions), True)
+                expect(
+                    "forecast of a refused rollback", any(each.blocks for each in conditions), True
+                )
             self.previous = None if self.active == number else number
 
     def upgrade(self, number, drop_values):

@@ -28,13 +28,16 @@ class Field:
 @frozen
 class Upcaster:
     """It moves `old` to `new`; without `new` it removes the field, or only `leaves` it. With
-    `inserted`, it makes room for the status of that number instead."""
+    `inserted`, it makes room for the status of that number instead. It then also edits and filters
+    the steps, whose statuses it may `forget`. One that `counts` keeps a counter."""
 
     old: str
     new: str = ""
     leaves: bool = False
     after: str | None = None
     inserted: int = 0
+    forgets: bool = False
+    counts: bool = False
 
 
 @frozen
@@ -58,18 +61,31 @@ class Release:
     migrations: tuple = ()
     statuses: tuple = ("HELD", "PAID", "SENT")
     """The members of an enum, whose values count from 1."""
+    reasons: tuple = ("MOVED", "UNHAPPY")
+    """The same for the enum of an event."""
+    has_event: bool = True
+    wraps_notes: bool = False
+    """Whether the nested class is behind a NewType."""
     change: str = "the first release"
 
 
 # Drawing
 
-MISTAKES = ("misspell", "rename a migration badly", "insert a status badly")
+MISTAKES = (
+    "misspell",
+    "rename a migration badly",
+    "insert a status badly",
+    "insert a status by half",
+    "count",
+)
 """No later release builds on one of these."""
 CHANGES = (
     *("add", "add", "add", "drop", "drop", "upcast", "rename", "merge", "scale", "scale"),
     *("add nested", "drop nested", "add an argument", "drop an argument", "remove the timer"),
     *("move the timer", "rename a migration", "remove a migration", *MISTAKES),
     *("declare a rename", "declare a rename", "rename nested", "add a status", "insert a status"),
+    *("add a reason", "replace a reason", "replace a reason", "toggle the event", "wrap the notes"),
+    *("move the timer", "remove a migration"),
 )
 
 
@@ -136,11 +152,22 @@ def _changed(base, change, rng, number):
             return {"note_fields": _declaring_rename(base.note_fields, old, new)}
         case "add a status":
             return {"statuses": (*base.statuses, f"NEW_{number}")}
-        case "insert a status" | "insert a status badly":
+        case "insert a status" | "insert a status badly" | "insert a status by half":
             at = rng.randrange(1, len(base.statuses))
             statuses = (*base.statuses[:at], f"NEW_{number}", *base.statuses[at:])
-            steps = [] if change in MISTAKES else [Upcaster("status", inserted=at + 1)]
+            step = Upcaster("status", inserted=at + 1, forgets=change in MISTAKES)
+            steps = [] if change.endswith("badly") else [step]
             return {"statuses": statuses, "upcasters": (*base.upcasters, *steps)}
+        case "count":
+            return {"upcasters": (*base.upcasters, Upcaster("total", leaves=True, counts=True))}
+        case "add a reason":
+            return {"reasons": (*base.reasons, f"NEW_{number}")}
+        case "replace a reason":
+            return {"reasons": (*base.reasons[:-1], f"NEW_{number}")}
+        case "toggle the event":
+            return {"has_event": not base.has_event}
+        case "wrap the notes":
+            return {"wraps_notes": not base.wraps_notes}
         case "scale":
             return {"migrations": (*migrations, Migration(named, "scale", number))}
         case "add nested":
@@ -170,20 +197,36 @@ SOURCE = """
 from dataclasses import dataclass, field
 from datetime import timedelta
 from enum import Enum
-from typing import Annotated
+from itertools import count
+from typing import Annotated, NewType
 from leftfold import *
 
 Status = Enum("Status", {statuses})
+Reason = Enum("Reason", {reasons})
+NUMBERS = count()
+
+@event
+class Closed:
+    reason: Reason
+
+@dataclass
+class Step:
+    name: str
+    status: Status
+    is_upcast: bool = False
 
 @dataclass
 class Note:
     id: int = 0
 {note_fields}
 
+Entry = {entry}
+
 class Account(Actor[str], version={version}):
     total: int = 0
     status: Status = Status.HELD
-    notes: list[Note] = []
+    steps: list[Step] = []
+    notes: list[Entry] = []
 {fields}
 {upcasters}
     @command
@@ -192,10 +235,15 @@ class Account(Actor[str], version={version}):
 
     @command
     def mark(self, status: Status) -> None:
+        self.steps = [Step("from", self.status), Step("to", status)]
         self.status = status
 
     @command
-    def note(self, note: Note) -> None:
+    def close(self, reason: int) -> None:
+        {close}
+
+    @command
+    def note(self, note: Entry) -> None:
         self.notes.append(note)
 
     @command
@@ -216,6 +264,12 @@ UPCASTER = """
             {action}
         return fields
 """
+INSERTION = """fields["status"] += fields["status"] >= {inserted}
+            fields["steps"] = [
+                dict(step, is_upcast=True, status=step["status"] + ({shift}))
+                for step in fields["steps"]
+                if step["name"] == "to"
+            ]"""
 MIGRATION = """
 @migration(was={was!r}, repeatable=True)
 def {name}() -> None:
@@ -242,7 +296,10 @@ def source_of(release):
         action = f"fields[{each.new!r}] = " * bool(each.new) + f"fields.pop({each.old!r})"
         action = "pass" if each.leaves else action
         if each.inserted:
-            action = f"fields['status'] += fields['status'] >= {each.inserted}"
+            shift = "0" if each.forgets else f"step['status'] >= {each.inserted}"
+            action = INSERTION.format(inserted=each.inserted, shift=shift)
+        if each.counts:
+            action = "fields['total'] = next(NUMBERS)"
         return UPCASTER.format(version=version, after=each.after, old=each.old, action=action)
 
     def migration(each):
@@ -255,6 +312,9 @@ def source_of(release):
         note_fields=declared(release.note_fields),
         upcasters="".join(upcaster(*numbered) for numbered in enumerate(release.upcasters)),
         statuses=release.statuses,
+        reasons=release.reasons,
+        close="self.context.emit(Closed(Reason(reason)))" if release.has_event else "pass",
+        entry="NewType('Entry', Note)" if release.wraps_notes else "Note",
         timer=release.timer,
         parameters="".join(f", {name}: str = ''" for name in release.arguments),
         arguments=", ".join(release.arguments),
@@ -277,11 +337,17 @@ class Installation:
     applied: set = Factory(lambda self: set(self.release.migrations), takes_self=True)
     undone: set = Factory(set)
     """The names of the migrations whose timers a rollback has dropped."""
+    emptied: dict = Factory(dict)
+    """The method of those timers, by the subject of each such migration."""
+    outdated: set = Factory(set)
+    """The names of the migrations whose release was rolled back."""
+    events: list = Factory(list)
+    """The value and the name of each event's reason."""
     unchanged: dict | None = None
     """The accounts right after an upgrade whose upcasters have changed none of them."""
 
     def create(self, key):
-        self.accounts[key] = {"total": 0, "status": 1, "notes": []} | _read(
+        self.accounts[key] = {"total": 0, "status": 1, "steps": [], "notes": []} | _read(
             {}, self.release.fields, {}
         )
 
@@ -305,7 +371,8 @@ class Installation:
         is_unchanged = steps and after.accounts == self.accounts
 
         returning = _merges(new.migrations) - _merges(old.migrations)
-        merged = (_merges(self.applied) - returning) | _merges(pending)
+        current = [each for each in self.applied if self.outdated.isdisjoint(_names(each))]
+        merged = (_merges(current) - returning) | _merges(pending)
         seen_to = set() if is_rollback else merged
         seen_to |= {name for step in steps for name in (step.old, step.new)}
         notes = [note for account in self.accounts.values() for note in account["notes"]]
@@ -316,24 +383,60 @@ class Installation:
             notes = [
                 {"id": 0} | _read(old.note_fields, new.note_fields, n) for n in account["notes"]
             ]
-            kept = {"total": account["total"], "status": account["status"], "notes": notes}
+            kept = {name: account[name] for name in ("total", "status", "steps")} | {"notes": notes}
             after.accounts[key] = kept | _read(old.fields, new.fields, account)
         if is_unchanged:
             after.unchanged = deepcopy(after.accounts)
 
         faults += after._migrate(self, pending)
         lost_timers = after._lose_timers(old, is_rollback)
-        after.applied |= set(new.migrations)
-        after.undone -= {name for each in pending for name in (each.name, *each.was)}
-        if is_rollback and lost_timers:
+        after._remember_migrations(old, pending, is_rollback, lost_timers)
+        if not is_rollback:
+            losses += self._missing_work(new, pending)
+        return after, faults, losses + lost_timers + after.misread_events()
+
+    def misread_events(self):
+        names = dict(enumerate(self.release.reasons, 1)) if self.release.has_event else {}
+        return [f"Reason.{name}" for value, name in self.events if names.get(value, name) != name]
+
+    def _remember_migrations(self, old, pending, is_rollback, lost_timers):
+        new = self.release
+        self.applied |= set(new.migrations)
+        for each in pending:
+            self.undone -= _names(each)
+            self.outdated -= _names(each)
+            self.emptied.pop(each.subject, None)
+        if not is_rollback:
+            return
+        kept = {name for each in new.migrations for name in _names(each)}
+        for each in old.migrations:
+            if kept.isdisjoint(_names(each)):
+                self.outdated |= _names(each)
+        if lost_timers:
             moves = _moves(old) - _moves(new)
-            after.undone |= {each.name for each in after.applied if each.subject in moves}
-        return after, faults, losses + lost_timers
+            self.undone |= {each.name for each in self.applied if each.subject in moves}
+            self.emptied |= dict.fromkeys(moves, old.timer)
+
+    def _missing_work(self, new, pending):
+        """Where a release counts on a migration that was rolled back."""
+        outdated = set(self.outdated)
+        for each in (*self.applied, *new.migrations):
+            if not self.outdated.isdisjoint(_names(each)):
+                outdated |= _names(each)
+        steps = new.upcasters[len(self.release.upcasters) :]
+        words = [step.after for step in steps if step.after in outdated]
+        returns = new.timer != self.release.timer and new.timer in self.emptied.values()
+        if returns and not any(each.kind == "move" for each in pending):
+            words.append("brings back")
+        return words
 
     def _misread_statuses(self, before, is_rollback):
         """The word that it returns is in both `Status` and `status`."""
         old, new = (dict(enumerate(each.release.statuses, 1)) for each in (before, self))
         pairs = [(before.accounts[key]["status"], a["status"]) for key, a in self.accounts.items()]
+        for key, account in self.accounts.items():
+            stored = {step["name"]: step["status"] for step in before.accounts[key]["steps"]}
+            pairs += [(stored[step["name"]], step["status"]) for step in account["steps"]]
         if not is_rollback and len(self.release.upcasters) == len(before.release.upcasters):
             names = {*new.values()}  # The types are compared too.
             pairs += [(value, value) for value in old if old[value] in names or value not in new]
@@ -348,11 +451,12 @@ class Installation:
         aliases = {each.name: (each.name, *each.was) for each in new.migrations}
         needed = (step.after for step in steps if step.after)
         faults = [name for name in needed if applied_names.isdisjoint(aliases.get(name, [name]))]
+        faults += ["NUMBERS" for step in steps if step.counts]
         for account in self.accounts.values():
             stored = {*account}
             for step in steps:
                 if step.inserted:
-                    account["status"] += account["status"] >= step.inserted
+                    _insert_status(account, step)
                 elif step.old in account and not step.leaves:
                     value = account.pop(step.old)
                     account |= {step.new: value} if step.new else {}
@@ -387,6 +491,19 @@ class Installation:
             self.timers = [(key, method, {}) for key, method, a in self.timers if a is None]
             return [old.timer] if left else []
         return [name for name in gone if any(arguments.get(name) for _, _, arguments in left)]
+
+
+def _insert_status(account, upcaster):
+    account["status"] += account["status"] >= upcaster.inserted
+    account["steps"] = account["steps"][-1:]
+    for step in account["steps"]:
+        step["is_upcast"] = True
+        if not upcaster.forgets:
+            step["status"] += step["status"] >= upcaster.inserted
+
+
+def _names(migration):
+    return {migration.name, *migration.was}
 
 
 def _merges(migrations):
