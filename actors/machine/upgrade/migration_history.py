@@ -196,9 +196,14 @@ class MigrationHistory:
 
     def record(self, state: State) -> None:
         """Note in the new state that the pending migrations have run."""
-        for id in map(self._id_of, self.pending):
+        for name, migration in self.starting.items():
+            id = self._id_of(name)
             state.migrations.pop(_undone_key(id), None)
             state.migrations.pop(_outdated_key(id), None)
+            # If it has run before, only the code that has run now can vouch for a field.
+            for known in state.migrations:
+                if self._id_of(known) == id:
+                    state.migrations[known] = migration
 
     def record_rollback(self, state: State, dropped: Collection[DroppedPart]) -> None:
         """Mark the migrations of the release that is rolled back, in the new state."""

@@ -84,6 +84,16 @@ def test_a_migration_has_not_seen_what_was_written_after_its_rollback(release, l
         fold.upgrade(release(last).app)
 
 
+def test_a_migration_that_returns_empty_vouches_for_nothing(release):
+    both = account("x: int = 0; y: int = 0")
+    fold = started(release(account("x: int = 0")), a="self.x = 5")
+    fold.upgrade(release(both + migration("copy", "each.y = each.x")).app)
+    fold.roll_back(drop_values=True)
+    fold.upgrade(release(both + migration("copy", "pass", "(repeatable=True)")).app)
+    with pytest.raises(UpgradeRefused, match="x is gone"):
+        fold.upgrade(release(account("y: int = 0")).app)
+
+
 # Retained events
 
 
