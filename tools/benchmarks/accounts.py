@@ -76,7 +76,7 @@ def _measure(
         try:
             load.send_all(LOOPBACK, child.port, openings, SESSIONS)
             with AdminClient((LOOPBACK, child.port)) as client:
-                take_snapshot(client, None)
+                take_snapshot(client, child.directory)
             rate = load.send_all(LOOPBACK, child.port, transfers, SESSIONS)
             child.kill()
             began_s = time.perf_counter()

@@ -97,7 +97,7 @@ def _snapshot(replica: Child) -> dict[str, float]:
         # The replica may have begun one by itself.
         while msgspec.json.decode(client.control(CONTROL_STATUS).body)["snapshot"]["running"]:
             time.sleep(0.1)
-        taken = take_snapshot(client, None)
+        taken = take_snapshot(client, replica.directory)
     fork_ns = Counters.read(replica.directory / "counters")["logic"].histograms["fork_ns"].max
     return {
         "fork_ms": fork_ns / 1e6,

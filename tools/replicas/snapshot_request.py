@@ -1,6 +1,7 @@
 """Ask a running replica for a snapshot, and wait until it is written."""
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -8,7 +9,7 @@ import msgspec
 
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
-from ..terminal.progress_bar import progress
+from ..terminal.progress_bar import progress, waiting
 from .admin_client import AdminClient
 from .status_file import take_sample
 
@@ -21,16 +22,12 @@ def take_snapshot(client: AdminClient, directory: Path | None) -> dict[str, Any]
     before = _status(client)
     started: dict[str, Any] = msgspec.json.decode(client.control(CONTROL_SNAPSHOT).body)
     index: int = started["index"]
-    expected: int = before["file_bytes"]
-    with progress("writing", expected, "bytes") as advance:
-        status = _status(client)
-        while status["index"] < index:
-            if status["running"] != index:
-                reason = status["failure"] or "the replica was restarted meanwhile"
-                raise OperatorError(f"The snapshot of entry {index} failed: {reason}.")
-            advance(_written(directory))
-            time.sleep(POLL_S)
-            status = _status(client)
+    if directory is None:  # Only the replica's counters tell how much is written.
+        with waiting("writing"):
+            status = _wait_for(client, index, lambda: None)
+    else:
+        with progress("writing", before["file_bytes"], "bytes") as advance:
+            status = _wait_for(client, index, lambda: advance(_written(directory)))
     seconds = time.monotonic() - started_s
     return {
         "index": index,
@@ -40,12 +37,25 @@ def take_snapshot(client: AdminClient, directory: Path | None) -> dict[str, Any]
     }
 
 
+def _wait_for(client: AdminClient, index: int, show_progress: Callable[[], None]) -> dict[str, Any]:
+    """Return the status once the snapshot of this entry is written."""
+    status = _status(client)
+    while status["index"] < index:
+        if status["running"] != index:
+            reason = status["failure"] or "the replica was restarted meanwhile"
+            raise OperatorError(f"The snapshot of entry {index} failed: {reason}.")
+        show_progress()
+        time.sleep(POLL_S)
+        status = _status(client)
+    return status
+
+
 def _status(client: AdminClient) -> dict[str, Any]:
     status: dict[str, Any] = msgspec.json.decode(client.control(CONTROL_STATUS).body)
     return status["snapshot"]
 
 
-def _written(directory: Path | None) -> int:
+def _written(directory: Path) -> int:
     """The bytes written so far; 0 if that is unknown here."""
-    roles = {} if directory is None else take_sample(directory).roles
+    roles = take_sample(directory).roles
     return roles["journal"].counters.get("snapshot_written_bytes", 0) if "journal" in roles else 0

@@ -113,6 +113,8 @@ class ProgressBar:
         now_s = time.monotonic()
         if now_s < self.next_s:
             return
+        if done > self.total:  # It was an estimate, such as the size of the previous snapshot.
+            self.total = 0
         if self.as_json:
             event = {"event": "progress", "what": self.what, "done": done, "total": self.total}
             print(json.dumps(event), file=sys.stderr, flush=True)

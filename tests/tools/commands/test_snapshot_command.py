@@ -15,6 +15,7 @@ from processes.wire_clients import ADD, connected
 from leftfold.runtime.journal.snapshot_store import snapshot_name
 from leftfold.runtime.protocol.snapshot_file import check
 from leftfold.tools.history.log_reader import open_history
+from leftfold.tools.replicas.snapshot_request import take_snapshot
 from leftfold.tools.terminal import progress_bar as progress
 
 
@@ -87,14 +88,31 @@ def test_without_a_terminal_progress_prints_lines_with_rate_and_time_left(
 ) -> None:
     written = io.StringIO()
     monkeypatch.setattr("sys.stderr", written)
-    clock = iter([100.0, 100.1, 106.0, 107.0, 112.0])
+    clock = iter([100.0, 100.1, 106.0, 107.0, 112.0, 125.0])
     monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: next(clock)))
 
     with progress.progress("copying", 4_000, "bytes") as advance:
-        for done in (100, 1_200, 1_300, 2_400):
+        for done in (100, 1_200, 1_300, 2_400, 5_000):
             advance(done)
 
     assert written.getvalue().splitlines() == [
         "copying: 1.2k of 4k bytes, 200 bytes/s, 14 s left",
         "copying: 2.4k of 4k bytes, 200 bytes/s, 8 s left",
+        "copying: 5k bytes, 200 bytes/s",
     ]
+
+
+def test_a_snapshot_on_another_machine_shows_its_time_and_no_bytes(monkeypatch):
+    written = io.StringIO()
+    monkeypatch.setattr("sys.stderr", written)
+    monkeypatch.setattr(progress, "PLAIN_INTERVAL_S", 0)
+    monkeypatch.setattr(progress, "WAITING_INTERVAL_S", 0.001)
+
+    def control(_):
+        """The snapshot ends once any progress is shown."""
+        status = {"index": 7 if written.getvalue() else 0, "running": 7, "file_bytes": 100}
+        return SimpleNamespace(body=json.dumps({"index": 7, "new": True, "snapshot": status}))
+
+    take_snapshot(SimpleNamespace(control=control), None)
+
+    assert written.getvalue().endswith(" s so far\n")
