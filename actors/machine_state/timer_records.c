@@ -1,9 +1,12 @@
-/* Reads a snapshot's record of timers straight into the table, without making an object of each.
+/* Reads and writes a snapshot's records of timers, without making an object of each.
  *
- * It knows only the layout that the writer produces, and leaves any other to msgspec (snapshot/reader.py).
+ * It knows only the layout that msgspec writes, and leaves any other to msgspec (snapshot/reader.py and snapshot/writer.py).
  */
 #include "msgpack_reader.h"
+#include "msgpack_writer.h"
 #include "timer_table.h"
+
+/* Reading */
 
 struct stored_timer {
     uint64_t numbers[TIMER_FIELDS]; /* for the key, the body and the cause, their lengths */
@@ -114,4 +117,78 @@ PyObject *load_timers(PyObject *object, PyObject *arguments)
     }
     PyBuffer_Release(&payload);
     return new_others;
+}
+
+/* Writing */
+
+/* Besides its key and its body, a timer takes at most 47 bytes for its map and names, and 9 for the head of each value. */
+enum { STORED_TIMER_BYTES_MAX = 47 + 6 * 9, ARRAY_HEAD_BYTES_MAX = 3 };
+
+static inline int write_field_name(uint8_t **at, const uint8_t *end, const char *name) { return write_str(at, end, name, strlen(name)); }
+
+/* 0: it is one of the rare timers that are left to msgspec. */
+static int write_timer(uint8_t **at, const uint8_t *end, const struct timer *timer)
+{
+    if (timer->has_cause || timer->id.high)
+        return 0;
+    return write_number(at, end, 0x80 + TIMER_FIELDS - 1, 0, 0) &&
+           write_field_name(at, end, "actor_type") && write_positive(at, end, timer->actor_type) &&
+           write_field_name(at, end, "body") && write_bytes(at, end, timer->bytes + timer->key_bytes, timer->body_bytes) &&
+           write_field_name(at, end, "deadline_ns") && write_positive(at, end, timer->deadline_ns) &&
+           write_field_name(at, end, "id") && write_positive(at, end, timer->id.low) &&
+           write_field_name(at, end, "key") && write_bytes(at, end, timer->bytes, timer->key_bytes) &&
+           write_field_name(at, end, "message_id") && write_positive(at, end, timer->message_id);
+}
+
+/* The first timer from this position on, or NULL. The position moves past it. */
+static const struct timer *next_timer(const struct hash_table *by_id, unsigned int *position)
+{
+    if (*position < by_id->first)
+        *position = by_id->first;
+    while (*position < by_id->end) {
+        const struct timer *timer = timer_in(&by_id->records[(*position)++]);
+        if (timer)
+            return timer;
+    }
+    return NULL;
+}
+
+PyObject *timer_positions(PyObject *self, PyObject *arguments)
+{
+    unsigned int position, count;
+    if (!PyArg_ParseTuple(arguments, "II", &position, &count))
+        return NULL;
+    PyObject *new_positions = PyList_New(0);
+    for (; new_positions && count && next_timer(&((struct timer_table *)self)->by_id, &position); count--) {
+        PyObject *new_position = PyLong_FromUnsignedLong(position - 1);
+        if (!new_position || PyList_Append(new_positions, new_position) < 0)
+            Py_CLEAR(new_positions);
+        Py_XDECREF(new_position);
+    }
+    return new_positions;
+}
+
+PyObject *encode_timers(PyObject *self, PyObject *arguments)
+{
+    const struct hash_table *by_id = &((struct timer_table *)self)->by_id;
+    unsigned int first, count;
+    if (!PyArg_ParseTuple(arguments, "II", &first, &count))
+        return NULL;
+    size_t bytes_max = ARRAY_HEAD_BYTES_MAX;
+    for (unsigned int position = first, left = count; left; left--) {
+        const struct timer *timer = next_timer(by_id, &position);
+        if (!timer)
+            return PyErr_Format(PyExc_IndexError, "there are too few timers after this position");
+        bytes_max += (size_t)STORED_TIMER_BYTES_MAX + timer->key_bytes + timer->body_bytes;
+    }
+    uint8_t *buffer = PyMem_Malloc(bytes_max);
+    if (!buffer)
+        return PyErr_NoMemory();
+    uint8_t *at = buffer;
+    int is_written = write_array_head(&at, buffer + bytes_max, count);
+    for (unsigned int position = first, left = count; is_written && left; left--)
+        is_written = write_timer(&at, buffer + bytes_max, next_timer(by_id, &position));
+    PyObject *new_record = is_written ? bytes_from(buffer, (size_t)(at - buffer)) : Py_NewRef(Py_None);
+    PyMem_Free(buffer);
+    return new_record;
 }

@@ -67,8 +67,6 @@ PyObject *timer_id_object(const struct timer_id *id)
 
 /* The hash tables */
 
-static struct timer *timer_in(const struct record *record) { return record ? (struct timer *)(uintptr_t)record->value : NULL; }
-
 static struct record *find_id(const struct timer_table *self, const struct timer_id *id, struct key *key)
 {
     make_key(key, KEY_BYTES, id, sizeof *id);
@@ -559,6 +557,8 @@ static void timers_end(PyObject *self)
 static PyMethodDef methods[] = {
     {"get", (PyCFunction)(void (*)(void))timers_get, METH_FASTCALL, "(id, default=None)"},
     {"put", timers_put, METH_O, "Add a timer, or replace the one with its id."},
+    {"positions", timer_positions, METH_VARARGS, "(position, count): the positions of the timers that `page` would return."},
+    {"encode", encode_timers, METH_VARARGS, "(position, count): those timers as a snapshot's record. None: msgspec has to write it."},
     {"load", load_timers, METH_VARARGS,
      "(a snapshot's record, set of message ids): add its timers, and return those with other messages. None: nothing was added."},
     {"take", timers_take, METH_O, "(id): remove and return a timer; None if there is none."},

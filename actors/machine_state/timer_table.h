@@ -52,6 +52,8 @@ extern PyType_Spec timer_table_spec;
 
 static inline Py_ssize_t count_timers(PyObject *table) { return ((struct timer_table *)table)->by_id.count; }
 
+static inline struct timer *timer_in(const struct record *record) { return record ? (struct timer *)(uintptr_t)record->value : NULL; }
+
 /* A field of a `Timer`. */
 static inline PyObject *timer_field(const struct timer_table *self, PyObject *timer, int field)
 {
@@ -76,4 +78,6 @@ int add_timer(struct timer_table *self, struct timer *timer);
 PyObject *timer_object(const struct timer_table *self, const struct timer *timer);
 
 /* timer_records.c */
+PyObject *timer_positions(PyObject *self, PyObject *arguments);
+PyObject *encode_timers(PyObject *self, PyObject *arguments);
 PyObject *load_timers(PyObject *self, PyObject *arguments);

@@ -129,6 +129,13 @@ class TimerTable(_native.TimerTable, Mapping[int, Timer]):
     def values(self) -> ValuesView[Timer]:
         return _TimersView(self)
 
+    def all_positions(self) -> Iterator[int]:
+        """Yield the position of each timer, for `page` and `encode`."""
+        start = 0
+        while positions := self.positions(start, PAGE_TIMERS):
+            yield from positions
+            start = positions[-1] + 1
+
     def pages(self) -> Iterator[list[Timer]]:
         """All timers, a few at a time."""
         page, position = self.page(0, PAGE_TIMERS)

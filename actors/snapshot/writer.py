@@ -11,6 +11,7 @@ A quarantined actor that would not survive serialization is written as a new one
 """
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Any
 
 from attrs import Factory, define
@@ -172,7 +173,7 @@ class Writer:
             for session in state.sessions
         )
         yield from self._items(Kind.SESSIONS, sessions, records.decode_sessions)
-        yield from self._items(Kind.TIMERS, state.timers.by_id.values(), records.decode_timers)
+        yield from self._timers()
         yield from self._items(Kind.PARKED, state.timers.parked.values(), records.decode_parked)
         yield from self._items(Kind.CREATIONS, state.creations, records.decode_creations)
         yield from self._items(Kind.DROPPED, state.timers.all_dropped(), records.decode_dropped)
@@ -229,16 +230,28 @@ class Writer:
         )
 
     def _items(self, kind: Kind, items: Iterable[Any], decode: Any) -> Iterator[bytes]:
-        """The records for anything other than actors."""
+        """The records for anything other than actors and timers."""
+        for piece in cut((items,), partial(self._encode_items, decode)):
+            yield records.record(kind, piece.payload)
 
-        def encode(batch: list[Any]) -> Items:
-            return Items(encode_body(batch))
+    def _encode_items(self, decode: Any, items: list[Any]) -> Items:
+        payload = encode_body(items)
+        # These classes are leftfold's own, so a difference is a bug in leftfold.
+        assert not self.verify or encode_body(decode(payload)) == payload, type(items[0])
+        return Items(payload)
 
-        for piece in cut((items,), encode):
-            payload = piece.payload
-            # These classes are leftfold's own, so a difference is a bug in leftfold.
-            assert not self.verify or encode_body(decode(payload)) == payload, kind
-            yield records.record(kind, payload)
+    def _timers(self) -> Iterator[bytes]:
+        """The records of the timers. What C writes needs no check, since it has fixed types."""
+        table = self.state.timers.by_id
+
+        def encode(positions: list[int]) -> Items:
+            if payload := table.encode(positions[0], len(positions)):
+                return Items(payload)
+            timers, _ = table.page(positions[0], len(positions))
+            return self._encode_items(records.decode_timers, timers)
+
+        for piece in cut((table.all_positions(),), encode):
+            yield records.record(Kind.TIMERS, piece.payload)
 
     # Actors
 

@@ -15,7 +15,8 @@ from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import UNKNOWN_FIELDS_REFUSED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.schema.routes import encode_body
-from leftfold.actors.snapshot.format import decode_timers
+from leftfold.actors.snapshot import writer
+from leftfold.actors.snapshot.format import Kind, decode_timers
 from leftfold.actors.testing import CommandFailed, Folded
 
 
@@ -132,6 +133,30 @@ def test_a_record_is_loaded_as_msgspec_decodes_it(count: int) -> None:
 
     assert table.load(record, {7}) == [each for each in written if each.message_id != 7]
     assert list(table.values()) == decode_timers(record)
+
+
+def test_c_writes_the_same_records_as_msgspec() -> None:
+    state = writer.empty(Limits())
+    table = state.timers.by_id
+    for id in range(1, 1500):
+        bits = id % 65
+        small = (1 << bits % 17) - 1
+        table.put(Timer(id << bits % 53, (1 << bits) - 1, small, bytes(id % 300), small, bytes(id)))
+    for id in list(table)[::3]:
+        table.take(id)
+    assert table.encode(0, len(table)) == encode_body(list(table.values()))
+    with pytest.raises(IndexError):
+        table.encode(0, len(table) + 1)
+    snapshot = writer.Writer(None, state, 0, verify=False)
+
+    for rare in (
+        Timer(0, 5, 1, b"k", 1, bytes(2 << 20)),
+        Timer(0, 5, 1, b"k", 1, b"", b"a cause"),
+        timer(2**70, 5),
+    ):
+        table.put(rare)
+        assert list(snapshot._timers()) == list(snapshot._items(Kind.TIMERS, table.values(), None))
+        table.take(rare.id)
 
 
 def test_any_other_record_is_left_to_msgspec() -> None:
