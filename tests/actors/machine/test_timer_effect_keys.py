@@ -249,6 +249,12 @@ class Wallet(Actor[int]):
     def pay(self, number: str) -> None:
         self.context.start(Pay(int(number)))
 
+    @command
+    def attempt(self) -> None:
+        for old in take_timers(User.at(self.key), "due"):
+            self.context.set_timer(Wallet.pay("9"), at=old.due)
+        raise Rejected("undone")
+
 app = App(actors=[User, Wallet])
 """
 MIGRATION = """
@@ -327,6 +333,27 @@ def test_the_parts_of_a_split_timer_have_keys_of_their_own():
     later = with_invoices(ONCE)
     later.advance(timedelta(hours=1))
     assert payments(migrate(later, replacement), days=1) == paid
+
+
+UNDONE_CALL = """
+@migration
+def try_replacing() -> None:
+    try:
+        Wallet.at(0).attempt()
+    except Rejected:
+        Wallet.at(0).context.set_timer(Wallet.pay("10"), after=DAY)
+
+app = """
+
+
+def test_a_call_that_is_rolled_back_passes_on_no_keys():
+    fold = with_invoices(ONCE)
+    source = MIGRATING.format(plan=ONCE, method="due").replace("app = ", UNDONE_CALL)
+    fold.upgrade(build_of(source).app)
+
+    paid = payments(fold, days=2)
+    assert len(paid) == 5
+    assert paid.items() > payments(with_invoices(ONCE), days=2).items()
 
 
 def test_a_failed_migration_changes_no_key():
