@@ -160,6 +160,13 @@ class App:
         self._schema_json: bytes | None = None
         for cls, declared in self._contents.actors:
             self._add_actor(cls, declared)
+        self._boxed_ids = {id for id, cls in self.messages.items() if is_boxed(cls)}
+        # The ids of the results that each effect may have, by its own id.
+        self._result_ids = {
+            route.message_id: [self.id_of(cls) or 0 for cls in reply_types(route.message)]
+            for route in self.results.values()
+            if route.method.kind == "on_result"
+        }
         self.migrations = {
             route.method.name: route
             for route in self.commands.values()
@@ -262,11 +269,11 @@ class App:
         if version is not None and version != self.versions.get(id, 0):
             body = self.lift(id, version, bytes(body))
         message = self._decoders[id](body)  # type: ignore[arg-type]
-        return message.value if is_boxed(self.messages[id]) else message
+        return message.value if id in self._boxed_ids else message
 
     def decode_whole(self, id: int, body: bytes, version: int) -> Any:
         """Like `decode`, but raises on an unknown field, which newer code must have written."""
-        if version != self.versions.get(id, 0) or is_boxed(self.messages[id]):
+        if version != self.versions.get(id, 0) or id in self._boxed_ids:
             return self.decode(id, body, version)
         return known_fields_only(self.messages[id], self._decoders[id])(body)
 
@@ -300,8 +307,7 @@ class App:
             post = decode_post(outcome.body)
             key = decode_key(KEY_TYPES[post.command.key_type], post.command.key)
             return message, Returned(post.to, key, post.failure or "")
-        promised = [self._ids_by_class.get(cls, 0) for cls in reply_types(route.message)]
-        if outcome.message_id not in promised:
+        if outcome.message_id not in self._result_ids[effect.message_id]:
             raise TypeError(f"{route.message.__name__} promises no message {outcome.message_id}")
         return message, self.decode(outcome.message_id, outcome.body, outcome.version)
 

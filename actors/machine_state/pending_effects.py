@@ -99,10 +99,14 @@ class EffectIndex:
     recently served host comes last."""
     _hosts: Table[str, str] = Factory(Table[str, str])
     """The host of each ready effect, by key."""
+    retried: Table[str, None] = Factory(Table[str, None])
+    """The keys of the effects that have had several attempts."""
 
     def add(self, timer_id: int, effect: PendingEffect) -> None:
         """Record that a timer was added with this effect, or changed to it."""
         self.by_key[effect.key] = timer_id
+        if effect.attempts > 1:
+            self.retried[effect.key] = None
         if effect.phase is not READY:
             self._remove_ready(effect)
         elif effect.key not in self._hosts:
@@ -115,6 +119,7 @@ class EffectIndex:
     def remove(self, effect: PendingEffect) -> None:
         """Record that the timer with this effect was removed."""
         self.by_key.pop(effect.key, None)
+        self.retried.pop(effect.key, None)
         self._remove_ready(effect)
 
     def _remove_ready(self, effect: PendingEffect) -> None:

@@ -96,13 +96,14 @@ class Effects:
             others.append(evolve(group, keys=[]))
             ready = timers.effects.ready[group.message_id][group.host]
             for key in islice(ready, KEYS_MAX):
-                effect = decode_effect(timers.by_id[timers.effects.by_key[key]].body)
-                if effect.attempts > 1 and effect.last_error in (LEASE_ENDED, DIED_ALONE):
-                    suspects.append((effect.attempts, evolve(group, keys=[key])))
-                elif len(others[-1].keys) == len(group.keys):
+                if key in timers.effects.retried:
+                    effect = decode_effect(timers.by_id[timers.effects.by_key[key]].body)
+                    if effect.last_error in (LEASE_ENDED, DIED_ALONE):
+                        suspects.append((effect.attempts, evolve(group, keys=[key])))
+                        continue
+                if len(others[-1].keys) == len(group.keys):
                     break
-                else:
-                    others[-1].keys.append(key)
+                others[-1].keys.append(key)
         least_tried = sorted(suspects, key=lambda pair: pair[0])[:SUSPECTS_MAX]
         return requests.Keys([], (*others,), tuple(group for _, group in least_tried))
 
