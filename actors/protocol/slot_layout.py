@@ -38,6 +38,7 @@ class SlotType(IntEnum):
     ANSWER_PART = 25
     ROSTER = 26
     PROOF = 27
+    SECRET = 28
     # Between the processes of a replica. runtime/protocol/slots.h defines these and the later ones;
     # they are here only because `leftfold.actors.testing` has released them. Add none.
     ENTRY = 32

@@ -23,7 +23,7 @@ from .batch import Batch
 from .blocking_socket import ScoutThreads
 from .callers import encoded_caller, request_for
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
-from .credentials import Credentials
+from .credentials import Credentials, accepts_older_members
 from .errors import ClientError, Disconnected, DiskFull, TimedOut, Unknown, WrongCluster
 from .failover import (
     FORBIDDEN,
@@ -35,7 +35,7 @@ from .failover import (
     on_exception,
     on_rejection,
 )
-from .greeting import Greeting
+from .greeting import Greeting, Trust
 from .history import Recorder
 from .liveness import PATIENCE_S, Liveness
 from .lookout import Lookout
@@ -105,7 +105,8 @@ class ClusterClient:
     _tls: ssl.SSLContext | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        addresses = Addresses([(self.host, self.port), *self.others])
+        trust = Trust(accepts_older_members())
+        addresses = Addresses([(self.host, self.port), *self.others], trust=trust)
         self._liveness = Liveness(self.patience_s)
         # A worker may read the file again, from another working directory.
         authority = Path(self.authority).absolute() if self.authority else None
@@ -187,8 +188,7 @@ class ClusterClient:
         self._liveness.heard(now_s)
         try:
             for frame in link.decoder.remaining(link.buffer[:count], session.take):
-                if not session.connected_now:
-                    link.unsent += link.greeting.answer(frame)
+                link.unsent += link.greeting.answer(frame)
                 if isinstance(frame, frames.Welcome) and not session.connected_now:
                     session.connected(frame)
                     self._lookout.greeted(frame, now_s)

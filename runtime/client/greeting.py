@@ -2,56 +2,82 @@
 
 A token goes only to an address that the user gave, or to a peer that has shown that it is a member:
 with its certificate, or without TLS, by answering a challenge (runtime/protocol/member_proof.py).
-A replica that needs no token welcomes the challenge like any other HELLO.
+A replica that needs no token welcomes the client without either.
+
+Members of 0.3.0 and earlier cannot answer. While a cluster has any, a client that is told to accept
+them sends its token to the members that a trusted replica is linked with.
 """
 
 import hmac
-import os
+import secrets
 
 from attrs import define, field
 
 from ..protocol import client_frames as frames
-from ..protocol.member_proof import NONCE_BYTES, ProofKey
+from ..protocol.member_proof import NONCE_BYTES, Secret
 from ..replica.host_address import address_text
 
 BAD_TOKEN = 15
 """The code of ERROR with which a replica refuses a token, or a challenge that it cannot answer."""
 UNPROVEN = (
-    "it has not shown that it is a member that knows the token, and so was not sent it; if it is a "
-    "member of release 0.3.0 or earlier, give its address too, or use TLS"
+    "it has not shown that it is a member that knows the token, and so was not sent it; if some "
+    "members run release 0.3.0 or earlier, give the addresses of all, or set "
+    f"{frames.OLDER_MEMBERS_VARIABLE}=1"
 )
 
 
 @define(eq=False)
+class Trust:
+    """How a client recognizes members. Only a replica that was sent the token can change it."""
+
+    accepts_older_members: bool = False
+    secret: Secret | None = field(default=None, init=False)
+    vouched: frozenset[str] = field(default=frozenset[str](), init=False)
+    """The addresses that need no proof, because the cluster has older members."""
+
+
+@define(eq=False)
 class Greeting:
-    """The first frames of one connection."""
+    """The first frames of one connection, and what it then teaches the client about the members."""
 
     cluster_id: bytes = frames.ANY_CLUSTER
     token: str = field(default="", repr=False)
     untrusted: tuple[str, int] | None = None
     """The address that was dialed, unless the user gave it or TLS verifies it."""
+    trust: Trust = field(factory=Trust)
+    _is_challenging: bool = field(default=False, init=False)
     _awaited_proof: bytes | None = field(default=None, init=False, repr=False)
+    _has_sent_token: bool = field(default=False, init=False)
+    _offered: Secret | None = field(default=None, init=False)
 
     def begin(self) -> bytes:
         """What to send as soon as the socket is connected."""
-        if self.untrusted is None or not self.token:
-            return frames.greeting(self.cluster_id, self.token)
-        key = ProofKey(self.token, self.cluster_id, address_text(self.untrusted))
-        challenge = key.challenge(os.urandom(NONCE_BYTES))
-        self._awaited_proof = key.proof(challenge)
-        return frames.greeting(frames.ANY_CLUSTER, challenge)
+        if not self.token:
+            return frames.greeting(self.cluster_id)
+        if self.untrusted is None or address_text(self.untrusted) in self.trust.vouched:
+            return self._with_token()
+        self._is_challenging = True
+        secret = self.trust.secret
+        if secret is None:
+            return frames.greeting()
+        address = address_text(self.untrusted)
+        nonce = secrets.token_bytes(NONCE_BYTES)
+        self._awaited_proof = secret.proof(nonce, address)
+        return frames.greeting(frames.ANY_CLUSTER, secret.challenge(nonce, address))
 
     def answer(self, frame: frames.Frame) -> bytes:
         """What to send in return for a frame, which is usually nothing. Raises ProtocolError if the
         peer has failed the challenge."""
-        if self._awaited_proof is None:
+        if self._has_sent_token:
+            self._learn(frame)
+        if not self._is_challenging:
             return b""
         match frame:
-            case frames.Proof() if hmac.compare_digest(frame.signature, self._awaited_proof):
-                self._awaited_proof = None
-                return frames.greeting(self.cluster_id, self.token)
+            case frames.Proof() if self._is_proven_by(frame):
+                self._is_challenging = False
+                return self._with_token()
             case frames.Welcome() if frame.cluster_id == self.cluster_id:
-                self._awaited_proof = None
+                self._is_challenging = False
                 return b""
             case frames.Welcome():
                 raise frames.ProtocolError("it belongs to another cluster")
@@ -59,3 +85,30 @@ class Greeting:
                 return b""
             case _:
                 raise frames.ProtocolError(UNPROVEN)
+
+    def _with_token(self) -> bytes:
+        self._has_sent_token = True
+        return frames.greeting(self.cluster_id, self.token, reads_secret=True)
+
+    def _is_proven_by(self, proof: frames.Proof) -> bool:
+        awaited = self._awaited_proof
+        return awaited is not None and hmac.compare_digest(proof.signature, awaited)
+
+    def _learn(self, frame: frames.Frame) -> None:
+        trust = self.trust
+        if isinstance(frame, Secret):
+            self._offered = frame
+            trust.secret = trust.secret or frame
+        elif isinstance(frame, frames.Roster):
+            # A new member that has reached no leader may not have given anyone its key yet.
+            if frame.leader and self._offered is not None:
+                trust.secret = self._offered
+            trust.vouched = self._vouched_by(frame)
+
+    def _vouched_by(self, roster: frames.Roster) -> frozenset[str]:
+        if roster.all_can_prove or not self.trust.accepts_older_members:
+            return frozenset()
+        addresses = set(roster.members.values())
+        if self.untrusted is not None:  # A roster leaves out the address of its sender.
+            addresses.add(address_text(self.untrusted))
+        return frozenset(addresses)

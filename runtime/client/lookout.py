@@ -22,7 +22,7 @@ from attrs import define, field
 from ..protocol import client_frames as frames
 from ..replica.host_address import address_text
 from .failover import Departure, Redirect, TryNext, depart
-from .greeting import Greeting
+from .greeting import Greeting, Trust
 from .liveness import Liveness
 from .reconnect import Address, Addresses
 
@@ -42,6 +42,7 @@ class Scout:
     sent_s: float
     is_given: bool = False
     """Whether the user gave its address."""
+    trust: Trust = field(factory=Trust)
     welcome: frames.Welcome | None = field(default=None, init=False)
     roster: frames.Roster | None = field(default=None, init=False)
     failure: str = field(default="", init=False)
@@ -55,7 +56,7 @@ class Scout:
     def begin(self, token: str, *, has_tls: bool) -> bytes:
         """What to send as soon as the socket is connected."""
         untrusted = None if self.is_given or has_tls else self.address
-        self._greeting = Greeting(self.cluster_id, token, untrusted)
+        self._greeting = Greeting(self.cluster_id, token, untrusted, self.trust)
         return self._greeting.begin()
 
     def receive(self, data: bytes) -> bytes:
@@ -125,8 +126,9 @@ class Lookout:
         ANY_CLUSTER, and a learned one to the cluster that it was learned from."""
         addresses = self.addresses
         if addresses.current in addresses.given:
-            return Greeting(cluster_id, token)
-        return Greeting(addresses.cluster_id, token, None if has_tls else addresses.current)
+            return Greeting(cluster_id, token, trust=addresses.trust)
+        untrusted = None if has_tls else addresses.current
+        return Greeting(addresses.cluster_id, token, untrusted, addresses.trust)
 
     def greeted(self, welcome: frames.Welcome, now_s: float) -> None:
         """There is a new connection, to the current address."""
@@ -216,6 +218,7 @@ class Lookout:
                 addresses.learn(scout.roster, is_from_leader=False)
 
     def _send_scouts(self, targets: Iterable[Address], now_s: float) -> None:
+        addresses = self.addresses
         scouts = self._scouts = {
             address: scout
             for address, scout in self._scouts.items()
@@ -223,8 +226,7 @@ class Lookout:
         }
         for address in targets:
             if address not in scouts and len(scouts) < SCOUTS_MAX:
-                scout = Scout(
-                    address, self.addresses.cluster_id, now_s, address in self.addresses.given
-                )
+                is_given = address in addresses.given
+                scout = Scout(address, addresses.cluster_id, now_s, is_given, addresses.trust)
                 self.io.dispatch(scout)
                 scouts[address] = scout

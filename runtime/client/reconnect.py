@@ -26,6 +26,7 @@ from attrs import define, field
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER, Roster, Welcome
 from ..replica.host_address import address_text, parse_address
+from .greeting import Trust
 
 Address = tuple[str, int]
 
@@ -62,6 +63,7 @@ class Addresses:
 
     known: list[Address]
     rng: random.Random = field(factory=random.Random)
+    trust: Trust = field(factory=Trust, kw_only=True)
     reasons: dict[Address, str] = field(factory=dict[Address, str], init=False)
     """Each address's last failure, for error messages."""
     current: Address | None = field(default=None, init=False)

@@ -19,6 +19,7 @@ from attrs import define, field
 from ...raft import Change, Raft, Refused, Role
 from .._native import lib
 from ..protocol.client_frames import Roster
+from ..protocol.member_proof import PROOFS_SINCE
 from .election_timeout import ElectionTimeout
 from .peer_messages import PeerMessages
 
@@ -59,7 +60,9 @@ class MemberAddresses:
         """Give the gateway the roster. Without room, the next poll does."""
         raft, serves, send = self.raft, self.peers.serves, self.peers.send
         members = {id: serves.get(id, "") for id in sorted(raft.membership.members)}
-        roster = Roster(raft.term, self._leader(), self.election_timeout.current_ms, members)
+        all_can_prove = all(offer.rules >= PROOFS_SINCE for offer in self.peers.offers.values())
+        election_ms = self.election_timeout.current_ms
+        roster = Roster(raft.term, self._leader(), election_ms, members, all_can_prove)
         frame = roster.encode(min(lib.WIRE_ROSTER_BYTES_MAX, send.slot_bytes_max))
         send.write(frame + bytes(-len(frame) % 8))
 

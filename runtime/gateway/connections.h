@@ -42,6 +42,7 @@ struct client_token {
     uint32_t reason_length, denial_length;
     uint8_t reason[160];        /* the text of a refusal */
     uint8_t denial[176];        /* the same as the body of the system request `Denied` */
+    uint8_t secret[48];         /* the SECRET frame for its clients */
 };
 
 /* An operator's request, or any request that was refused. */
@@ -55,7 +56,7 @@ struct audited_request {
 /* What a client has sent in place of its token (runtime/protocol/member_proof.py). */
 struct challenge {
     uint32_t connection, generation;
-    uint8_t bytes[49];          /* the mark, the nonce and the signature */
+    uint8_t bytes[57];          /* the mark, the key's id, the nonce and the signature */
 };
 
 struct gateway_limits {
@@ -72,6 +73,7 @@ struct gateway_limits {
     uint64_t seed[2];           /* random seeds of the hash tables */
     uint32_t tokens_count;      /* 0: no token is needed; else a client must send one of these */
     struct client_token tokens[72];
+    uint8_t open_secret[48];    /* the SECRET frame if no token is needed */
     uint8_t system_command_needs[256], system_query_needs[256];  /* rights, by request number */
     uint16_t denial_number;     /* of the system request `Denied` */
 };

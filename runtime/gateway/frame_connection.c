@@ -61,11 +61,21 @@ static int greet(struct gateway *gateway, struct connection *connection, const u
     return WIRE_FINE;
 }
 
+static void send_secret(struct gateway *gateway, struct connection *connection)
+{
+    const uint8_t *frame = gateway->limits.open_secret;
+    if (connection->token)
+        frame = gateway->limits.tokens[connection->token - 1].secret;
+    connection_send(gateway, connection, frame, sizeof gateway->limits.open_secret);
+}
+
 static void pong(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
     uint8_t answer[WIRE_PING_BYTES];
     connection->reads_details |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_DETAILS) != 0;
     connection->reads_parts |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PARTS) != 0;
+    if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_SECRET)
+        send_secret(gateway, connection);
     if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_ROSTER) {
         connection->reads_roster = 1;
         if (wire_length(gateway->roster))

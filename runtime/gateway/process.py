@@ -22,11 +22,10 @@ import errno
 import os
 import socket
 from collections.abc import Callable
-from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
-from attrs import Factory, define, field, frozen
+from attrs import Factory, define, evolve, field, frozen
 
 from ...actors.limit_warnings import NEAR_LIMIT
 from ...shm import Consumer, Counters, Histogram, Producer, Waiter
@@ -127,6 +126,9 @@ class Gateway:
     """The names in REMEDIES that it has warned about."""
     _listeners: dict[int, socket.socket] = field(init=False)
     """The listening sockets by the number of their protocol."""
+    _protocols_by_number: dict[int, ClientProtocol] = field(
+        init=False, factory=dict[int, ClientProtocol]
+    )
     _tls_clients: "TlsClients | None" = field(init=False, default=None)
     _native: "CData" = field(init=False, repr=False)
     _report: "CData" = field(init=False, repr=False)
@@ -141,7 +143,7 @@ class Gateway:
         slot = (self.limits.frame_bytes_max + 7) & ~7
         assert slot <= self.ingress.slot_bytes_max, "ingress must take the largest frame"
         limits = _native_limits(self.limits, self.identity)
-        write_tokens(limits, self.tokens.active)
+        write_tokens(limits, self.tokens.active, self.tokens.keys)
         native = lib.gateway_new(limits)
         if native == ffi.NULL:
             raise MemoryError("no memory for the gateway's tables")
@@ -153,6 +155,8 @@ class Gateway:
             assert self.peers.descriptors is self.descriptors
             ends = (*ends, *self.peers.ends)
             self.peers.start_forwarding(self._native, self._loop)
+            self.peers.greeted = self._register_peer
+            self._offer_keys()
         self.doorbell.watch(ends)
         if self.tls is not None:
             from .tls_clients import TlsClients
@@ -162,15 +166,21 @@ class Gateway:
         for listener, protocol in self.protocols:
             number = protocol.add_to(self._native, self.limits)
             self._listeners[number] = listener
-            if self.peers is not None:
-                self.peers.greeted = partial(self._register_peer, protocol, number)
+            self._protocols_by_number[number] = protocol
         for number, listener in self._listeners.items():
             self._watch(listener.fileno(), lib.WATCH_LISTENER + number)
         self._watch(self.descriptors.fileno(), lib.WATCH_PYTHON_SOCKETS)
         self._watch(self.doorbell.fileno(), lib.WATCH_DOORBELL)
 
-    def _register_peer(self, protocol: ClientProtocol, number: int, hello: "Hello") -> None:
-        protocol.add_peer(self._native, number, hello.serves, hello.resp)
+    def _register_peer(self, hello: "Hello") -> None:
+        self.tokens.add_keys(hello.keys)
+        self._offer_keys()
+        for number, protocol in self._protocols_by_number.items():
+            protocol.add_peer(self._native, number, hello.serves, hello.resp)
+
+    def _offer_keys(self) -> None:
+        assert self.peers is not None
+        self.peers.own = evolve(self.peers.own, keys=self.tokens.keys.encode())
 
     @property
     def address(self) -> tuple[str, int]:
@@ -247,7 +257,7 @@ class Gateway:
             self._deliver_send(now_ns)
         if reasons & lib.LOOP_CHALLENGE:
             serves = "" if self.peers is None else self.peers.own.serves
-            self.tokens.answer_challenges(self._native, self.identity.cluster_id, serves)
+            self.tokens.answer_challenges(self._native, serves)
         if reasons & lib.LOOP_ACCEPT:
             self._accept(now_ns)
         if now_ns >= self._tick_ns:

@@ -20,8 +20,8 @@ from ...actors.system_messages import system_requests as requests
 from .._native import ffi, lib
 from ..errors import OperatorError
 from ..protocol import slots
-from ..protocol.client_frames import Proof
-from ..protocol.member_proof import ProofKey
+from ..protocol.client_frames import Proof, secret_frame
+from ..protocol.member_proof import MemberKeys
 from ..replica.durable_files import file_stamp
 from ..replica.reporting import reporting
 from ..replica.token_file import ROLES, Token, read_token_file
@@ -30,6 +30,9 @@ if TYPE_CHECKING:
     from .._native import CData
 
 POLL_NS = 500_000_000
+NO_TOKEN = ""
+"""Stands for the token in the secret of a replica that requires none. With that secret, its clients
+can go on to the members that already do."""
 ALL_RIGHTS = lib.RIGHT_COMMANDS | lib.RIGHT_CALLERS | lib.RIGHT_WORK | lib.RIGHT_OPERATE
 RIGHTS = {
     "read": 0,
@@ -55,7 +58,7 @@ CONTROLS = {
 }
 
 
-def write_tokens(limits: "CData", tokens: Sequence[Token]) -> None:
+def write_tokens(limits: "CData", tokens: Sequence[Token], keys: MemberKeys) -> None:
     """Fill in the part of a `struct gateway_limits` that authorization.c reads."""
     limits.tokens_count = len(tokens)
     for index, token in enumerate(tokens):
@@ -68,6 +71,8 @@ def write_tokens(limits: "CData", tokens: Sequence[Token]) -> None:
         native.lacks = ALL_RIGHTS & ~RIGHTS[token.role]
         native.reason_length, native.reason = len(reason), reason.encode()
         native.denial_length, native.denial = len(denial), denial
+        native.secret = secret_frame(keys.secret_for(token.secret))
+    limits.open_secret = secret_frame(keys.secret_for(NO_TOKEN))
     limits.denial_number = message_version(requests.Denied)
     for number in range(1, len(limits.system_command_needs)):
         limits.system_command_needs[number] = NEEDS[requests.ROLES.get(number, "operator")]
@@ -85,6 +90,7 @@ class Tokens:
     from_file: tuple[Token, ...] = ()
     path: Path | None = None
     report: Callable[[dict[str, Any]], None] = lambda _: None
+    keys: MemberKeys = field(factory=MemberKeys.decode)
     _loaded: tuple[int, int, int] | None = field(default=None, init=False)
     _polled: tuple[int, int, int] | None = field(default=None, init=False)
     _poll_ns: int = field(default=0, init=False)
@@ -111,7 +117,7 @@ class Tokens:
         # A file that is still being written might end in the middle of a secret.
         if before == self._polled != self._loaded and self._reload(self.path):
             limits = ffi.new("struct gateway_limits *")
-            write_tokens(limits, self.active)
+            write_tokens(limits, self.active, self.keys)
             lib.gateway_set_tokens(gateway, limits)
             names = ", ".join(f"{token.name} ({token.role})" for token in self.from_file)
             self.report({"notice": f"Reloaded the tokens in {self.path}: {names}."})
@@ -125,13 +131,18 @@ class Tokens:
             self.report({"warning": f"{error} The previous tokens stay valid."})
         return self.from_file != before
 
-    def answer_challenges(self, gateway: "CData", cluster_id: bytes, serves: str) -> None:
+    def add_keys(self, encoded: bytes) -> None:
+        """Take the keys that another member knows, and have the supervisor store any new ones."""
+        if self.keys.merge(encoded):
+            self.report({"member_keys": self.keys.encode().hex()})
+
+    def answer_challenges(self, gateway: "CData", serves: str) -> None:
         """Prove to the clients that have asked that this is the member which advertises `serves`."""
         report = lib.gateway_report(gateway)
-        keys = [ProofKey(token.secret, cluster_id, serves) for token in self.active]
+        tokens = [*(token.secret for token in self.active), NO_TOKEN]
         for index in range(report.challenged):
             challenge = bytes(ffi.buffer(report.challenges[index].bytes))
-            proof = next(filter(None, (key.proof(challenge) for key in keys)), None)
+            proof = self.keys.answer(challenge, tokens, serves)
             frame = b"" if proof is None else Proof(proof).encode()
             lib.gateway_prove(gateway, index, frame, len(frame))
         report.challenged = 0

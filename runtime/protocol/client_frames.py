@@ -31,6 +31,7 @@ from ...actors.protocol.slot_layout import (
 )
 from ..errors import LeftfoldError
 from .answer_parts import Joiner
+from .member_proof import Secret
 
 PROTOCOL_VERSION = 1
 MAGIC = b"leftfold"
@@ -40,6 +41,8 @@ READS_PARTS = 0x4000
 """The client can join the parts of a large answer (answer_parts.py)."""
 READS_ROSTER = 0x2000
 """The client wants the Roster, now and whenever it changes."""
+READS_SECRET = 0x1000
+"""The client wants the Secret for its token (member_proof.py)."""
 ANY_CLUSTER = bytes(16)
 LAST_REQUEST_MAX = 1 << 62
 """No session gets this far, and a client's signed 64-bit numbers can still count on from it."""
@@ -50,6 +53,7 @@ TOKEN_BYTES_MAX = 64
 TOKEN_VARIABLE = "LEFTFOLD_TOKEN"
 """The environment variable with the token, for clients and replicas."""
 AUTHORITY_VARIABLE = "LEFTFOLD_TLS_AUTHORITY"
+OLDER_MEMBERS_VARIABLE = "LEFTFOLD_TRUST_OLDER_MEMBERS"
 CALLER_BYTES_MAX = 256
 KEY_BYTES_MAX = 1024
 """The longest key that a gateway takes; no more than a quarter of its longest frame."""
@@ -60,6 +64,7 @@ PING = Struct("<IHHQ")
 REFUSED = Struct("<IHH16sQ")
 UNSUBSCRIBE = Struct("<IHH16sQ")
 ROSTER = Struct("<IHHQQQ")
+SECRET = Struct("<IHH8s32s")
 
 Position: TypeAlias = tuple[int, int, int]
 """The position of an event: the log index of its entry, the ordinal of the command in the entry,
@@ -246,6 +251,8 @@ class Roster:
     election_ms: int
     members: dict[int, str]
     """Where each serves clients; empty for the sender, and for members that it has no link to."""
+    all_can_prove: bool = False
+    """Whether the sender and all that it is linked with are new enough to answer a challenge."""
 
     def encode(self, bytes_max: int) -> bytes:
         """The frame. Addresses that do not fit are left out."""
@@ -256,7 +263,8 @@ class Roster:
             listed.append(b"%d=%s" % (id, encoded if room >= 0 else b""))
         text = b",".join(listed)
         fields = (self.term, self.leader, self.election_ms)
-        return ROSTER.pack(ROSTER.size + len(text), SlotType.ROSTER, 0, *fields) + text
+        length = ROSTER.size + len(text)
+        return ROSTER.pack(length, SlotType.ROSTER, self.all_can_prove, *fields) + text
 
 
 Frame: TypeAlias = (
@@ -271,6 +279,7 @@ Frame: TypeAlias = (
     | Pong
     | Roster
     | Proof
+    | Secret
 )
 
 
@@ -352,10 +361,13 @@ def decode(frame: bytes) -> Frame:
             return Error(tag, frame[HEADER.size :].decode(errors="replace"))
         case SlotType.PROOF:
             return Proof(frame[HEADER.size :])
+        case SlotType.SECRET:
+            return Secret(*SECRET.unpack_from(frame)[3:])
         case SlotType.ROSTER:
             _, _, _, term, leader, election_ms = ROSTER.unpack_from(frame)
             listed = (each.partition("=") for each in frame[ROSTER.size :].decode().split(","))
-            return Roster(term, leader, election_ms, {int(id): at for id, _, at in listed if id})
+            members = {int(id): at for id, _, at in listed if id}
+            return Roster(term, leader, election_ms, members, bool(tag & 1))
         case _:
             return Pong(PING.unpack_from(frame)[3])
 
@@ -372,6 +384,7 @@ FIXED_BYTES: dict[int, int] = {
     SlotType.PONG: PING.size,
     SlotType.ROSTER: ROSTER.size,
     SlotType.PROOF: HEADER.size,
+    SlotType.SECRET: SECRET.size,
 }
 
 
@@ -388,10 +401,19 @@ def hello(cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "") -> bytes:
     return HELLO.pack(length, SlotType.HELLO, PROTOCOL_VERSION, cluster_id, MAGIC) + secret
 
 
-def greeting(cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "") -> bytes:
+def secret_frame(secret: Secret) -> bytes:
+    """The frame in which a gateway sends a client its secret."""
+    return SECRET.pack(SECRET.size, SlotType.SECRET, 0, secret.key_id, secret.value)
+
+
+def greeting(
+    cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "", *, reads_secret: bool = False
+) -> bytes:
     """HELLO, and then the features that this client supports. They are in the tag of a PING, which
     older gateways ignore."""
     features = READS_DETAILS | READS_PARTS | READS_ROSTER
+    if reads_secret:
+        features |= READS_SECRET
     return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, features, 0)
 
 

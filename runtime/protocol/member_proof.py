@@ -1,49 +1,113 @@
 """How a replica without TLS shows a client that it is a member, before it is given the token.
 
-The client sends a HELLO with a *challenge* in place of its token, the replica answers with a PROOF,
-and the client sends its real HELLO. Both messages are HMACs of a fresh nonce, under a key made of:
+Each member draws a random *key*, and members exchange all the keys that they know when they link.
+A member that has accepted a client's token sends it a *secret*: the HMAC of that token under its key.
+Every member can compute the same secret, and a client with another token cannot.
 
-- the token, so only one who has it already can answer;
-- the cluster's id, which the client got from a replica that it trusts, and does not send with the
-  challenge. Without it, a stranger cannot test guesses of the token against the challenge;
-- the address that was dialed, so a stranger cannot have a member at another address answer.
+At an address that it has only learned, the client sends a HELLO with a *challenge* in place of its
+token. The replica answers with a PROOF, and the client then sends its real HELLO. The challenge and
+the proof are HMACs under the secret. They cover a fresh nonce, so neither can be reused, and the
+address that was dialed, so a stranger cannot have a member at another address answer. No key is ever
+sent to a client, and without the key, nothing here can test a guess of a token.
 
-Web pages are told the cluster's id, so a stranger who can also open a page can test guesses. Only a
-random token withstands that; members share no other secret that could take the id's place.
-
-A replica answers only a valid challenge. This does not stop one who can read or redirect the traffic
-to a member; that takes TLS.
+This does not stop someone who can read or redirect the traffic, or pose as a replica to the members.
+That takes TLS.
 """
 
 import hmac
+import secrets
+from collections.abc import Iterable
 
-from attrs import field, frozen
+from attrs import define, field, frozen
 
+PROOFS_SINCE = 9
+"""Replicas that support this cluster version exchange keys and answer challenges."""
 MARK = b"\xff"
 """Begins a challenge. No token does, since tokens are UTF-8."""
+KEY_BYTES = 32
+KEY_ID_BYTES = 8
 NONCE_BYTES = 16
+KEYS_MAX = 64
+"""A client's secret outlasts about this many new members, even if the client never reconnects."""
 
 
 @frozen
-class ProofKey:
-    """What a client and the member at one address have in common."""
+class Secret:
+    """What the members have in common with the clients of one token."""
 
-    token: str = field(repr=False)
-    cluster_id: bytes
-    address: str
+    key_id: bytes
+    value: bytes = field(repr=False)
 
-    def challenge(self, nonce: bytes) -> bytes:
-        """What the client sends."""
+    def challenge(self, nonce: bytes, address: str) -> bytes:
+        """What the client sends to this address."""
         assert len(nonce) == NONCE_BYTES
-        return MARK + nonce + self._signature(b"client", nonce)
+        signature = _sign(self.value, b"client" + nonce + address.encode())
+        return MARK + self.key_id + nonce + signature
 
-    def proof(self, challenge: bytes) -> bytes | None:
-        """What the member answers; None unless the challenge was made with this key."""
-        nonce = challenge[len(MARK) :][:NONCE_BYTES]
-        if not hmac.compare_digest(challenge, self.challenge(nonce)):
+    def proof(self, nonce: bytes, address: str) -> bytes:
+        """What the member at this address answers."""
+        return _sign(self.value, b"member" + nonce + address.encode())
+
+
+@define
+class MemberKeys:
+    """The keys that one member knows, by id. Its own is the first."""
+
+    _keys: dict[bytes, bytes] = field(repr=False)
+
+    @classmethod
+    def decode(cls, encoded: bytes = b"") -> "MemberKeys":
+        """The keys that `encode` wrote, or a new key if there are none."""
+        return cls(_by_id(encoded) or _by_id(secrets.token_bytes(KEY_BYTES)))
+
+    def encode(self) -> bytes:
+        """All keys, for the other members and for the disk."""
+        return b"".join(self._keys.values())
+
+    def merge(self, encoded: bytes) -> bool:
+        """Add the keys of another member, and return whether any was new."""
+        if _by_id(encoded).keys() <= self._keys.keys():
+            return False
+        self._keys = _by_id(self._own + b"".join(_by_id(encoded).values()) + self.encode())
+        return True
+
+    def secret_for(self, token: str) -> Secret:
+        """What to send a client whose token has been accepted."""
+        return _secret(self._own, token)
+
+    def answer(self, challenge: bytes, tokens: Iterable[str], address: str) -> bytes | None:
+        """The proof of the member at this address; None unless a client of one of these tokens made
+        the challenge for that address."""
+        fields = challenge.removeprefix(MARK)
+        key = self._keys.get(fields[:KEY_ID_BYTES])
+        if key is None:
             return None
-        return self._signature(b"member", nonce)
+        nonce = fields[KEY_ID_BYTES : KEY_ID_BYTES + NONCE_BYTES]
+        for token in tokens:
+            secret = _secret(key, token)
+            if hmac.compare_digest(challenge, secret.challenge(nonce, address)):
+                return secret.proof(nonce, address)
+        return None
 
-    def _signature(self, sender: bytes, nonce: bytes) -> bytes:
-        key = self.cluster_id + self.token.encode()
-        return hmac.digest(key, sender + nonce + self.address.encode(), "sha256")
+    @property
+    def _own(self) -> bytes:
+        return next(iter(self._keys.values()))
+
+
+def _by_id(encoded: bytes) -> dict[bytes, bytes]:
+    """The first KEYS_MAX distinct keys. An incomplete one at the end is ignored."""
+    ends = range(KEY_BYTES, len(encoded) + 1, KEY_BYTES)
+    keys = list(dict.fromkeys(encoded[end - KEY_BYTES : end] for end in ends))
+    return {_id_of(key): key for key in keys[:KEYS_MAX]}
+
+
+def _id_of(key: bytes) -> bytes:
+    return _sign(key, b"id")[:KEY_ID_BYTES]
+
+
+def _secret(key: bytes, token: str) -> Secret:
+    return Secret(_id_of(key), _sign(key, b"token" + token.encode()))
+
+
+def _sign(key: bytes, message: bytes) -> bytes:
+    return hmac.digest(key, message, "sha256")

@@ -48,16 +48,16 @@ def write_new(path: Path, content: bytes) -> bool:
     return True
 
 
-def replace(path: Path, content: bytes) -> None:
+def replace(path: Path, content: bytes, *, mode: int = 0o644) -> None:
     """Write a file atomically. It replaces an existing one."""
     temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
-    _write_synced(temporary, content)
+    _write_synced(temporary, content, mode)
     temporary.replace(path)
     sync_directory(path.parent)
 
 
-def _write_synced(path: Path, content: bytes) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
+def _write_synced(path: Path, content: bytes, mode: int = 0o644) -> None:
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)

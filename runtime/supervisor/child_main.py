@@ -174,6 +174,8 @@ def _run_gateway(context: ProcessContext) -> int:
     from ..gateway.listeners import listen, require_certificates
     from ..gateway.python_sockets import PythonSockets
     from ..gateway.tokens import Tokens
+    from ..protocol.member_proof import MemberKeys
+    from ..replica.member_key_file import load_member_keys
     from ..replica.token_file import unnamed
 
     config, identity = context.config, context.identity
@@ -218,6 +220,7 @@ def _run_gateway(context: ProcessContext) -> int:
             config.file_tokens,
             Path(config.token_file) if config.token_file else None,
             context.report,
+            MemberKeys.decode(load_member_keys(config.directory)),
         ),
         warn=lambda message: context.report({"warning": message}),
         heartbeat=context.running_command().set_gateway_turns,

@@ -45,6 +45,7 @@ from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
 from ..replica.environment import clean_environment, environment_warnings
 from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
+from ..replica.member_key_file import save_member_keys
 from ..replica.placement import Placement, is_local
 from ..replica.reporting import reporting
 from ..replica.running_command import RunningCommand
@@ -535,6 +536,8 @@ class Supervisor:
             case {"audit": records}:
                 for level, message in write_audit(self.config.directory, records):
                     self.observer(level, {"sentence": message})
+            case {"member_keys": encoded}:
+                save_member_keys(self.config.directory, bytes.fromhex(encoded))
             case {"expired_ns": time_ns}:
                 for message in erase_keys(self.config.directory, time_ns):
                     self._warn(message)

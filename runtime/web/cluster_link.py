@@ -26,6 +26,7 @@ from ..errors import OperatorError
 from ..protocol import client_frames as frames
 from ..protocol.answer_parts import Joiner
 
+ABOUT_MEMBERS = (SlotType.SECRET, SlotType.ROSTER)
 OUTPUT_BYTES_MAX = 1024 * 1024
 """Once this much is queued for the leader, the server stops reading from browsers."""
 
@@ -74,7 +75,7 @@ class _Connection(asyncio.Protocol):
         self.write(self.greeting.begin())
 
     def greet(self, frame: bytes) -> bool:
-        """Take a frame up to the WELCOME. Returns False if the connection ends because of it."""
+        """Give the greeting a frame. Returns False if the connection ends because of it."""
         try:
             (decoded,) = frames.Decoder().receive(frame)
             self.write(self.greeting.answer(decoded))
@@ -202,7 +203,9 @@ class ClusterLink:
         self._liveness.heard(now_s)
         forwarded: list[tuple[int, bytes]] = []
         for kind, frame in batch:
-            if self._connection is not connection and not connection.greet(frame):
+            is_about_members = kind in ABOUT_MEMBERS
+            is_welcomed = self._connection is connection
+            if (is_about_members or not is_welcomed) and not connection.greet(frame):
                 return
             match kind:
                 case SlotType.WELCOME | SlotType.ERROR | SlotType.ROSTER:
@@ -220,7 +223,7 @@ class ClusterLink:
                 case SlotType.REFUSED:
                     if not self._leave_refusing(connection, frame):
                         forwarded.append((kind, frame))
-                case SlotType.PONG | SlotType.PROOF:
+                case SlotType.PONG | SlotType.PROOF | SlotType.SECRET:
                     pass
                 case _:
                     if kind in (SlotType.REPLY, SlotType.ANSWER):

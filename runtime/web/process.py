@@ -23,6 +23,8 @@ from ...actors.protocol.rejection import without_details
 from ...actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
 from ...actors.schema.routes import encode_body
 from ...actors.system_messages.web_requests import Outcome, ReadChanges, WebLoad
+from ..client.credentials import accepts_older_members
+from ..client.greeting import Trust
 from ..client.reconnect import Addresses, parse
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
@@ -63,7 +65,8 @@ class WebServer:
         """Raises OperatorError."""
         self.config, self.limits = config, config.limits
         self.exposure = Exposure(app, config.default_allow)
-        self.link = ClusterLink(Addresses([*parse(config.connect)]), config.credentials, self)
+        addresses = Addresses([*parse(config.connect)], trust=Trust(accepts_older_members()))
+        self.link = ClusterLink(addresses, config.credentials, self)
         self.calls = ClusterCalls(self.link.send)
         self.feed = EventFeed(self.exposure, config, self.link.send, self.may_skip, self._caught_up)
         self.live = LiveQueries(

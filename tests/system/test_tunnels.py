@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 import pytest
 from counting import Add
 from processes.cluster import STEADY, cluster
-from processes.replica import DEADLINE_S, replica
+from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, Client
 from leftfold.runtime.client.credentials import Credentials
@@ -85,11 +85,15 @@ def firewall(members, monkeypatch):
     monkeypatch.setattr(socket, "create_connection", refuse)
 
 
-def scouted(address, cluster_id):
-    scout = Scout(address, cluster_id, 0)
+def trust_from(members, address):
+    return scouted(address, members.cluster_id, is_given=True).trust
+
+
+def scouted(address, cluster_id, **options):
+    scout = Scout(address, cluster_id, 0, **options)
     with socket.create_connection(address, DEADLINE_S) as link:
         link.sendall(scout.begin(TOKEN, has_tls=False))
-        while not (scout.welcome or scout.is_over):
+        while not (scout.is_over or (scout.roster if scout.is_given else scout.welcome)):
             data = link.recv(4096)
             assert data
             if answer := scout.receive(data):
@@ -147,12 +151,39 @@ def test_every_kind_of_client_goes_on_to_a_member_that_proves_itself(members):
     with BlockingClient.connect([follower], token=TOKEN) as client:
         client.ask("a", Add(1))
     assert find_leader.find_leader([follower])[0] == members.chief
-    assert scouted(follower, members.cluster_id).welcome
+    assert scouted(follower, members.cluster_id, trust=trust_from(members, members.chief)).welcome
+
+
+def test_a_member_still_proves_itself_when_it_restarts_alone(tmp_path, monkeypatch):
+    monkeypatch.setenv("LEFTFOLD_TOKEN", TOKEN)
+    with cluster(tmp_path, count=2, tokens=(TOKEN,)) as running:
+        trust = trust_from(running, running.serves[1])
+        running.kill(1)
+        running.kill(2)
+        running.start(2)
+
+        def is_proven():
+            with suppress(ConnectionError):
+                return scouted(running.serves[2], running.cluster_id, trust=trust).welcome
+
+        wait_until(is_proven, "the proof")
+        assert (running.path(2) / "member-keys").stat().st_mode & 0o077 == 0
+
+
+def test_a_member_without_tokens_leads_clients_to_one_that_has_them(tmp_path, monkeypatch):
+    monkeypatch.setenv("LEFTFOLD_TOKEN", TOKEN)
+    with cluster(tmp_path, count=2) as running:
+        running.kill(2)
+        running.start(2, tokens=(TOKEN,))
+        running.wait_ready()
+        trust = trust_from(running, running.serves[1])
+        assert scouted(running.serves[2], running.cluster_id, trust=trust).welcome
 
 
 def test_a_program_that_passes_the_challenge_on_to_a_member_gets_no_token(members):
+    trust = trust_from(members, members.chief)
     with proxy(members.chief) as (address, heard):
-        assert "has not shown" in scouted(address, members.cluster_id).failure
+        assert "has not shown" in scouted(address, members.cluster_id, trust=trust).failure
         learned = MemberAddress.of(address, members.cluster_id.hex(), 1, is_given=False)
         with pytest.raises(OperatorError, match="has not shown"), AdminClient(learned):
             pass
@@ -160,7 +191,8 @@ def test_a_program_that_passes_the_challenge_on_to_a_member_gets_no_token(member
 
 
 def test_a_proof_holds_once_and_admits_nobody(members):
-    first, second = (Greeting(members.cluster_id, TOKEN, members.chief) for _ in range(2))
+    trust = trust_from(members, members.followers[0])
+    first, second = (Greeting(members.cluster_id, TOKEN, members.chief, trust) for _ in range(2))
     with socket.create_connection(members.chief, DEADLINE_S) as link:
         link.sendall(first.begin())
         (proof,) = frames.Decoder().receive(link.recv(4096))

@@ -8,6 +8,7 @@ import os
 import socket
 import ssl
 import time
+from functools import cache
 from pathlib import Path
 from typing import Any, Self
 
@@ -17,9 +18,9 @@ from ...actors.message import Command
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...runtime.client.codec import Reply, call
-from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials
+from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials, accepts_older_members
 from ...runtime.client.failover import reason_of
-from ...runtime.client.greeting import Greeting
+from ...runtime.client.greeting import Greeting, Trust
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.protocol.slots import CONTROL
@@ -82,6 +83,12 @@ def recorded_address(directory: Path) -> Address | None:
     return LOOPBACKS.get(address, address), record["port"]
 
 
+@cache
+def _trust_for(credentials: Credentials) -> Trust:
+    """The connections of a command share what they learn about the members."""
+    return Trust(accepts_older_members())
+
+
 @define
 class AdminClient:
     """A connection to one replica, for one request at a time."""
@@ -92,6 +99,7 @@ class AdminClient:
     _session: bytes = field(factory=lambda: os.urandom(16), init=False)
     _request: int = field(default=0, init=False)
     _socket: socket.socket | None = field(default=None, init=False)
+    _greeting: Greeting = field(factory=Greeting, init=False)
     _decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
     _received: list[frames.Frame] = field(factory=list[frames.Frame], init=False)
 
@@ -101,7 +109,7 @@ class AdminClient:
                 self._reach(self.address)
             else:
                 self._connect()
-                self._send(frames.hello(token=self.credentials.token))
+                self._greet(frames.ANY_CLUSTER, None)
         except BaseException:
             self.__exit__()
             raise
@@ -113,22 +121,21 @@ class AdminClient:
         for _ in range(ATTEMPTS_MAX):
             self._connect()
             untrusted = None if is_trusted else member
-            welcome = self._greet(Greeting(member.cluster_id, self.credentials.token, untrusted))
-            if welcome.replica_id == member.replica_id:
+            self._greet(member.cluster_id, untrusted)
+            if self._welcome().replica_id == member.replica_id:
                 return
             self.__exit__()
         raise OperatorError(f"{self._name} does not lead to replica {member.replica_id}.")
 
-    def _greet(self, greeting: Greeting) -> frames.Welcome:
-        self._send(greeting.begin())
+    def _greet(self, cluster_id: bytes, untrusted: Address | None) -> None:
+        trust = _trust_for(self.credentials)
+        self._greeting = Greeting(cluster_id, self.credentials.token, untrusted, trust)
+        self._send(self._greeting.begin())
+
+    def _welcome(self) -> frames.Welcome:
         deadline = time.monotonic() + self.deadline_s
         while True:
             frame = self._next_frame(deadline)
-            try:
-                if answer := greeting.answer(frame):
-                    self._send(answer)
-            except frames.ProtocolError as error:
-                raise OperatorError(f"Cannot use {self._name}: {error}.") from None
             if isinstance(frame, frames.Error):
                 raise self._closed(frame)
             if isinstance(frame, frames.Welcome):
@@ -226,7 +233,13 @@ class AdminClient:
                 self._received = self._decoder.receive(data)
             except frames.ProtocolError as error:
                 raise self._unreachable(f"it is not a leftfold replica ({error})") from None
-        return self._received.pop(0)
+        frame = self._received.pop(0)
+        try:
+            if answer := self._greeting.answer(frame):
+                self._send(answer)
+        except frames.ProtocolError as error:
+            raise OperatorError(f"Cannot use {self._name}: {error}.") from None
+        return frame
 
     def _closed(self, error: frames.Error) -> OperatorError:
         return OperatorError(f"The replica at {self._name} closed the connection: {error.text}.")

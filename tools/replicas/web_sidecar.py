@@ -7,7 +7,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from ...runtime.protocol.client_frames import AUTHORITY_VARIABLE, TOKEN_VARIABLE
+from ...runtime.protocol.client_frames import (
+    AUTHORITY_VARIABLE,
+    OLDER_MEMBERS_VARIABLE,
+    TOKEN_VARIABLE,
+)
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import address_text, host_of, is_unspecified
 from ...runtime.replica.settings_file import SettingsFile
@@ -87,7 +91,12 @@ def replica_web_sidecar(
 
 def gateway_environment(config: ReplicaConfig) -> dict[str, str]:
     """The replica's credentials, for a sidecar that acts on behalf of its users."""
-    return {AUTHORITY_VARIABLE: config.tls_authority, TOKEN_VARIABLE: config.token_for("gateway")}
+    return {
+        AUTHORITY_VARIABLE: config.tls_authority,
+        TOKEN_VARIABLE: config.token_for("gateway"),
+        # No tunnel lies between a sidecar and its replica, so an address means the same to both.
+        OLDER_MEMBERS_VARIABLE: "1",
+    }
 
 
 def certified_address(config: ReplicaConfig, address: tuple[str, int]) -> str:

@@ -12,6 +12,8 @@ in their header tells them apart:
                  yet; follows a HELLO whose `instance` announces it
     RELEASE   8  text: its leftfold and Python (release.py); follows NAMES if that offers cluster
                  version 7 or later
+    KEYS      8  the members' keys that it knows (member_proof.py); follows RELEASE if NAMES offers
+                 cluster version 9 or later
     REFUSED   8  text: the reason, one sentence; then the connection is closed
     ALIVE        empty: shows that the replica is alive when Raft has nothing to send
 
@@ -23,7 +25,7 @@ First-release replicas (c87f290) compare the Python version and the one build st
 and reject a peer that differs in either. HELLO therefore carries the values that they expect.
 NAMES, which they mistake for an ALIVE, carries the names by which later replicas compare builds.
 First-release replicas draw all 64 bits of `instance`; in later ones the upper half is NAMES_FOLLOW.
-Replicas that do not know RELEASE mistake it for an ALIVE too.
+Replicas that do not know RELEASE or KEYS mistake them for an ALIVE too.
 
 Guarantees: `read_hello` accepts any bytes, and raises nothing but NotAPeer. `object_to` returns the
 reason to reject a replica, or None.
@@ -40,12 +42,13 @@ from ...errors import LeftfoldError, OperatorError
 from ...protocol import slots
 from ...protocol.build_names import Build
 from ...protocol.build_offer import BuildOffer
+from ...protocol.member_proof import PROOFS_SINCE
 from ...replica.host_address import host_and_port
 
 PROTOCOL_VERSION = 1
 MAGIC = b"leftpeer"
 HELLO, REFUSED, ALIVE = 1, 2, 3
-NAMES = RELEASE = ALIVE
+NAMES = RELEASE = KEYS = ALIVE
 RELEASE_SINCE = 7
 """Replicas that support this cluster version send RELEASE."""
 NAMES_FOLLOW = 0x6E616D65
@@ -84,7 +87,7 @@ class NotAPeer(LeftfoldError):
 
 @frozen(kw_only=True)
 class Hello:
-    """The contents of HELLO, NAMES and RELEASE: who sends them, and to which replica."""
+    """The contents of HELLO, NAMES, RELEASE and KEYS: who sends them, and to which replica."""
 
     cluster_id: bytes
     source: int
@@ -108,6 +111,8 @@ class Hello:
     release: str = ""
     """The leftfold and the Python that it runs, as `Release` writes them; empty if it is too old
     to say."""
+    keys: bytes = field(default=b"", repr=False)
+    """The members' keys, as `MemberKeys` encodes them."""
     python: tuple[int, int] = field(default=sys.version_info[:2])
     """The version of Python, which first-release replicas compare with their own."""
     version: int = PROTOCOL_VERSION
@@ -140,6 +145,8 @@ class Hello:
         frame += _text_frame(NAMES, self.offers + resp + founders, NAMES_BYTES_MAX)
         if self.rules >= RELEASE_SINCE:
             frame += _text_frame(RELEASE, self.release, NAMES_BYTES_MAX)
+        if self.rules >= PROOFS_SINCE:
+            frame += _frame(KEYS, self.keys)
         return frame
 
     @property
@@ -189,7 +196,12 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
     hello = _read(bytes(data[:length]))
     if not hello.names_follow:
         return hello, end
-    if (frame := _read_text_frame(data, end)) is None:
+    return _read_announced(hello, data, end)
+
+
+def _read_announced(hello: Hello, data: bytes | bytearray, end: int) -> tuple[Hello, int] | None:
+    """Complete a HELLO that ends at `end` with the frames that follow it."""
+    if (frame := _read_frame(data, end)) is None:
         return None
     names, end = frame
     if not names:
@@ -200,9 +212,14 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
     offer = BuildOffer.read("\n".join(lines))
     release = b""
     if offer.rules >= RELEASE_SINCE:
-        if (frame := _read_text_frame(data, end)) is None:
+        if (frame := _read_frame(data, end)) is None:
             return None
         release, end = frame
+    keys = b""
+    if offer.rules >= PROOFS_SINCE:
+        if (frame := _read_frame(data, end)) is None:
+            return None
+        keys, end = frame
     complete = evolve(
         hello,
         build=offer.build.text,
@@ -211,6 +228,7 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
         founders=founders,
         resp=resp,
         release=read_text(release[:TEXT_BYTES_MAX]),
+        keys=keys,
     )
     return complete, end
 
@@ -222,8 +240,8 @@ def _pop_line(lines: list[str], prefix: str) -> str:
     return ""
 
 
-def _read_text_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:
-    """The text of the NAMES or RELEASE at `at`, and where it ends; None if it is not complete."""
+def _read_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:
+    """The body of the NAMES, RELEASE or KEYS at `at`, and its end; None if it is not complete."""
     if len(data) < at + slots.HEADER_BYTES:
         return None
     length, kind, tag = slots.HEADER.unpack_from(data, at)
@@ -273,9 +291,12 @@ def refusal(reason: str) -> bytes:
 
 
 def _text_frame(tag: int, message: str, bytes_max: int) -> bytes:
-    text = message.encode()[: bytes_max - slots.HEADER_BYTES]
-    head = slots.HEADER.pack(slots.HEADER_BYTES + len(text), slots.PEER, tag)
-    return head + text + bytes(-len(text) % 8)
+    return _frame(tag, message.encode()[: bytes_max - slots.HEADER_BYTES])
+
+
+def _frame(tag: int, body: bytes) -> bytes:
+    head = slots.HEADER.pack(slots.HEADER_BYTES + len(body), slots.PEER, tag)
+    return head + body + bytes(-len(body) % 8)
 
 
 def python_expected(clause: str) -> tuple[int, int] | None:

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import count
 
 from harnesses.gateway_thread import Fold
-from harnesses.socketless_connections import CLUSTER, ping
+from harnesses.socketless_connections import ping
 from harnesses.stepped_gateway import SteppedGateway
 
 from fuzzers.client import SESSION, conversation
@@ -16,7 +16,7 @@ from fuzzers.sample_app import app
 from leftfold.actors.system_messages.system_requests import REQUESTS, SYSTEM
 from leftfold.runtime._native import lib
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.protocol.member_proof import NONCE_BYTES, ProofKey
+from leftfold.runtime.protocol.member_proof import KEY_BYTES, NONCE_BYTES, MemberKeys
 
 TOKEN = "the-token-of-the-fuzzer"
 NO_FIELDS = b"\x80"
@@ -34,7 +34,10 @@ def seeds():
     yield greeting + b"".join(requests for requests, _ in conversation())
     opening = greeting + frames.open_session(SESSION, b"ann")
     yield opening + ping(1) + frames.close_session(SESSION)
-    challenge = ProofKey(TOKEN, CLUSTER, "").challenge(bytes(NONCE_BYTES))
+    challenge = (
+        MemberKeys.decode(bytes(KEY_BYTES)).secret_for(TOKEN).challenge(bytes(NONCE_BYTES), "")
+    )
+    yield frames.greeting(token=TOKEN, reads_secret=True)
     yield frames.greeting(token=challenge)
     yield frames.greeting(token=challenge) + opening
     subscribe = frames.subscribe(SESSION, 1, None, 1, b"k", caller=b"ann")

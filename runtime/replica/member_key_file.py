@@ -1,0 +1,26 @@
+"""The file of the keys with which a replica proves its membership (protocol/member_proof.py).
+
+The gateway reads it when it starts, and the supervisor writes it. A replica that has lost the file
+gets the keys back from the first member that it links with.
+"""
+
+from contextlib import suppress
+from pathlib import Path
+
+from .durable_files import replace
+
+KEYS_NAME = "member-keys"
+
+
+def load_member_keys(directory: Path) -> bytes:
+    """The encoded keys; empty if they cannot be read."""
+    try:
+        return (directory / KEYS_NAME).read_bytes()
+    except OSError:
+        return b""
+
+
+def save_member_keys(directory: Path, encoded: bytes) -> None:
+    """Write the file, unless the disk is full or failing, which the journal reports."""
+    with suppress(OSError):
+        replace(directory / KEYS_NAME, encoded, mode=0o600)
