@@ -90,6 +90,7 @@ class Closing(Outbox):
 
     def _fix_end(self, reason: str) -> None:
         was_logged_on = self.is_logged_on
+        self._fix_note_numbers_in_use()
         self._fix_hang_up(reason)
         if was_logged_on:
             self.disconnected()
@@ -126,8 +127,6 @@ class Closing(Outbox):
     def _fix_plan_day(self) -> None:
         fix, hours = self.fix, self._fix_hours()
         if hours is not None and not 0 < fix.ends_ns <= self.context.time_ns:
-            if fix.connection and not fix.closed_until_ns:
-                fix.closed_until_ns = self.context.time_ns
             ends_ns = duration_ns(hours.day(self.context.now).end - EPOCH)
             if ends_ns != fix.ends_ns:
                 fix.ends_ns = ends_ns
@@ -158,19 +157,31 @@ class Closing(Outbox):
             fix.closed_until_ns, fix.ends_ns = fix.ends_ns + self._fix_margin_ns(), 0
             self._fix_end_day()
 
+    def _fix_note_numbers_in_use(self) -> None:
+        """Remember to which day the numbers belong, in case the session gets hours later."""
+        self.fix.closed_until_ns = max(self.fix.closed_until_ns, self.context.time_ns)
+
     def _fix_end_unplanned_day(self) -> None:
         """A Logon has restarted the member's numbers. If the session got its hours while the member
         was away, no timer has ended the day before, so this does."""
         fix = self.fix
         hours = self._fix_hours()
-        if hours is None or fix.closed_until_ns or self._fix_is_closed():
+        if hours is None or self._fix_is_closed() or self._fix_has_todays_numbers(hours):
             return
-        opened_us = (hours.day(self.context.now).first_logon - EPOCH) // MICROSECOND
-        has_traded_today = (fix.taken_us or 0) >= opened_us
         if fix.next_in == 1:  # A new member has had no day to end, but may have reports waiting.
             fix.is_new_day = fix.is_new_day or bool(fix.kept)
-        elif not has_traded_today:
+        else:
             self._fix_end_day()
+
+    def _fix_has_todays_numbers(self, hours: Hours) -> bool:
+        """Whether the numbers were used today, or have not been since a close restarted them."""
+        fix = self.fix
+        noted = EPOCH + fix.closed_until_ns // 1_000 * MICROSECOND
+        traded = EPOCH + (fix.taken_us or 0) * MICROSECOND  # Release 0.3.0 noted nothing else.
+        if max(noted, traded) >= hours.day(self.context.now).first_logon:
+            return True
+        close = noted - hours.margin
+        return fix.closed_until_ns != 0 and hours.day(close - MICROSECOND).end == close
 
     def _fix_end_day(self) -> None:
         fix = self.fix

@@ -138,7 +138,8 @@ class SessionState:
     ends_ns: int = 0
     """When the trading day ends; 0 if no timer is set for that."""
     closed_until_ns: int = 0
-    """Nobody can log on before this. It is 0 until a day ends, or the member is seen under hours."""
+    """Nobody can log on before this. It is the last close plus the margin, or else when the numbers
+    were last in use. A field of its own for the latter would block a rollback to 0.3.0."""
     is_new_day: bool = False
     """From the end of a day until the member has confirmed a message of the next."""
 

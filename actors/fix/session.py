@@ -193,6 +193,8 @@ class Session(Closing):
                 del fix.kept[number]
             fix.next_out, last = next_out, next_out - 1
             fix.forgotten, fix.confirmed = min(fix.forgotten, last), min(fix.confirmed, last)
+        if not self._fix_is_closed():
+            self._fix_note_numbers_in_use()
         after = f"{fix.next_in} in and {fix.next_out} out"
         self._fix_tell_operator(f"The operator changed the next numbers from {before} to {after}")
 
@@ -245,6 +247,7 @@ class Session(Closing):
             (Tag.NEXT_EXPECTED_MSG_SEQ_NUM, fix.next_in if next_expected else None),
         )
         self._fix_send(LOGON, answer)
+        self._fix_note_numbers_in_use()
         self._fix_watch()
         if is_in_turn:
             self._fix_fall_in_step()

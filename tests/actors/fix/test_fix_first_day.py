@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, time, timedelta
 
 import pytest
+from operating import call
 
 from leftfold import App, Folded, command, fix
 from leftfold.runtime.fix.requests import Translator
@@ -76,6 +77,50 @@ def test_hours_that_come_at_noon_leave_the_numbers_until_the_close(fold):
     assert bank.is_logged_on
     bank.log_on(reset=True)
     assert not bank.is_logged_on and fold.actor(member, "BANK").days == 0
+
+
+@pytest.mark.parametrize("engine", [FixMember, Resetting])
+@pytest.mark.parametrize("away_hours", [1, 21])
+@pytest.mark.parametrize("before", ["nothing", "ended by the operator"])
+def test_restarted_numbers_fare_as_under_hours_that_were_always_there(engine, away_hours, before):
+    def outcome(first_hours):
+        member, app = venue(first_hours)
+        fold = Folded(app, now=MONDAY_NOON)
+        bank = engine(fold, "BANK", reads=[News])
+        bank.disconnect()
+        if before == "ended by the operator":
+            call(fold, member.__qualname__, "BANK", "fix_end_day", reason="a test")
+            fold.advance(timedelta(minutes=1))
+            bank.log_on(reset=True)
+            bank.disconnect()
+        days = fold.actor(member, "BANK").days
+        fold.at(member, "BANK").tell("missed")
+        fold.advance(timedelta(hours=away_hours))
+        if first_hours is None:
+            member = release(fold)
+        bank.log_on(reset=True)
+        news = [each.headline for each in bank.receive() if isinstance(each, News)]
+        return bank.is_logged_on, news, fold.actor(member, "BANK").days - days
+
+    assert outcome(None) == outcome(DAILY)
+
+
+def test_numbers_that_the_operator_has_set_today_are_not_taken_for_yesterdays(fold):
+    member = release(fold)
+    call(fold, member.__qualname__, "BANK", "fix_set_numbers", "50", reason="a test")
+    assert not FixMember(fold, "BANK").is_logged_on
+
+
+def test_a_member_that_is_connected_during_the_evening_release_restarts_next_morning(fold):
+    bank = FixMember(fold, "BANK")
+    fold.advance(timedelta(hours=8))
+    member = release(fold)
+    fold.at(member, "BANK").tell("late")
+    bank._connection.conversation.translator = Translator(member, "VENUE")  # For the new classes.
+    bank.disconnect()
+    fold.advance(timedelta(hours=13))
+    bank.log_on(reset=True)
+    assert bank.is_logged_on and fold.actor(member, "BANK").days == 1
 
 
 def test_a_member_that_only_sends_heartbeats_is_logged_out_at_the_first_close(fold):

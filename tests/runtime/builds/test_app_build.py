@@ -120,7 +120,7 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "d1b7bc2bb3a34473",
-    "fix": "f88fc0f5e453a11b",
+    "fix": "52c6fbcbd4747f23",
     "fx": "f01fd2f16d7f7073",
 }
 
