@@ -16,6 +16,7 @@ containers.py      deque, defaultdict, Counter, NamedTuple and TypedDict
 set_order.py       sets in sorted order
 unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON
+state_json.py      JSON that an operator can type back in
 json_input.py      messages from JSON
 coercion.py        the lenient reading of scalars in a query string
 """

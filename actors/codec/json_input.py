@@ -39,7 +39,7 @@ _ARRAYS = tuple(row.info for row in FIELD_TYPES if row.group == "array")
 NESTING = frozenset[type]((dict, list))
 # A float would round a number that is meant for a Decimal.
 decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
-_type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
+type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
 
 
 def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
@@ -77,7 +77,7 @@ def from_plain(data: object, cls: type[T], *, strict: bool = True, is_typed: boo
     so numbers and the like may be strings. What `is_typed` by an operator is in the format STATE,
     and may name the members of enums. Raises msgspec's errors."""
     data = _with_current_names(data, cls)
-    return _convert(_translated(data, _type_info(cls), _Reading(strict, is_typed)), cls)
+    return _convert(_translated(data, type_info(cls), _Reading(strict, is_typed)), cls)
 
 
 def _with_current_names(data: object, cls: type) -> object:
@@ -110,7 +110,7 @@ def alternatives(info: inspect.Type) -> list[inspect.Type]:
     """The members of a union, or else just the type."""
     info = expanded(info)
     if hint := table_hint(info):
-        return [_type_info(hint)]
+        return [type_info(hint)]
     if isinstance(info, inspect.Metadata):
         return alternatives(info.type)
     if isinstance(info, inspect.UnionType):
@@ -211,7 +211,7 @@ def _not_rounded(number: Decimal, members: list[inspect.Type]) -> Decimal:
     return number
 
 
-def _item_types(members: list[inspect.Type]) -> Iterable[inspect.Type] | None:
+def item_types(members: list[inspect.Type]) -> Iterable[inspect.Type] | None:
     """The types of an array's items, without end; None if no member is written as an array."""
     array = cast(Any, _find(members, _ARRAYS))
     if isinstance(array, inspect.TupleType):
@@ -230,7 +230,7 @@ def _record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassT
 def _from_array(
     items: list[Any], members: list[inspect.Type], how: _Reading, is_key: bool
 ) -> object:
-    if types := _item_types(members):
+    if types := item_types(members):
         typed = zip(items, types, strict=False)
         return tuple(_translated(item, info, how, is_key=is_key) for item, info in typed)
     mapping = _find(members, inspect.DictType)
@@ -276,10 +276,6 @@ def _from_object(
 
 def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     """A dict's key. As in msgspec, it is a number if it can be, unless it can be a `str`."""
-    if how.is_typed and _may_be_text(name, members) and _may_be_number(name, members):
-        raise msgspec.ValidationError(
-            f'The key "{name}" may or may not be text: write this dict as pairs, [[KEY, VALUE], ...]'
-        )
     if _find(members, inspect.StrType):
         return name
     has_integers = _find(members, inspect.IntType)
@@ -301,24 +297,13 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     return _from_text(name, members)
 
 
-def _may_be_text(name: str, members: list[inspect.Type]) -> bool:
-    if _find(members, inspect.BytesType) and name.isdecimal() and len(name) % 2 == 0:
-        return True
-    if _find(members, inspect.DecimalType) and name not in BOOLEAN_KEYS:
-        return True
-    return bool(_find(members, inspect.StrType)) or name in constants(members)
-
-
-def _may_be_number(name: str, members: list[inspect.Type]) -> bool:
-    """Whether the format STATE gives this name to a number or a bool of these types."""
-    numbers: list[object] = [each for each in constants(members) if isinstance(each, int)]
-    if _find(members, inspect.BoolType):
-        numbers += [True, False]
-    for kind, parse in ((inspect.IntType, int), (inspect.FloatType, float)):
-        if _find(members, kind):
-            with suppress(ValueError):
-                numbers.append(parse(name))
-    return name in map(str, numbers)
+def is_read_back(key: object, info: inspect.Type) -> bool:
+    """Whether a key in the format STATE stays text, or stays a number, as the name in an object."""
+    try:
+        read = _from_name(str(key), alternatives(info), _Reading(strict=True, is_typed=True))
+    except msgspec.ValidationError:
+        return False
+    return type(read) is type(key) or key in NON_FINITE
 
 
 def _number_of_name(name: str, cls: Any) -> object:
@@ -343,7 +328,7 @@ class UnknownField(NamedTuple):
 
 def unknown_field(data: object, cls: type) -> UnknownField | None:
     """The first one in parsed JSON. msgspec drops it silently, but the sender meant something."""
-    return next(_unknown_fields(_with_current_names(data, cls), _type_info(cls), ()), None)
+    return next(_unknown_fields(_with_current_names(data, cls), type_info(cls), ()), None)
 
 
 def _unknown_fields(
@@ -358,7 +343,7 @@ def _unknown_fields(
             if name not in known and not (name == TAG and item and item == tag_of(record.cls)):
                 yield UnknownField(path, name, list(known))
         parts = ((name, data.get(name), inner) for name, inner in known.items())
-    elif not is_object and (types := _item_types(members)):
+    elif not is_object and (types := item_types(members)):
         parts = zip(count(), data, types, strict=False)
     elif mapping := _find(members, inspect.DictType):
         pair = inspect.TupleType((mapping.key_type, mapping.value_type))

@@ -56,6 +56,8 @@ class JsonFormat:
     Otherwise a value is as msgspec writes it, with null for a non-finite float. Until then, such
     floats, tuples and numeric keys stay what they are, for the tools that print Python's notation.
     """
+    as_pairs: frozenset[int] = frozenset()
+    """The ids of further dicts to write as pairs (state_json.py)."""
 
 
 STATE: Final = JsonFormat(bytes.hex, is_for_state=True)
@@ -166,7 +168,7 @@ def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int
         for key, item in mapping.items()
     ]
     by_text = {str(key): item for key, item in pairs if isinstance(key, str | int | float)}
-    if len(by_text) < len(pairs):
+    if len(by_text) < len(pairs) or id(mapping) in format.as_pairs:
         return pairs
     if format.is_for_state:
         return by_text

@@ -9,7 +9,9 @@ from typing import Any
 import msgspec
 
 from ...app import App
+from ...codec.json_input import type_info
 from ...codec.json_values import STATE, to_plain
+from ...codec.state_json import to_state
 from ...codec.unions import TAG
 from ...machine_state.state import State
 from ...protocol.slot_layout import Status
@@ -25,7 +27,7 @@ def describe(actor: ActorType, key: bytes, state: State) -> dict[str, Any]:
     """One actor as plain values; KeyError if there is none."""
     instance = state.actors[actor.id][key]
     quarantine = state.quarantined.get((actor.id, key))
-    fields = to_plain(instance, STATE)
+    fields = to_state(instance, type_info(actor.cls))
     fields.pop(TAG, None)  # An actor has no tag, even if some union lists its class.
     return {
         "actor": actor.name,

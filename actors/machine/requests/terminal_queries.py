@@ -21,8 +21,8 @@ from msgspec import inspect
 from ...app import App
 from ...codec.integers import encode
 from ...codec.json_input import alternatives, decode_exactly, from_plain, unknown_field
-from ...codec.json_values import STATE, to_plain
 from ...codec.records import is_record
+from ...codec.state_json import to_state
 from ...errors import Rejected
 from ...limits import ANSWER_BYTES_MAX
 from ...machine_state.state import State
@@ -86,7 +86,7 @@ class TerminalQueries:
             reply = self.app.decode(request.message_id, request.body, request.version)
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected(describe_error(error)) from None
-        text = _json(reply)
+        text = _json(reply, _reply_type(self.app.messages.get(request.message_id)))
         if len(encoded := text.encode()) > ANSWER_BYTES_MAX // 2:
             return requests.Json("", zlib.compress(encoded, 1))
         return requests.Json(text)
@@ -190,8 +190,8 @@ def _key_of(actor: ActorType, text: str) -> bytes:
 # Values
 
 
-def _json(value: object) -> str:
-    return msgspec.json.encode(to_plain(value, STATE)).decode()
+def _json(value: object, info: inspect.Type) -> str:
+    return msgspec.json.encode(to_state(value, info)).decode()
 
 
 def _type_text(info: inspect.Type) -> str:
@@ -244,6 +244,12 @@ def _fields(cls: type) -> dict[str, inspect.Field]:
     return {field.name: field for field in info.fields}
 
 
+def _reply_type(cls: type | None) -> inspect.Type:
+    if cls is None:
+        return inspect.NoneType()
+    return _fields(cls)["value"].type if is_boxed(cls) else inspect.type_info(cls)
+
+
 def _prepared(route: Route, key: bytes, arguments: list[str]) -> requests.PreparedCall:
     """An argument without a name takes the place of the next parameter."""
     fields, method = _fields(route.message), route.method
@@ -278,7 +284,9 @@ def _parameters(route: Route) -> str:
 def _default_text(field: inspect.Field) -> str:
     if field.required:
         return ""
-    return " = ..." if field.default is msgspec.NODEFAULT else f" = {_json(field.default)}"
+    if field.default is msgspec.NODEFAULT:
+        return " = ..."
+    return f" = {_json(field.default, field.type)}"
 
 
 def _usage(route: Route) -> str:
@@ -330,12 +338,12 @@ def _step_for(label: str, member: inspect.Type) -> Step:
     return (encode([_value_of(label, info, name)]),)
 
 
-def _shown(value: object) -> str | None:
+def _shown(value: object, info: inspect.Type) -> str | None:
     if value is MISSING:
         return None
     if isinstance(value, Sized) and not isinstance(value, str | bytes) and len(value) > SHOWN_MAX:
         return f"({len(value)} items)"
-    text = _json(value)
+    text = _json(value, info)
     return text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..."
 
 
@@ -414,7 +422,8 @@ class _Edits:
             if other[: len(path)] == path[: len(other)]:
                 raise Rejected(f"{places.path_text(other)} and {text} overlap: change one of them")
         self.paths.append(path)
-        self.rows.append(requests.ChangeRow(text, _shown(place.value), _shown(value)))
+        before = _shown(place.value, place.type)
+        self.rows.append(requests.ChangeRow(text, before, _shown(value, place.type)))
 
     def _find(self, labels: list[str]) -> tuple[list[Step], list[Place]]:
         path, found = list[Step](), list[Place]()

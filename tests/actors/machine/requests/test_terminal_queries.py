@@ -30,6 +30,11 @@ class User(Actor[str]):
     def join(self, role: Role | None = None) -> str:
         return self.key
 
+    @command
+    def mix(self, mixed: dict[int | str, int]) -> dict[int | str, int]:
+        self.mixed = dict(mixed)
+        return mixed
+
 
 class Shelf(Actor[tuple[Role, int]]):
     @command
@@ -63,9 +68,16 @@ def test_values(fold, field, text, value):
     assert getattr(fold.actor(User, "ann"), field) == value
 
 
-def test_a_name_that_may_be_a_number_is_not_guessed(fold):
-    with pytest.raises(Rejected, match="write this dict as pairs"):
-        correct(fold, "User", "ann", 'mixed={"1": 1}')
+@pytest.mark.parametrize(
+    ("value", "printed"),
+    [({1: 5}, [[1, 5]]), ({"1": 5}, {"1": 5}), ({"a": 5, 2: 6}, [["a", 5], [2, 6]])],
+)
+def test_keys_that_may_be_numbers_or_text_are_read_back(fold, value, printed):
+    fold.at(User, "ann").mix(value)
+    assert fold.machine.describe(User, "ann")["state"]["mixed"] == printed
+    assert call(fold, "User", "bob", "mix", json.dumps(printed)) == printed
+    correct(fold, "User", "ann", f"mixed={json.dumps(printed)}")
+    assert fold.actor(User, "ann").mixed == fold.actor(User, "bob").mixed == value
 
 
 @pytest.mark.parametrize("text", ["BOSS", "3"])

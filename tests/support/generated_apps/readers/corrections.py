@@ -1,12 +1,13 @@
 """`leftfold set`, with a new value for every field, and for places inside it."""
 
 import json
-from unittest.mock import patch
+from dataclasses import make_dataclass
 
 import operating
 
-from leftfold.actors.codec import json_values
-from leftfold.actors.codec.json_values import STATE, to_plain
+from leftfold.actors.codec.json_input import type_info
+from leftfold.actors.codec.state_json import to_state
+from leftfold.actors.fields.annotations import prepare_annotations
 
 from ..findings import expect
 from ..routes import reply_of, reply_type
@@ -15,28 +16,18 @@ from ..web_clients import key_text
 from .registry import reader
 
 
-def has_plain_names(type_):
-    """As the name in a JSON object, a number cannot be told from the text of the same digits."""
-    keys = (inner.key for inner in type_.walk() if hasattr(inner, "key"))
-    families = ({part.family for part in key.walk()} for key in keys)
-    return not any("text" in each and each & {"int", "float", "bool"} for each in families)
-
-
-def _as_pairs(mapping, *how, as_object=json_values._plain_dict):
-    words = {key for key in mapping if type(key) is str and key.isidentifier()}
-    if words - {"True", "False", "nan", "inf"} == set(mapping):  # It may be a TypedDict.
-        return as_object(mapping, *how)
-    return [[json_values._plain(part, *how) for part in pair] for pair in mapping.items()]
+def _declared(world, type_):
+    """The type as leftfold sees it in a field."""
+    holder = make_dataclass("Holder", [("value", world.evaluate(type_.annotation()))])
+    prepare_annotations(holder)
+    return type_info(holder).fields[0].type
 
 
 def argument(world, type_, value):
-    """As `leftfold state` prints it, with any spacing. A `str` may lack its quotes, and a dict whose
-    names would be refused as ambiguous is written as pairs."""
+    """As `leftfold state` prints it, with any spacing. A `str` may lack its quotes."""
     if type_.kind == "str" and not value.startswith('"') and world.rng.random() < 0.5:
         return value
-    write_dict = json_values._plain_dict if has_plain_names(type_) else _as_pairs
-    with patch.object(json_values, "_plain_dict", write_dict):
-        plain = to_plain(world.evaluate(source(value)), STATE)
+    plain = to_state(world.evaluate(source(value)), _declared(world, type_))
     return json.dumps(plain, indent=world.rng.choice([None, 2]))
 
 

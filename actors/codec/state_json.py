@@ -1,0 +1,69 @@
+"""Values as `leftfold state` prints them, so that `set` and `call` read them back unchanged.
+
+The names of a JSON object are always text, so `{"1": 5}` cannot stand for both of the keys 1 and "1"
+of a `dict[int | str, int]`. A dict is written as pairs if json_input.py would misread one of its
+names. That depends on the declared type, of which json_values.py knows nothing.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+from typing import Any, get_origin
+
+from attrs import evolve
+from msgspec import inspect
+
+from ..table import Table
+from .containers import TypedDictType
+from .json_input import alternatives, is_read_back, item_types, may_be_pairs
+from .json_values import DEPTH_MAX, STATE, to_plain
+
+
+def to_state(value: object, info: inspect.Type) -> Any:
+    """A value of this declared type, in the format STATE."""
+    misread = frozenset(_misread_dicts(value, info, 0))
+    return to_plain(value, evolve(STATE, as_pairs=misread))
+
+
+def _misread_dicts(value: Any, info: inspect.Type, depth: int) -> Iterator[int]:
+    """The ids of the dicts that must be pairs. A quarantined actor may not fit its types."""
+    if depth == DEPTH_MAX:
+        return
+    mapping = _dict_type(value, info)
+    if mapping is not None and may_be_pairs(mapping):
+        keys = (to_plain(key, STATE) for key in value)
+        if not all(is_read_back(key, mapping.key_type) for key in keys):
+            yield id(value)
+    for part, part_info in _parts(value, info):
+        if not isinstance(part, str | int | float):
+            yield from _misread_dicts(part, part_info, depth + 1)
+
+
+def _dict_type(value: object, info: inspect.Type) -> inspect.DictType | None:
+    if isinstance(value, dict | Table):
+        for member in alternatives(info):
+            if isinstance(member, inspect.DictType):
+                return member
+    return None
+
+
+def _parts(value: Any, info: inspect.Type) -> Iterator[tuple[object, inspect.Type]]:
+    """The parts of a value that may hold a dict, each with its type."""
+    if mapping := _dict_type(value, info):
+        for item in value.values():
+            yield item, mapping.value_type
+    elif issubclass(value.__class__, list | tuple | deque):
+        yield from zip(value, item_types(alternatives(info)) or (), strict=False)
+    else:
+        for member in alternatives(info):
+            yield from _fields(value, member)
+
+
+def _fields(value: Any, info: inspect.Type) -> Iterator[tuple[object, inspect.Type]]:
+    """The fields of a record, each with its type; none unless the value is of this type."""
+    if isinstance(info, TypedDictType):
+        if issubclass(value.__class__, dict):
+            yield from ((value.get(field.name), field.type) for field in info.fields)
+    elif isinstance(info, inspect.DataclassType) and isinstance(
+        value, get_origin(info.cls) or info.cls
+    ):
+        yield from ((getattr(value, field.name, None), field.type) for field in info.fields)
