@@ -110,10 +110,12 @@ def _correction(name: str) -> str:
     return f"write module:attribute, {EXAMPLE}"
 
 
-def load_function(name: str, option: str) -> Any:
+def load_function(name: str, option: str, directory: Path = Path(".")) -> Any:
     """The function that the value of an option names as `module:function`."""
     module, _, attribute = name.partition(":")
-    function = getattr(load_module(module), attribute, None) if module and attribute else None
+    function = None
+    if module and attribute:
+        function = getattr(load_module(module, directory), attribute, None)
     if not callable(function):
         raise OperatorError(f"{option} {name} is not a function: write module:function.")
     return function

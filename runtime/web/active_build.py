@@ -31,12 +31,15 @@ class ActiveBuild:
     name: str
     """`module:attribute` of the app that the web server was started with."""
     calls: ClusterCalls
+    own_names: str = ""
+    directory: Path | None = None
     _loader: BuildLoader = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         # The files may be replaced while the web server runs, so its own build is identified now.
-        names = build_of(self.own, self.name.partition(":")[0]).text
-        self._loader = BuildLoader(self.own, BuildRecord(names, NEWEST), Path.cwd(), self.name)
+        names = self.own_names or build_of(self.own, self.name.partition(":")[0]).text
+        directory = self.directory or Path.cwd()
+        self._loader = BuildLoader(self.own, BuildRecord(names, NEWEST), directory, self.name)
 
     async def load(self) -> App:
         """The App to serve now, with the ids of this cluster. Raises OperatorError if the active

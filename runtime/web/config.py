@@ -62,6 +62,10 @@ class WebConfig:
     """The options of `leftfold web`."""
 
     app: str
+    app_build: str = ""
+    """The names of the build that was imported. Default: those of the files on disk."""
+    app_directory: Path | None = None
+    """Where it was imported from. Default: the working directory."""
     connect: str = "127.0.0.1:7700"
     host: str = "127.0.0.1"
     port: int = DEFAULT_WEB_PORT

@@ -99,7 +99,9 @@ class WebServer:
         """The browsers that wait for their live queries to reach an index."""
         self.streams: set[Callable[[], None]] = set()
         """For each open stream of server-sent events, the function that closes it."""
-        self._builds = ActiveBuild(app, config.app, self.calls)
+        self._builds = ActiveBuild(
+            app, config.app, self.calls, config.app_build, config.app_directory
+        )
         self._build: int | None = None
         """The checksum of the build that was active at `_checked_index`."""
         self._checked_index = 0

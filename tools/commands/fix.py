@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from ...actors.errors import DefinitionError
-from ...runtime.builds.load_app import load_app
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.fix.config import DEFAULT_FIX_PORT, MESSAGE_LOG_DAYS, FixConfig, FixLimits
@@ -18,6 +17,7 @@ from ...shm import die_with_parent
 from ..replicas.find_cluster import find_cluster
 from ..replicas.fix_record import RECORD_S, FixRecord
 from ..replicas.sidecar import with_heartbeat
+from ..replicas.sidecar_code import sidecar_code
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import Pid, Port, between
 from ..terminal.servers import fastest_loop, raise_file_limit
@@ -115,9 +115,10 @@ def fix(
     from ...runtime.fix.process import Acceptor
     from ..replicas.fix_sessions import print_sessions
 
-    del config  # Its options have been filled in (replicas/run_settings.py).
     if sessions:
-        return print_sessions(load_app(app), target.address_list(), json=json)
+        return print_sessions(
+            sidecar_code().load_app(app, config), target.address_list(), json=json
+        )
     connect = target.awaited_address_list()
     if end_with is not None:
         die_with_parent(end_with)
@@ -149,7 +150,7 @@ def fix(
             print(json_module.dumps(record) if json else sentence, flush=True)
 
     try:
-        acceptor = Acceptor(options, load_app(app), report)
+        acceptor = Acceptor(options, sidecar_code().load_app(app, config), report)
     except DefinitionError as error:
         raise OperatorError(f"{error}.") from None
     recorders: list[asyncio.Task[None]] = []

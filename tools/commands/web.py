@@ -14,7 +14,6 @@ from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
-from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
@@ -25,6 +24,7 @@ from ...shm import die_with_parent
 from ..replicas.find_cluster import find_cluster
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.sidecar import with_heartbeat
+from ..replicas.sidecar_code import sidecar_code
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import DAY_S, Pid, Port, between
 from ..terminal.servers import fastest_loop, raise_file_limit
@@ -147,7 +147,6 @@ def web(
         Print the events "notice", "ready" and "stopped" as JSON lines on stdout.
     """
     connect = find_cluster(directory, connect, config).awaited_address_list()
-    del config  # Its options have been filled in (replicas/run_settings.py).
     if end_with is not None:
         die_with_parent(end_with)
     try:
@@ -156,12 +155,15 @@ def web(
         if error.name != "aiohttp":
             raise
         raise OperatorError("aiohttp is not installed: pip install aiohttp.") from None
-    loaded = load_app(app)
+    code = sidecar_code()
+    loaded = code.load_app(app, config)
     plain, named, _ = (
         find_tokens(token, token_file, is_reloaded=False) if token or token_file else ((), (), "")
     )
     options = WebConfig(
         app=app,
+        app_build=code.build_names(loaded, app),
+        app_directory=code.directory,
         connect=connect,
         host=host,
         port=port,
@@ -177,7 +179,7 @@ def web(
         read_tokens=tuple(each.secret for each in named if each.role == "read"),
         default_allow=default_allow,
         private_openapi=private_openapi,
-        caller_of=load_function(caller, "--caller") if caller else None,
+        caller_of=code.load_function(caller, "--caller") if caller else None,
         tls_certificate=tls_certificate,
         tls_key=tls_key,
         insecure=insecure_i_know,

@@ -78,9 +78,11 @@ def fill_in(arguments: ArgumentCollection) -> None:
 
 def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
     """The same for `leftfold web` or `fix`. It reads no variables: LEFTFOLD_PORT is the replica's."""
+    from .sidecar_code import sidecar_code
+
     flags = {argument.name: argument.tokens[-1].value for argument in arguments if argument.tokens}
     options = options_of(arguments)
-    file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
+    file = sidecar_code().settings_file(Path(flags["--config"]) if "--config" in flags else None)
     explicit = {name for name, option in options.items() if option.tokens}
     if "dir" in explicit:
         explicit.add("connect")  # Otherwise the file's addresses would override the flag.

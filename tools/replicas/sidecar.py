@@ -22,6 +22,7 @@ from typing import Any, Self, TypeVar
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
+from ...shm import memory_file
 
 T = TypeVar("T")
 OnEvent = Callable[[str, dict[str, Any]], Any]
@@ -32,6 +33,8 @@ RESTART_S_MAX = 30.0
 HEARTBEAT_S = 2.0
 MISSED_HEARTBEATS_MAX = 15
 PARENT_VARIABLE = "LEFTFOLD_SIDECAR_OF"
+CODE_VARIABLE = "LEFTFOLD_SIDECAR_CODE_FD"
+"""Names the file in which a server keeps its code for its next process (sidecar_code.py)."""
 
 
 @define(eq=False)
@@ -111,11 +114,20 @@ class Sidecar:
         self._thread.join(STOP_S)  # Delivers its last events; a grandchild may hold the pipe open.
 
     def _supervise(self) -> None:
+        code_fd = memory_file("leftfold-code")
+        try:
+            self._keep_running(code_fd)
+        finally:
+            os.close(code_fd)
+
+    def _keep_running(self, code_fd: int) -> None:
         delay_s = 0.0
         while True:
             began_s = time.monotonic()
+            if self._ready is None:  # Code that has never served may have been corrected since.
+                os.ftruncate(code_fd, 0)
             try:
-                reason = self._run()
+                reason = self._run(code_fd)
             except OSError as error:
                 reason = f"could not be started ({error.strerror})"
             self._ready_or_exited.set()
@@ -128,10 +140,11 @@ class Sidecar:
             if self._stopping.wait(delay_s):
                 return
 
-    def _run(self) -> str:
+    def _run(self, code_fd: int) -> str:
         """Run the child once, and return how it ended."""
         name, *rest = self.arguments
         command = (sys.executable, "-P", "-m", "leftfold.tools", name)
+        variables = {PARENT_VARIABLE: str(os.getpid()), CODE_VARIABLE: str(code_fd)}
         with self._spawning:
             if self._stopping.is_set():
                 return "was stopped"
@@ -142,8 +155,8 @@ class Sidecar:
                 stderr=subprocess.STDOUT,
                 text=True,
                 errors="replace",
-                env=os.environ | self.environment | {PARENT_VARIABLE: str(os.getpid())},
-                pass_fds=self.inherited_fds,
+                env=os.environ | self.environment | variables,
+                pass_fds=(*self.inherited_fds, code_fd),
                 process_group=0,  # Ctrl-C reaches only the parent, which stops things in order.
             )
         if self.expendable:

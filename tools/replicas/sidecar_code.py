@@ -1,0 +1,150 @@
+"""Only a restart deploys: a server that recovers as a sidecar runs the code that it first ran.
+
+The parent holds a file in memory, which each of the sidecar's processes inherits (sidecar.py). A
+process records there the config file, each module of the app, and the data files that the app reads
+while it is imported. A later process prefers those records to the disk.
+
+Libraries, pages, certificates and lists of tokens or members are always read from disk. So is
+everything in a server that is nobody's sidecar.
+"""
+
+import io
+import os
+import pickle
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import cache
+from importlib.machinery import ModuleSpec
+from pathlib import Path
+from types import ModuleType
+from typing import Any, TypeVar
+
+from attrs import define, field, frozen
+
+from ...actors import App
+from ...actors.protocol.file_paths import is_installed
+from ...runtime.builds.app_build import build_of
+from ...runtime.builds.data_files import files_read
+from ...runtime.builds.load_app import load_app, load_function
+from ...runtime.builds.source_finder import PinnedFinder, SourceLoader, UncachedFinder
+from ...runtime.replica.settings_file import SettingsFile
+from ...shm import memory_file
+from .sidecar import CODE_VARIABLE
+
+T = TypeVar("T")
+FILE_BYTES_MAX = 16 * 1024 * 1024
+"""A larger data file is read from disk again, rather than kept in memory."""
+
+
+@define(eq=False)
+class SidecarCode:
+    """Loads a server's config file and app, as the first process of its sidecar did."""
+
+    _file: io.FileIO | None = None
+    """Holds the records as pickles. Only this sidecar writes to it."""
+    _records: dict[tuple[str, str], Any] = field(factory=dict[tuple[str, str], Any], init=False)
+
+    def __attrs_post_init__(self) -> None:
+        if self._file is None:
+            return
+        end = self._file.seek(0)
+        with suppress(EOFError, pickle.UnpicklingError):  # A kill may have cut the last one short.
+            while True:
+                self._records |= pickle.load(self._file)
+                end = self._file.tell()
+        self._file.seek(end)
+        self._file.truncate()
+
+    def settings_file(self, config: Path | None) -> SettingsFile:
+        """The config file. Raises OperatorError."""
+        return self.recall("config", "", lambda: SettingsFile.find(config))
+
+    def load_app(self, name: str, config: Path | None) -> App:
+        """The app, with the settings in the config file. Raises OperatorError."""
+        if self._file is not None:
+            on_disk = UncachedFinder(name.partition(":")[0].partition(".")[0])
+            sys.meta_path[:0] = [_RecallingFinder(self, on_disk), on_disk]
+        settings = self.settings_file(config).app_values()
+        return load_app(name, self.directory, settings, substitute=self._kept_file)
+
+    def load_function(self, name: str, option: str) -> Any:
+        """The function that an option names. Call `load_app` first. Raises OperatorError."""
+        with files_read(self._kept_file):
+            return load_function(name, option, self.directory)
+
+    def build_names(self, app: App, name: str) -> str:
+        """The names of the loaded app's build, which its files on disk may no longer have."""
+        return self.recall("build", "", lambda: build_of(app, name.partition(":")[0]).text)
+
+    def recall(self, kind: str, name: str, read: Callable[[], T]) -> T:
+        """The recorded value, or else what `read` returns, which is recorded unless it is None."""
+        if (kind, name) in self._records:
+            return self._records[kind, name]
+        value = read()
+        if self._file is not None and value is not None:
+            self._records[kind, name] = value
+            self._file.write(pickle.dumps({(kind, name): value}))
+        return value
+
+    @property
+    def directory(self) -> Path:
+        """The working directory, which may be gone by now."""
+        return self.recall("directory", "", Path.cwd)
+
+    def _kept_file(self, path: Path) -> Path | None:
+        """A copy of what this data file first held, if it has changed since."""
+        path = self.directory / path
+        if self._file is None or not self._is_of_the_app(path):
+            return None
+        current = _content_of(path)
+        first = self.recall("file", str(path), lambda: current)
+        if first is None or first == current:
+            return None
+        copy = memory_file("leftfold-data")
+        os.write(copy, first)
+        return Path(f"/proc/self/fd/{copy}")
+
+    def _is_of_the_app(self, path: Path) -> bool:
+        if path.is_relative_to(self.directory) and not is_installed(str(path)):
+            return True
+        modules = [each for each in self._records.values() if isinstance(each, SourceLoader)]
+        return any(path.parent == Path(module.path).parent for module in modules)
+
+
+@frozen(eq=False)
+class _RecallingFinder:
+    """Finds the app's modules, including those that a function imports much later."""
+
+    code: SidecarCode
+    on_disk: UncachedFinder
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None, /
+    ) -> ModuleSpec | None:
+        def read() -> SourceLoader | None:
+            spec = self.on_disk.find_spec(name, path, target)
+            if spec is not None and isinstance(spec.loader, SourceLoader):
+                return spec.loader
+            return None
+
+        if loader := self.code.recall("module", name, read):
+            return PinnedFinder({name: loader}).find_spec(name, path)
+        return None
+
+
+def _content_of(path: Path) -> bytes | None:
+    with suppress(OSError):
+        if path.is_file() and path.stat().st_size <= FILE_BYTES_MAX:
+            with io.FileIO(path) as file:  # `open` would come back to `_kept_file`.
+                return file.readall()
+    return None
+
+
+@cache
+def sidecar_code() -> SidecarCode:
+    """The code of this process."""
+    descriptor = os.environ.pop(CODE_VARIABLE, None)
+    if descriptor is None:
+        return SidecarCode()
+    return SidecarCode(io.FileIO(int(descriptor), "r+", closefd=False))
