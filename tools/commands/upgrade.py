@@ -365,6 +365,11 @@ def _print_check(result: UpgradeCheck) -> None:
         return
     _print_way_back(console, result)
     _print_replay(console, result.replay)
+    if result.left_out:
+        console.print(
+            f"warning: The comparison leaves out {counted(result.left_out, 'earlier command')}, "
+            "since the two builds cannot both read the state of that time."
+        )
     if not result.commands:
         console.print("The log holds no command that could be replayed.")
         return

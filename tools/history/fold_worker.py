@@ -299,14 +299,8 @@ def baseline(
     local = None
     with suppress(ActorsError):  # The other side reports it.
         local = builds.local_app.numbered(before.state.ids)
-    for record in filter(None, (active, *builds.newest_first())):
-        try:  # The active build may be unable to read an older one's state.
-            machine = _take_over(before, history, builds.app_of(record))
-            break
-        except OperatorError:
-            continue
-    else:
-        raise OperatorError("no build that the log names can load its state.")
+    record = active or next(builds.newest_first())
+    machine = _take_over(before, history, builds.app_of(record))
     # An actor that nothing changes is equal on both sides, if both convert it in the same way.
     is_converted_twice = machine.app.schema()["actors"] != before.app.schema()["actors"]
     changed = None if is_converted_twice or record.rules < NEWEST else _observed(machine)

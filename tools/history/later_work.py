@@ -22,7 +22,8 @@ from ...actors.machine_state.pending_effects import (
     decode_effect,
 )
 from ...actors.machine_state.timers import Timer
-from .decoding import Line, actor_name, plain_output
+from .decoding import Line, actor_name
+from .outputs import renamed_output
 
 NS_PER_S = 1e9
 
@@ -112,7 +113,7 @@ class LaterWork(Witness):
             "actor": actor_name(actor),
             "key": to_plain(app.decode_key(timer.actor_type, timer.key), STATE),
         }
-        line |= {"fields": plain_output(app, id, body, version)} | when
+        line |= {"fields": renamed_output(app, id, body, version, self.renamed)} | when
         return line | {"cancelled": True} if is_cancelled else line
 
 

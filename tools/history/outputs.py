@@ -1,9 +1,13 @@
 """The outputs of applied commands as plain values: replies and events, by the command's ordinal."""
 
-from typing import cast
+from contextlib import suppress
+from typing import Any, cast
+
+import msgspec
 
 from ...actors import App
 from ...actors.access.private_events import decode_audience
+from ...actors.codec.former_names import current_name, renamer_for
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.unions import TAG
 from ...actors.message import is_boxed
@@ -43,24 +47,32 @@ def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int,
 
 
 def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:
-    """A reply or an event. `renamed`: a later build, whose `was=` gives an event its names."""
+    """A reply or an event. `renamed`: a later build, whose `was=` gives them their names."""
     if slot[4] == SlotType.EVENT:
         return _event(slot, app, renamed)
     _, _, tag, _, _, _, _, status, version = REPLY.unpack_from(slot)
-    return answer(app, tag, Status(status), bytes(slot[REPLY.size :]), version)
+    return answer(app, tag, Status(status), bytes(slot[REPLY.size :]), version, renamed)
 
 
-def answer(app: App, tag: int, status: Status, content: bytes, version: int | None = None) -> Line:
+def answer(
+    app: App,
+    tag: int,
+    status: Status,
+    content: bytes,
+    version: int | None = None,
+    renamed: App | None = None,
+) -> Line:
     """A reply: OK with its message or its plain value, or another status with the reason."""
     if status != Status.OK:
         line = {"status": status.name, "reason": reason_in(content)}
         return line | {"rejection": typed} if (typed := describe_rejection(content)) else line
     if tag == 0:
         return {"status": "OK"}
+    fields = renamed_output(app, tag, content, version, renamed)
     if is_boxed(app.messages[tag]):
-        return {"status": "OK", "value": _fields(app, tag, content, version)["fields"]}
+        return {"status": "OK", "value": fields}
     name = app.messages[tag].__name__
-    return {"status": "OK", "reply": name} | _fields(app, tag, content, version)
+    return {"status": "OK", "reply": name, "fields": fields}
 
 
 def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
@@ -82,11 +94,27 @@ def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
     }
     if audience:
         line["to"] = decode_audience(audience)
-    return line | _fields(app, tag, body, version)
+    return line | {"fields": renamed_output(app, tag, body, version, renamed)}
 
 
-def _fields(app: App, tag: int, content: bytes, version: int | None) -> Line:
-    return {"fields": plain_output(app, tag, content, version)}
+def renamed_output(app: App, id: int, body: bytes, version: int | None, renamed: App | None) -> Any:
+    """A message as plain values. If the later build `renamed` has only renamed some of its fields,
+    it is shown as that build would show it, so that a comparison finds no difference."""
+    plain = plain_output(app, id, body, version)
+    if renamed is None or id not in renamed.messages:
+        return plain
+    renamer = renamer_for(renamed.messages[id])
+    if renamer is None:
+        return plain
+    later = plain_output(renamed, id, body, version)
+    with suppress(msgspec.ValidationError):  # The later build may give two fields one name.
+        if is_boxed(renamed.messages[id]):
+            expected = renamer.renamed({"value": plain}, current_name)["value"]
+        else:
+            expected = renamer.renamed(plain, current_name)
+        if later == expected:
+            return later
+    return plain
 
 
 def output_text(output: Line | None) -> str:

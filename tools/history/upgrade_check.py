@@ -19,6 +19,7 @@ import attrs
 import msgspec
 from attrs import define, field
 
+from ...actors import App
 from ...actors.machine.upgrade.way_back import Condition
 from ...actors.message import message_version
 from ...actors.protocol.rules import NEWEST
@@ -32,6 +33,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from ..terminal.progress_bar import Advance, progress, waiting
 from .answer_difference import Answer, Difference, differences, read_answers
+from .builds import named_builds
 from .change_counts import Conversion, CountedDifferences
 from .check_worker import CHANNELS
 from .comparison import Side, WorkerOutput, decode, differing_actors, pairs
@@ -41,6 +43,8 @@ from .replay_check import ReplayCheck
 from .state_difference import StateDifferences, actor_differences
 
 SHOWN_MAX = 1_000
+SHORTENING = 10
+"""The factor between the lengths of two attempts to replay. It is large, since each loads the state."""
 ROUTINE = frozenset(
     message_version(request)
     for request in (
@@ -63,6 +67,10 @@ class UpgradeCheck:
     last: int
     commands: int
     """How many commands both sides replayed."""
+    has_begun: bool = False
+    """Whether both sides could load the state before those commands."""
+    left_out: int = 0
+    """How many earlier commands were asked for, but ran on a state that a side cannot load."""
     active: str = ""
     """The name of the active build; empty if the log names none."""
     is_known: bool = False
@@ -121,6 +129,7 @@ class UpgradeCheck:
             "from": self.first,
             "to": self.last,
             "commands": self.commands,
+            "commands_left_out": self.left_out,
             "different_answers": self.answers,
             "answers": [attrs.asdict(difference) for difference in self.shown],
             "state": self.state.to_dict(),
@@ -140,22 +149,54 @@ class UpgradeCheck:
 def check_upgrade(history: History, name: str, sources: Path, last: int) -> UpgradeCheck:
     """Compare the app `name` in `sources` with the builds of the log, over its `last` commands.
     Raises OperatorError if the app cannot be imported."""
-    new = build_of(load_app(name, sources), name.partition(":")[0])
-    first, commands = last_commands(history, last)
-    result = UpgradeCheck(str(new), first, history.last, commands)
+    app = load_app(name, sources)
+    new = str(build_of(app, name.partition(":")[0]))
+    side = Side("The new code", history, name, sources)
+    result = _check(side, new, last, after=history.earliest or 0)
+    if result.has_begun or not result.commands:
+        return result
+
+    # Neither side has to be able to read an earlier state. It may belong to a build that was rolled
+    # back, or hold a job that has ended since, or a value that an operator has corrected.
+    shorter = _check(side, new, last, after=history.last)
+    if shorter.refused:
+        return shorter
+    after = max(result.first, _last_change_of_build(history, app))
+    count = result.commands
+    while count:
+        attempt = _check(side, new, count, after=after)
+        if attempt.has_begun:
+            shorter = attempt
+            break
+        count = min(count, attempt.commands) // SHORTENING
+    shorter.left_out = result.commands - shorter.commands
+    return shorter
+
+
+def _last_change_of_build(history: History, app: App) -> int:
+    """The index of the last entry that may have changed the build; 0 if there is none."""
+    named = (index for index, _ in named_builds(history, app))
+    # `named_builds` takes a refused attempt for the change, and so misses the one that succeeds.
+    tried = (entry.index for entry, _ in history.build_entries() if entry.kind == EntryKind.UPGRADE)
+    return max(chain(named, tried), default=0)
+
+
+def _check(side: Side, new: str, count: int, *, after: int) -> UpgradeCheck:
+    first, commands = last_commands(side.history, count, after=after)
+    result = UpgradeCheck(new, first, side.history.last, commands)
     try:
-        _compare(Side("The new code", history, name, sources), result)
+        _compare(side, result)
     except OperatorError as error:
         result.refused = str(error)
     return result
 
 
-def last_commands(history: History, count: int) -> tuple[int, int]:
-    """The index of the entry in which the last `count` replayable commands begin, and the number of
-    commands from there on."""
+def last_commands(history: History, count: int, *, after: int) -> tuple[int, int]:
+    """The index of the entry in which the last `count` commands begin, and the number of
+    commands from there on. Only the entries after the index `after` count."""
     counts: deque[tuple[int, int]] = deque()
     total = 0
-    for entry, body in history.entries((history.earliest or 0) + 1, history.last):
+    for entry, body in history.entries(after + 1, history.last):
         if entry.kind == EntryKind.COMMANDS:
             commands = sum(_is_compared(*slot) for slot in slots_of(body))
             if counts and not commands:
@@ -186,6 +227,7 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
             result.active, result.is_known = active["build"], active["has_sources"]
             result.rules = active["rules"]
             schema = decode(next(lines[0], b"{}"))
+            result.has_begun = True
             result.findings = compare(active["schema"], schema["schema"])
             now, was = (_begun(read_answers(takewhile(b"\n".__ne__, side))) for side in lines)
         with progress("comparing", last - first + 1, "entries") as advance:
