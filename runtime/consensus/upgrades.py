@@ -106,6 +106,11 @@ class Upgrades:
         """Why an operator cannot change the build now; empty if the change is allowed."""
         if self.proposed > self.raft.applied_index:
             return "Another build may be taking effect just now: try again in a moment."
+        if back and not self.active.has_previous and self.active.withdrawn:
+            return (
+                f"Build {self.active.withdrawn} is already withdrawn, and --back goes no further: "
+                "for an even earlier build, start all replicas with its code."
+            )
         if back and not self.active.has_previous:
             return (
                 "The log does not have the sources of an earlier build: start all replicas with "

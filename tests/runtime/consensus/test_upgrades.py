@@ -167,6 +167,8 @@ def test_a_refused_upgrade_gives_the_reason() -> None:
     assert leader.upgrades.refusal(back=True) == "Install it."
     leader.upgrades.active = ActiveBuild("old", 2)
     assert "does not have the sources of an earlier build" in leader.upgrades.refusal(back=True)
+    leader.upgrades.active = ActiveBuild("old", 2, withdrawn="new")
+    assert "Build new is already withdrawn" in leader.upgrades.refusal(back=True)
 
 
 def test_members_that_do_not_vote_are_not_waited_for() -> None:
