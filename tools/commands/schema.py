@@ -23,7 +23,7 @@ from cyclopts import Parameter
 from ...actors import App
 from ...actors.errors import DefinitionError
 from ...actors.machine.upgrade.frozen_schema import applied_migrations, findings_for, to_freeze
-from ...actors.machine.upgrade.way_back import Condition, rollback_conditions, schema_with_indexes
+from ...actors.machine.upgrade.way_back import Condition, full_schema, rollback_conditions
 from ...actors.schema.compatibility import Incompatibility, decode_schema, is_named
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app
@@ -113,7 +113,7 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     findings = findings_for(old, loaded)
     breaks = any(finding.breaks for finding in findings)
     is_frozen = to_freeze(old, loaded) == old
-    conditions = rollback_conditions(old, schema_with_indexes(loaded))
+    conditions = rollback_conditions(old, full_schema(loaded))
     listed = [asdict(condition) for condition in conditions]
     way_back = {} if breaks else {"rollback_conditions": listed}
     _report(findings, json, compatible=not breaks, frozen=is_frozen, **way_back)

@@ -25,7 +25,7 @@ import msgspec
 from attrs import define, field
 
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.way_back import rollback_conditions, schema_with_indexes
+from ...actors.machine.upgrade.way_back import full_schema, rollback_conditions
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.schema.routes import ActorType
@@ -125,13 +125,13 @@ def _activation(
     if pipe is not None:
         with open(pipe, "wb") as file:
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
-    old_schema = schema_with_indexes(machine.app)
+    old_schema = full_schema(machine.app)
     old_build = machine.build
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
     migrated = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
     is_other_code = old_build is not None and not builds.local_record.is_called(old_build.name)
     if builds.load is not None and is_other_code:
-        new_schema = schema_with_indexes(machine.app)
+        new_schema = full_schema(machine.app)
         conversion.rollback_conditions = rollback_conditions(old_schema, new_schema)
         conversion.rollback_refused = _roll_back(machine)
     yield msgspec.json.encode(conversion) + b"\n"

@@ -24,6 +24,7 @@ meanings.py           whether one stored value means the same to another build
 item_origins.py       pairs the items of a collection with an upcaster's results
 stored_classes.py     the schemas and the defaults that the check compares
 actor_check.py        applies that check to actors
+key_check.py          applies it to their keys
 message_check.py      applies it to the rest of the inventory
 former_events.py      applies it to the events that only an earlier build describes
 obstacles.py          the wording of a refusal

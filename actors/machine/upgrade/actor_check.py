@@ -29,6 +29,7 @@ from ...snapshot.depth import more_depth
 from ...snapshot.writer import named
 from ...table import Table
 from .. import adoption
+from .key_check import KeyCheck
 from .meanings import Harm, Meanings, Problem
 
 Instances = Table[bytes, Any]
@@ -118,6 +119,7 @@ class ActorCheck:
     new: ActorType
     new_app: App
     meanings: Meanings
+    keys: KeyCheck | None
     findings: Findings = Factory(Findings)
 
     @property
@@ -139,6 +141,8 @@ class ActorCheck:
         passed = Instances()
         unchanged: list[bytes] = []
         for key, instance in batch.items():
+            if self.keys is not None:
+                self.findings.add(key, self.keys.problems_of(key))
             try:
                 if self.new.version > self.old.version:
                     result = self._upcast(key, instance, unchanged)

@@ -2,7 +2,7 @@
 
 A schema says nothing about the data, so every field and every timer counts as being in use, and
 upcasters are tried on samples. A saved one has the key "migrations" besides those of
-`schema_with_indexes`: an `AppliedMigration` by name.
+`full_schema`: an `AppliedMigration` by name.
 """
 
 from collections.abc import Iterator
@@ -17,19 +17,20 @@ from ...schema.compatibility import Incompatibility, compare, kept
 from ...schema.field_compatibility import Schema
 from ...versions import Versions
 from .inventory import TIMERS, effect_classes
+from .key_check import KEY_REMEDY, key_risks
 from .meanings import Harm, Meanings, Problem
 from .migration_code import described, intent_of, is_read, repeated_migration, unmet_dependency
 from .obstacles import remedy_for
 from .stored_classes import StoredClass, StoredClasses
 from .upgrade_checks import impure_upcasters, invented_fields, upcast_samples
-from .way_back import schema_with_indexes
+from .way_back import full_schema
 
 
 def to_freeze(old: Schema | None, app: App) -> Schema:
     """The App's schema in the form to save, which remembers what `old` does."""
     own = {name: described(app, route) for name, route in app.migrations.items()}
     migrations = msgspec.json.decode(msgspec.json.encode(applied_migrations(old or {}) | own))
-    return kept(old, schema_with_indexes(app)) | ({"migrations": migrations} if migrations else {})
+    return kept(old, full_schema(app)) | ({"migrations": migrations} if migrations else {})
 
 
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
@@ -47,6 +48,7 @@ def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     for name, migration in starting.items():
         if problem := repeated_migration(app, name, migration, applied):
             findings.append(Incompatibility("message", app.ids[name], True, problem))
+    findings += _changed_keys(old, full_schema(app))
     findings += _unmet_dependencies(old, app)
     return findings
 
@@ -88,6 +90,19 @@ def _classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
         yield "actor", id, actor.versions
     for id, cls in sorted(app.messages.items()):
         yield "message", id, message_versions(cls)
+
+
+def _changed_keys(old: Schema, new: Schema) -> Iterator[Incompatibility]:
+    for id, was in old["actors"].items():
+        now = new["actors"].get(id, was)
+        for risk in sorted(key_risks(was, now)):
+            yield Incompatibility("actor", int(id), True, f"{risk}; {KEY_REMEDY}.")
+        if was["key"] == "str" and "key_type" in now and "key_type" not in was:
+            sentence = (
+                f"{was['name']}: the saved schema says only that its keys are text. If their type "
+                "has changed, `leftfold upgrade --check` shows whether the stored keys fit."
+            )
+            yield Incompatibility("actor", int(id), False, sentence)
 
 
 def _unmet_dependencies(old: Schema, app: App) -> Iterator[Incompatibility]:

@@ -35,6 +35,7 @@ from .build_change import Actors, as_written, guesses_renames
 from .dropped_values import Losses
 from .former_events import FormerEvents
 from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
+from .key_check import KEY, KEY_REMEDY, KeyCheck
 from .meanings import Harm, Meanings, Problem
 from .message_check import Harmed, MessageCheck
 from .migration_code import intent_of, is_read
@@ -230,8 +231,8 @@ class Handover:
             assert was is not None and now is not None
             intent = intent_of(after.versions, before.version)
             meanings = Meanings(was, now, intent, may_rename=after.version <= before.version)
-            check = ActorCheck(before, after, self.new, meanings)
-            if meanings.risks or check.converts:
+            check = ActorCheck(before, after, self.new, meanings, KeyCheck.between(before, after))
+            if meanings.risks or check.converts or check.keys:
                 checks[id] = check
         return checks
 
@@ -381,7 +382,10 @@ class Handover:
         remedy = remedy_for(problem, heir.name, actor.version, heir.version)
         if problem.is_loss:
             return Obstacle(sentence, self.migrations.advice_for(id, problem.name) or remedy)
-        if self.is_rollback:
+        has_text_keys = actor.has_text_keys or heir.has_text_keys
+        if has_text_keys and (problem.owner, problem.name) == (actor.name, KEY):
+            remedy = "delete these actors, and try again" if self.is_rollback else KEY_REMEDY
+        elif self.is_rollback:
             remedy = "change these actors with commands or `leftfold set`, and try again"
         return Obstacle(f"{sentence} ({some_keys(actor, holders)})", remedy, can_be_dropped=False)
 
@@ -397,12 +401,17 @@ class Handover:
                 yield id, check.findings.fingerprint
 
     def _dropped_by_rollback(self) -> Iterator[DroppedPart]:
-        yield from (DroppedPart(id, "") for id in self._dropped_types if self.state.actors.get(id))
+        """Yield the classes, fields and timer methods that the rollback removes. One that holds
+        nothing counts too: its backfill may not have begun, or have found nothing to copy yet."""
+        for id in self.old.actor_types.keys() - self.new.actor_types.keys():
+            if not self.old.actor_types[id].is_keyless:
+                yield DroppedPart(id, "")
         for id, check in self.checks.items():
-            for problem in check.findings.holders:
+            assert isinstance(check, ActorCheck), "cluster version 8 records no rollback"
+            for problem in (risk for risk in check.meanings.risks if risk.is_loss):
                 is_nested = problem.owner != self.old.actor_types[id].name
                 yield DroppedPart(id, problem.name, problem.owner if is_nested else "")
-        for id in {timer.message_id for timer, _ in self._harmed_timers}:
+        for id in self.unreadable | {timer.message_id for timer, _ in self._harmed_timers}:
             route = self.old.timers[id]
             method = route.method.name.rpartition(".")[2]
             yield DroppedPart(route.actor.id, method, route.message.__name__)

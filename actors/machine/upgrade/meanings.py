@@ -329,7 +329,9 @@ class Meanings:
                 continue
 
             def is_member(stored: Any, value: Any = value) -> bool:
-                combines_flags = type(stored) is int and stored not in before
+                # An event of a build that was rolled back may hold an unknown member of any enum.
+                is_unknown = type(stored) is int and stored not in before
+                combines_flags = is_unknown and self._old.build.may_be_flags(old)
                 return stored == value or (combines_flags and bool(stored & value))
 
             yield self._risk(Problem(where.owner, where.name, change, harm)), is_member

@@ -6,6 +6,7 @@ a saved schema, no value counts as a default.
 
 from contextlib import suppress
 from decimal import Decimal
+from enum import Flag
 from functools import cached_property
 from typing import Any
 
@@ -56,8 +57,20 @@ class StoredClasses:
             return self.app.messages[int(key)]
         return self._nested[key]
 
+    def may_be_flags(self, enum: str) -> bool:
+        """Whether members of this enum may be combined. A schema alone does not tell."""
+        if self.app is None:
+            return True
+        name = enum.partition("~")[0]
+        classes = self._description.described
+        return any(cls.__name__ == name and issubclass(cls, Flag) for cls in classes)
+
     @cached_property
     def _nested(self) -> dict[str, type]:
+        return self._description.by_name
+
+    @cached_property
+    def _description(self) -> Description:
         # The order is that of `schema_of`, so classes of the same name get the same numbers.
         assert self.app is not None
         messages = [cls for _, cls in sorted(self.app.messages.items())]
@@ -65,7 +78,7 @@ class StoredClasses:
         description = Description()
         for info in msgspec.inspect.multi_type_info([*messages, *actors]):
             description.body(info)
-        return description.by_name
+        return description
 
 
 @define(eq=False)

@@ -14,6 +14,7 @@ from ...app import App
 from ...indexes.indexes import DeclaredIndex
 from ...schema.field_compatibility import Schema, heirs_of
 from .inventory import EFFECTS, PARTS, Part, Stake, effect_classes
+from .key_check import key_risks, key_schema
 from .meanings import Harm, Intent, Meanings, Problem
 from .stored_classes import StoredClasses
 
@@ -37,19 +38,22 @@ class Condition:
         return f"It {verdict} {self.when}."
 
 
-def schema_with_indexes(app: App) -> Schema:
-    """The App's schema, in which each actor lists the fields of its `unique` indexes, if any."""
+def full_schema(app: App) -> Schema:
+    """The App's schema, in which each actor lists the fields of its `unique` indexes, if any. An
+    actor whose keys are tuples or enums also has their `key_type`."""
     schema = app.schema()
     for id, actor in app.actor_types.items():
         indexes = cast(dict[str, DeclaredIndex], actor.indexes).values()
         if unique := sorted([*index.names] for index in indexes if index.is_unique):
             schema["actors"][str(id)]["unique"] = unique
+        if actor.has_text_keys:
+            schema["actors"][str(id)]["key_type"] = key_schema(actor)
     return schema
 
 
 def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
     """The conditions for a return from `new` to `old`, with those that no flag overcomes first.
-    Both schemas come from `schema_with_indexes`."""
+    Both schemas come from `full_schema`."""
     previous = StoredClasses(old)
     active = StoredClasses(new)
     conditions = [*_of_actors(active, previous), *_of_messages(active, previous)]
@@ -75,11 +79,18 @@ def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condi
             )
         else:
             meanings = Meanings(now, was, Intent(), may_rename=True)
+            yield from _of_keys(actor, was.body)
             yield from _of_unique_indexes(actor, was.body)
             yield from _of_removed_fields(meanings)
             for risk in sorted(_risks(meanings)):
                 flag = DROP_VALUES if risk.is_loss else None
                 yield Condition(f"while an actor of {name} {_has(risk)}", flag)
+
+
+def _of_keys(active: Schema, previous: Schema) -> Iterator[Condition]:
+    if "key_type" in previous:  # A file of 0.3.0 lacks it, whatever the keys were.
+        for risk in sorted(key_risks(active, previous)):
+            yield Condition(f"while an actor of {active['name']} {_has(risk)}")
 
 
 def _of_unique_indexes(active: Schema, previous: Schema) -> Iterator[Condition]:

@@ -12,7 +12,7 @@ from random import Random
 from attrs import frozen
 
 from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
-from leftfold.actors.machine.upgrade.way_back import rollback_conditions
+from leftfold.actors.machine.upgrade.way_back import full_schema, rollback_conditions
 from leftfold.actors.protocol.build_record import dropping_values
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import Scenario, UpgradeRefused
@@ -74,8 +74,8 @@ class History:
             self.model.create(key)
             self.scenario.ask(key, self.module.Account.put("total", 0))
         steps = self.put, self.mark, self.close, self.note, self.wait, self.advance
-        steps += self.restart, self.deploy, self.back
-        for step in self.rng.choices(steps, (4, 2, 3, 2, 2, 1, 1, 5, 3), k=length):
+        steps += self.open_branch, self.restart, self.deploy, self.back
+        for step in self.rng.choices(steps, (4, 2, 3, 2, 2, 1, 1, 1, 5, 3), k=length):
             self.told.append(step.__name__)
             step()
             self.check_state()
@@ -121,6 +121,11 @@ class History:
             self.model.events.append((reason.value, reason.name))
         self.scenario.ask(self.rng.choice(KEYS), self.module.Account.close(reason.value))
 
+    def open_branch(self):
+        region = self.rng.choice([*self.module.Region][-2:])
+        self.model.branches.add((region.value, region.name))
+        self.scenario.ask(("main", region), self.module.Branch.open())
+
     def note(self):
         key, fields = self.rng.choice(KEYS), self.model.release.note_fields.items()
         values = {name: self.rng.choice((f.default, *VALUES[f.type])) for name, f in fields}
@@ -158,7 +163,7 @@ class History:
     def back(self):
         if (number := self.previous) is not None:
             apps = self.modules[number].app, self.module.app
-            conditions = rollback_conditions(*(app.schema() for app in apps))
+            conditions = rollback_conditions(*map(full_schema, apps))
             if self.switch(number, partial(self.roll_back, number), True):
                 expect(
                     "forecast of a refused rollback", any(each.blocks for each in conditions), True

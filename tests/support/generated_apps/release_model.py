@@ -63,6 +63,8 @@ class Release:
     """The members of an enum, whose values count from 1."""
     reasons: tuple = ("MOVED", "UNHAPPY")
     """The same for the enum of an event."""
+    regions: tuple = ("NORTH", "SOUTH")
+    """The same for an enum that is only in the keys of actors."""
     has_event: bool = True
     wraps_notes: bool = False
     """Whether the nested class is behind a NewType."""
@@ -77,6 +79,7 @@ MISTAKES = (
     "insert a status badly",
     "insert a status by half",
     "count",
+    "replace a region",
 )
 """No later release builds on one of these."""
 CHANGES = (
@@ -85,7 +88,7 @@ CHANGES = (
     *("move the timer", "rename a migration", "remove a migration", *MISTAKES),
     *("declare a rename", "declare a rename", "rename nested", "add a status", "insert a status"),
     *("add a reason", "replace a reason", "replace a reason", "toggle the event", "wrap the notes"),
-    *("move the timer", "remove a migration"),
+    *("move the timer", "remove a migration", "add a region"),
 )
 
 
@@ -164,6 +167,10 @@ def _changed(base, change, rng, number):
             return {"reasons": (*base.reasons, f"NEW_{number}")}
         case "replace a reason":
             return {"reasons": (*base.reasons[:-1], f"NEW_{number}")}
+        case "add a region":
+            return {"regions": (*base.regions, f"NEW_{number}")}
+        case "replace a region":
+            return {"regions": (*base.regions[:-1], f"NEW_{number}")}
         case "toggle the event":
             return {"has_event": not base.has_event}
         case "wrap the notes":
@@ -203,7 +210,12 @@ from leftfold import *
 
 Status = Enum("Status", {statuses})
 Reason = Enum("Reason", {reasons})
+Region = Enum("Region", {regions})
 NUMBERS = count()
+
+class Branch(Actor[tuple[str, Region]]):
+    @command
+    def open(self) -> None: ...
 
 @event
 class Closed:
@@ -254,7 +266,7 @@ class Account(Actor[str], version={version}):
     def {timer}(self{parameters}) -> None:
         self.total += len("".join(["x", {arguments}]))
 {migrations}
-app = App(actors=[Account])
+app = App(actors=[Account, Branch])
 """
 UPCASTER = """
     @upcast(from_version={version}, after={after!r})
@@ -313,6 +325,7 @@ def source_of(release):
         upcasters="".join(upcaster(*numbered) for numbered in enumerate(release.upcasters)),
         statuses=release.statuses,
         reasons=release.reasons,
+        regions=release.regions,
         close="self.context.emit(Closed(Reason(reason)))" if release.has_event else "pass",
         entry="NewType('Entry', Note)" if release.wraps_notes else "Note",
         timer=release.timer,
@@ -343,6 +356,8 @@ class Installation:
     """The names of the migrations whose release was rolled back."""
     events: list = Factory(list)
     """The value and the name of each event's reason."""
+    branches: set = Factory(set)
+    """The value and the name of the region in each branch's key."""
     unchanged: dict | None = None
     """The accounts right after an upgrade whose upcasters have changed none of them."""
 
@@ -368,6 +383,7 @@ class Installation:
         if is_lowered and not (is_rollback and self.accounts == self.unchanged):
             return after, ["version", "tatus", "field_", "has the same code"], []
         faults = after._upcast(old, names) + after._misread_statuses(self, is_rollback)
+        faults += [f"Region.{name}" for _, name in self.branches - {*enumerate(new.regions, 1)}]
         is_unchanged = steps and after.accounts == self.accounts
 
         returning = _merges(new.migrations) - _merges(old.migrations)
@@ -412,7 +428,7 @@ class Installation:
         for each in old.migrations:
             if kept.isdisjoint(_names(each)):
                 self.outdated |= _names(each)
-        if lost_timers:
+        if lost_timers or old.timer != new.timer:
             moves = _moves(old) - _moves(new)
             self.undone |= {each.name for each in self.applied if each.subject in moves}
             self.emptied |= dict.fromkeys(moves, old.timer)

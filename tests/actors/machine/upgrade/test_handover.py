@@ -157,7 +157,7 @@ def test_a_rollback_needs_the_operators_consent(release):
     old = release(account())
     new = release(account(SAVINGS) + migration("look", "each.cents += each.savings"))
     fold = started(old, a="self.cents = 1")
-    fold.upgrade(new.app)
+    fold.upgrade(release(account(SAVINGS)).app)
     fold.roll_back()  # Nobody has used the field.
     fold.upgrade(new.app)
     act(fold, new, "a", "self.savings = 70")

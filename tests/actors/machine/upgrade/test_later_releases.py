@@ -155,6 +155,16 @@ def test_a_removed_event_class_cannot_return_with_another_meaning(release, retur
     fold.check_replay()
 
 
+def test_a_withdrawn_member_is_not_taken_for_two_flags(release):
+    new = release(emitting("HELD SETTLED DISPUTED"))
+    fold = started(release(emitting("HELD PAID")))
+    fold.upgrade(new.app)
+    act(fold, new, "a", "self.close(Status.DISPUTED)")
+    fold.roll_back()
+    fold.upgrade(new.app)
+    assert len(fold.machine.state.events) == 1
+
+
 # The forecast
 
 EMAIL = "email: str | None = index(None, unique=True)"

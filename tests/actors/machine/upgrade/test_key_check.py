@@ -1,0 +1,108 @@
+"""A key that is a tuple or an enum names the same actor in every build."""
+
+import pytest
+from samples.accounts import errors, try_again, upcaster
+from samples.releases import release  # noqa: F401 (a fixture)
+
+from leftfold import Folded
+from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
+from leftfold.actors.machine.upgrade.way_back import full_schema, rollback_conditions
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.testing import UpgradeRefused
+
+# ruff: noqa: F811 (tests take that fixture)
+
+
+def keyed(hint, members="EUR=1, USD=2", fields="a=int, b=int", version=0):
+    return f"""
+from typing import NamedTuple
+Unit = Enum("Unit", dict({members}))
+Pair = NamedTuple("Pair", list(dict({fields}).items()))
+
+class Account(Actor[{hint}], version={version}):
+    visits: int = 0
+{upcaster("pass") * version}
+    @command
+    def visit(self) -> int:
+        self.visits += 1
+        return self.visits
+"""
+
+
+WALLET = "tuple[str, Unit]"
+EUROS = '["ann",1]'
+HARMFUL = {
+    "renumbered": (keyed(WALLET), EUROS, keyed(WALLET, "USD=1, EUR=2")),
+    "with an upcaster": (keyed(WALLET), EUROS, keyed(WALLET, "USD=1, EUR=2", version=1)),
+    "removed": (keyed(WALLET), EUROS, keyed(WALLET, "USD=2")),
+    "respelled": (keyed("Unit", "EUR='eur'"), "eur", keyed("Unit", "EUR='EUR'")),
+    "longer": (keyed(WALLET), EUROS, keyed("tuple[str, Unit, int]")),
+    "another part": (keyed(WALLET), EUROS, keyed("tuple[date, Unit]")),
+    "reordered": (keyed("Pair"), "[1,2]", keyed("Pair", fields="b=int, a=int")),
+    "tuple to text": (keyed(WALLET), EUROS, keyed("str")),
+    "text to tuple": (keyed("str"), "ann", keyed(WALLET)),
+    "text to enum": (keyed("str"), "gbp", keyed("Unit", "EUR='eur'")),
+}
+HARMLESS = {
+    "appended": (keyed(WALLET), EUROS, keyed(WALLET, "EUR=1, USD=2, GBP=3")),
+    "unused": (keyed(WALLET), EUROS, keyed(WALLET, "EUR=1")),
+    "alias": (keyed(WALLET), EUROS, keyed(WALLET, "EURO=1, EUR=1, USD=2")),
+    "named": (keyed("tuple[int, int]"), "[1,2]", keyed("Pair")),
+    "text to date": (keyed("tuple[str]"), '["2026-01-31"]', keyed("tuple[date]")),
+    "text to enum": (keyed("str"), "eur", keyed("Unit", "EUR='eur'")),
+}
+
+
+@pytest.mark.parametrize(("before", "key", "after"), HARMFUL.values(), ids=HARMFUL)
+def test_a_build_that_would_misread_a_key_is_refused(release, before, key, after):
+    old = release(before)
+    new = release(after)
+    fold = Folded(old.app)
+    fold.ask(key, old.Account.visit())
+
+    with pytest.raises(UpgradeRefused, match=r"Account\.key .* No upcaster converts a key"):
+        fold.upgrade(new.app)
+    try_again(fold, drop_values=True)
+
+    assert fold.ask(key, old.Account.visit()) == 2
+    (finding,) = findings_for(to_freeze(None, old.app), new.app)[:1]
+    assert "key" in finding.sentence
+    assert finding.breaks == (before != keyed("str"))
+
+
+@pytest.mark.parametrize(("before", "key", "after"), HARMLESS.values(), ids=HARMLESS)
+def test_keys_that_keep_their_meaning_go_forward_and_back(release, before, key, after):
+    old = release(before)
+    new = release(after)
+    fold = Folded(old.app)
+    fold.ask(key, old.Account.visit())
+    fold.upgrade(new.app)
+    assert fold.ask(key, new.Account.visit()) == 2
+    fold.roll_back()
+    assert fold.ask(key, old.Account.visit()) == 3
+
+
+def test_a_key_with_a_new_member_prevents_a_rollback_as_foreseen(release):
+    old = release(keyed(WALLET, "USD=2"))
+    new = release(keyed(WALLET))
+    fold = Folded(old.app)
+    fold.upgrade(new.app)
+    fold.ask(EUROS, new.Account.visit())
+
+    with pytest.raises(UpgradeRefused, match=r"'ann'.* Delete these actors"):
+        fold.roll_back(drop_values=True)
+    (condition,) = rollback_conditions(full_schema(old.app), full_schema(new.app))
+    assert "Account.key can no longer hold Unit.EUR" in str(condition)
+    assert not errors(old, new)
+
+
+def test_version_8_strands_a_key_and_a_later_build_can_bring_it_back(release):
+    old = release(keyed(WALLET))
+    new = release(keyed(WALLET, "USD=2"))
+    fold = Folded(old.app, rules=8)
+    fold.ask(EUROS, old.Account.visit())
+    fold._offered.append(new.app)
+    fold._activate(BuildRecord("1", 8).encode(), "upgrade")
+    repair = release(keyed(WALLET, "EUR=1"))
+    fold.upgrade(repair.app)
+    assert fold.ask(EUROS, repair.Account.visit()) == 2

@@ -1,0 +1,61 @@
+"""A backfill is not skipped at its release's return, even if the rollback found nothing to drop."""
+
+import pytest
+from samples.accounts import account, act, started
+from samples.releases import release  # noqa: F401 (a fixture)
+
+from leftfold.testing import UpgradeRefused
+
+# ruff: noqa: F811 (tests take that fixture)
+pytestmark = pytest.mark.filterwarnings("ignore:W206")
+
+BACKFILL = """
+    @timer
+    def bill(self) -> None:
+        self.credit = self.cents
+
+    @command(internal=True)
+    def copy(self) -> None:
+        if self.cents:
+            {action}
+
+class Card(Actor[str]):
+    limit: int = 0
+
+@migration(repeatable={repeatable})
+def fill(context: Context) -> None:
+    context.for_each(Account.copy())
+"""
+ACTIONS = {
+    "field": "self.credit = self.cents",
+    "class": "Card.at(self.key).limit = self.cents",
+    "timer": "self.context.set_timer(Account.bill(), after=timedelta(1))",
+}
+
+
+@pytest.mark.parametrize("repeatable", [False, True])
+@pytest.mark.parametrize("is_discarded", [False, True])
+@pytest.mark.parametrize("part", ACTIONS)
+def test_it_runs_again_or_is_refused(release, part, is_discarded, repeatable):
+    old = release(account())
+    body = BACKFILL.format(action=ACTIONS[part], repeatable=repeatable)
+    new = release(account("credit: int = 0", body), "Account, Card")
+    fold = started(old, a="pass")
+    fold.upgrade(new.app)
+    if is_discarded:
+        fold.cancel_job(fold.jobs[0].id)
+        fold.discard_job(fold.jobs[0].id)
+    fold.advance()
+    fold.roll_back()
+    act(fold, old, "a", "self.cents = 5")
+
+    if not repeatable:
+        with pytest.raises(UpgradeRefused, match="repeatable=True"):
+            fold.upgrade(new.app)
+        return
+    fold.upgrade(new.app)
+    fold.advance(seconds=86_400)
+    if part == "class":
+        assert fold.actor(new.Card, "a").limit == 5
+    else:
+        assert fold.actor(new.Account, "a").credit == 5
