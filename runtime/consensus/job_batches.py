@@ -5,6 +5,8 @@ batch is in flight at a time. Over a distance that would leave logic idle for mo
 There the leader repeats the offer at a steady pace, with as many copies in flight as one round trip
 needs. They reach logic one by one, each after the previous one has ended.
 
+Among nearby replicas, fast_path/leader_loop.c proposes most batches, by the same rules.
+
 Followers keep the offer too, for when they come to lead.
 """
 
@@ -20,8 +22,12 @@ NEARBY_NS = 5_000_000
 IN_FLIGHT_MAX = 48
 """This many are enough for 300,000 visits a second at 70 ms. More would lengthen the clients' wait
 when visits suddenly become slow."""
+INTERVAL_MIN_NS = 1_400_000
+"""Shorter distances keep to about the same rate, so they have fewer batches in flight."""
 LOGIC_SHARE = 0.8
 """Batches are spaced so that they take this share of logic's time. The rest is for clients."""
+UNMEASURED_NS = 6_000_000
+"""Memory is measured after this much work of jobs, in which logic can fill only a few megabytes."""
 
 
 @define(eq=False)
@@ -31,7 +37,11 @@ class JobBatches:
     is_offered: bool = field(default=False, init=False)
     wake_ns: int | None = field(default=None, init=False)
     """When the next batch is due, if it waits for nothing but that time."""
+    allowance_ns: int = field(default=0, init=False)
+    """How much more work may be proposed before memory is measured again."""
     _offer: Offer = field(default=Offer(), init=False)
+    _offer_index: int = field(default=0, init=False)
+    """The last entry that logic had applied when it made the offer."""
     _term: int = field(default=0, init=False)
     _in_flight: deque[int] = field(factory=deque[int], init=False)
     """The indexes of the batches that were proposed in `_term`, and that the offer does not reflect."""
@@ -39,14 +49,17 @@ class JobBatches:
 
     def take(self, slot: memoryview) -> None:
         """Take a JOBS slot, which a leader's logic sends after each run of entries with a batch."""
-        applied, self._offer = unpack_offer(slot)
+        self._offer_index, self._offer = unpack_offer(slot)
         self.is_offered = bool(self._offer.batch)
         self.wake_ns = None
-        while self._in_flight and self._in_flight[0] <= applied:
+        while self._in_flight and self._in_flight[0] <= self._offer_index:
             self._in_flight.popleft()
 
-    def due(self, term: int, now_ns: int, round_trip_ns: int, memory: MemoryRoom) -> bytes:
-        """Return the body of the TIME entry to propose now; empty if there is none."""
+    def due(
+        self, term: int, now_ns: int, round_trip_ns: int, memory: MemoryRoom, build_index: int
+    ) -> bytes:
+        """Return the body of the TIME entry to propose now; empty if there is none. `build_index` is
+        that of the last entry that may change the build."""
         self.wake_ns = None
         if term != self._term:  # The batches of an earlier term may never be applied.
             self._term = term
@@ -56,6 +69,8 @@ class JobBatches:
         # Near the end of memory, what each batch has used is measured before the next is sent.
         if round_trip_ns < NEARBY_NS or memory.refusal or memory.is_paced:
             return b""
+        if self._offer_index < build_index:  # The new code may be much slower.
+            return b""
         on_the_network = round_trip_ns // self._interval_ns(round_trip_ns)
         needed = on_the_network + 2  # One more is being synced, and one applied.
         if len(self._in_flight) >= min(needed, self._offer.copies_max, IN_FLIGHT_MAX):
@@ -64,6 +79,21 @@ class JobBatches:
             self.wake_ns = self._next_ns
             return b""
         return self._offer.batch
+
+    def awaited_entry(self, term: int, round_trip_ns: int) -> int:
+        """Return the index of the batch whose application makes the next one due; 0 if the schedule
+        is not that simple."""
+        if term != self._term or round_trip_ns >= NEARBY_NS or len(self._in_flight) != 1:
+            return 0
+        return self._in_flight[0]
+
+    def spend_allowance(self) -> bool:
+        """Count the work of the batch just proposed, and return whether to measure memory now."""
+        self.allowance_ns -= self._offer.time_ns
+        if self.allowance_ns > 0:
+            return False
+        self.allowance_ns = UNMEASURED_NS
+        return True
 
     def pause(self) -> None:
         """Note that this replica may not propose for now, so that no time is worth waking for."""
@@ -79,4 +109,4 @@ class JobBatches:
     def _interval_ns(self, round_trip_ns: int) -> int:
         for_logic_ns = round(self._offer.time_ns / LOGIC_SHARE)
         for_even_spacing_ns = round_trip_ns // IN_FLIGHT_MAX
-        return max(for_logic_ns, for_even_spacing_ns)
+        return max(for_logic_ns, for_even_spacing_ns, INTERVAL_MIN_NS)

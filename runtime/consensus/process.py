@@ -532,7 +532,9 @@ class Consensus:
         if not self._may_propose_time():
             self.jobs.pause()
             return b""
-        return self.jobs.due(self.raft.term, now_ns, self.network.quorum_round_trip_ns, self.memory)
+        round_trip_ns = self.network.quorum_round_trip_ns
+        build_index = self.upgrades.proposed
+        return self.jobs.due(self.raft.term, now_ns, round_trip_ns, self.memory, build_index)
 
     def _propose_job_batch(self, body: bytes, now_ns: int) -> int:
         # What was just taken from `ingress` may have used the room, or begun a drain.
@@ -540,7 +542,8 @@ class Consensus:
             return 0
         index = self.propose(EntryKind.TIME, body, now_ns)
         self.jobs.proposed(index, now_ns, self.network.quorum_round_trip_ns)
-        self._measure_memory(now_ns)  # Jobs may fill it long before the next housekeeping.
+        if self.jobs.spend_allowance() or self.memory.is_paced:
+            self._measure_memory(now_ns)  # Jobs may fill it long before the next housekeeping.
         return 1
 
     def _record_last_digest(self, now_ns: int) -> None:

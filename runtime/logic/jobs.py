@@ -46,11 +46,14 @@ class JobDriver:
         self, machine: Machine, began_ns: int, output_bytes: int, *, may_lead: bool
     ) -> None:
         """Learn from the batch that the machine has just applied."""
+        self._owes_report = True
+        if not may_lead:
+            # A follower needs only a cautious offer, with which to begin if it is elected.
+            self._pacer.forget()
+            return
         took_ns = self.clock_ns() - began_ns
         self._pacer.learn(machine.steps_taken, machine.state, took_ns, output_bytes)
-        # Each offer takes consensus off its fast path, and a follower needs only a recent one.
-        self._owes_offer |= may_lead
-        self._owes_report = True
+        self._owes_offer = True
 
     def poll(self, machine: Machine) -> bytes:
         """Return the slot to send to consensus, if any. It is called between entries."""

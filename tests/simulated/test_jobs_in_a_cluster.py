@@ -10,6 +10,7 @@ from simulated_cluster import Cluster, build_of
 from simulated_cluster.loop import MS
 from simulated_cluster.regions import apart
 
+from leftfold.actors.system_messages.job_requests import CancelJob, ResumeJob
 from leftfold.actors.system_messages.system_requests import NO_KEY, KeepHold, ReleaseHold
 
 SOURCE = Path(betting.__file__).read_text()
@@ -23,6 +24,10 @@ class Account(Actor[int]):
     @command
     def write_statement(self) -> None:
         spend(self.cost_ns)
+
+    @command
+    def audit(self, cost_ns: int) -> None:
+        spend(cost_ns)
 
 class Bank(Actor[str]):
     accounts: int = 0
@@ -38,6 +43,11 @@ class Bank(Actor[str]):
     def close_month(self) -> None:
         self.is_closed = False
         self.context.for_each(Account.write_statement(), then=Bank.closed())
+
+    @command
+    def audit(self, costs_ns: list[int]) -> None:
+        for cost_ns in costs_ns:
+            self.context.for_each(Account.audit(cost_ns))
 
     @timer
     def closed(self) -> None:
@@ -210,3 +220,66 @@ def test_distance_slows_neither_a_job_nor_the_clients_beside_it_much(accounts, m
 def test_a_new_leader_does_not_wait_for_the_batches_that_were_in_flight():
     duration_ns, _ = close_month([(10_000, 50_000)], 70, kills_leader=True)
     assert duration_ns < 5_000 * MS
+
+
+def probe_ns(cluster, build, commands=15):
+    waits_ns = []
+    for _ in range(commands):
+        sent_ns = cluster.loop.now_ns
+        cluster.ask("", build.Bank.touch())
+        waits_ns.append(cluster.loop.now_ns - sent_ns)
+    return max(waits_ns)
+
+
+def run_jobs(cluster):
+    leader = cluster.leader()
+    cluster.run_until(lambda: not leader.machine.state.jobs.running)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("costs_ns", [[MS], [100, MS]], ids=["after", "beside"])
+def test_a_distant_job_does_not_trust_the_pace_of_a_quicker_one(costs_ns):
+    build = build_of(STATEMENTS)
+    with apart(70, build) as cluster:
+        cluster.ask("", build.Bank.open(9_000, 0))
+        cluster.ask("", build.Bank.touch())
+        cluster.ask("", build.Bank.audit([100]))
+        run_jobs(cluster)
+
+        cluster.ask("", build.Bank.audit(costs_ns))
+
+        assert probe_ns(cluster, build) < (70 + 500) * MS
+
+
+@pytest.mark.campaign
+def test_a_distant_job_does_not_trust_its_pace_under_another_build():
+    slow = build_of(STATEMENTS.replace("spend(cost_ns)", f"spend({MS})"))
+    with apart(70, slow) as cluster:
+        quick = cluster.upgrade(STATEMENTS)
+        for _ in range(4):
+            cluster.ask("", quick.Bank.open(9_000, 0))
+        cluster.ask("", quick.Bank.touch())
+        cluster.ask("", quick.Bank.audit([100]))
+        cluster.run(0.08)
+
+        cluster.control(cluster.leader(), "upgrade", operation="back")
+
+        assert probe_ns(cluster, quick) < (70 + 500) * MS
+        assert progress(cluster.leader())[0].left
+
+
+@pytest.mark.campaign
+def test_a_distant_job_is_cancelled_and_resumed_with_batches_in_flight(monkeypatch):
+    monkeypatch.setattr("leftfold.actors.machine.jobs.pacing.PACE_MAX", 13)
+    with apart(70, "apps.betting:app") as cluster:
+        cluster.ask("cup", Market.place(0, 3_000))
+        id = cluster.ask("cup", Market.settle("home"))
+        for _ in range(2):
+            cluster.run(0.1)
+            assert cluster.ask(NO_KEY, CancelJob(id)).changed
+            run_jobs(cluster)
+            cluster.ask(NO_KEY, ResumeJob(id))
+        run_jobs(cluster)
+        cluster.converge()
+
+        assert all(payments(replica) == [1] * 3_000 for replica in cluster)

@@ -4,7 +4,6 @@ visits while an exporter is far behind.
 Nothing here is state. The leader writes its choice into the log, so it may depend on a clock.
 """
 
-from collections import Counter
 from math import ceil
 
 from attrs import Factory, define, frozen
@@ -22,7 +21,7 @@ PACE_MAX = 480
 """The most steps in a batch, however cheap they have been. A batch cannot end early, so this is how
 many slow visits a client waits for when expensive actors follow cheap ones."""
 BATCH_JOBS_MAX = 32
-"""Naming this many jobs keeps an offer small enough for any ring."""
+"""Naming this many jobs keeps an offer under a kilobyte."""
 FIRST_STEPS = 16
 """The size of the first batch of a command, whose cost is not known yet."""
 CHANGE_MAX = 2
@@ -68,14 +67,22 @@ class Plan:
 
 @define(eq=False)
 class Pacer:
-    """Learns what the steps of each command cost, and fills batches accordingly."""
+    """Learns what the steps of each job cost, and fills batches accordingly."""
 
-    _costs: dict[int, StepCost] = Factory(dict[int, StepCost])
-    """The estimates, by the command's message id."""
+    _app: App | None = None
+    """The build for which the estimates hold."""
+    _job_costs: dict[int, StepCost] = Factory(dict[int, StepCost])
+    """The estimates for the running jobs that have been measured, by id."""
+    _command_costs: dict[int, StepCost] = Factory(dict[int, StepCost])
+    """The latest estimates by message id. They are only a guess for a new job, whose arguments or
+    actors may make the same command far slower."""
 
     def plan(self, app: App, waits: Waits, *, must_free: bool = False) -> Plan:
         """Fill a batch from the jobs whose turn it is. With `must_free`, take only those that may run
         while memory is full. A job with no actors left, as after a cancellation, is always taken."""
+        if app is not self._app:
+            self._app = app
+            self.forget()
         holds = waits.state.streams.holds.values()
         hold_shares = [hold.bytes_max // HOLD_SHARE for hold in holds]
         bytes_max = min([BATCH_BYTES, *hold_shares])
@@ -87,50 +94,57 @@ class Pacer:
         for job in waits.ready_jobs():
             if job.waiting and (awaits_exporter or (must_free and not _frees(app, job))):
                 continue
-            cost = self._cost_of(job.command.message_id)
+            cost = self._cost_of(job)
             pace = max(1, min(BATCH_NS / cost.time_ns, bytes_max / cost.output_bytes, PACE_MAX))
             steps = min(job.steps_left, int((1 - filled) * pace))
             if not steps or len(plan.batch) == BATCH_JOBS_MAX:
                 break
             plan.batch.append((job.id, steps))
             plan.time_ns += steps * cost.time_ns
-            plan.copies_max = max(plan.copies_max, ceil(job.steps_left / steps))
+            if job.id in self._job_costs:  # Only one batch is risked on a guess.
+                plan.copies_max = ceil(job.steps_left / steps)
             output_bytes += steps * cost.output_bytes
             filled += steps / pace
+            if steps < job.steps_left:
+                break
 
-        if any(self._is_new(waits.state.jobs.running[id]) for id, _ in plan.batch):
-            plan.copies_max = 1
-        elif hold_shares and plan.batch:
+        if hold_shares and plan.batch:
             copies_that_fit = max(1, int(min(hold_shares) / output_bytes))
             plan.copies_max = min(plan.copies_max, copies_that_fit)
         return plan
 
     def learn(self, taken: Batch, state: State, took_ns: int, output_bytes: int) -> None:
         """Correct the estimates by the steps of a batch, which another replica may have planned."""
-        steps = Counter[int]()
-        for id, count in taken:
-            if count and (job := state.jobs.find(id)):
-                steps[job.command.message_id] += count
-        if not steps:
+        turns: list[tuple[StoredJob, int, StepCost]] = []
+        for id, steps in taken:
+            if steps and (job := state.jobs.find(id)):
+                turns.append((job, steps, self._cost_of(job)))
+            if id not in state.jobs.running:
+                self._job_costs.pop(id, None)
+        if not turns:
             return
-        expected_ns = sum(count * self._cost_of(id).time_ns for id, count in steps.items())
+        expected_ns = sum(steps * cost.time_ns for _, steps, cost in turns)
         overrun = took_ns / expected_ns
         cautious_factor = min(max(overrun, 1 / CHANGE_MAX), CHANGE_MAX)
         factor = max(cautious_factor, overrun / OVERRUN_MAX)
-        mean_bytes = output_bytes / steps.total()
-        for id in steps:
-            cost = self._cost_of(id)
-            self._costs[id] = StepCost(
+        mean_bytes = output_bytes / sum(steps for _, steps, _ in turns)
+        for job, _, cost in turns:
+            estimate = StepCost(
                 time_ns=max(1, factor * cost.time_ns),
                 output_bytes=max(1, mean_bytes, cost.output_bytes / CHANGE_MAX),
             )
+            self._command_costs[job.command.message_id] = estimate
+            if job.id in state.jobs.running:
+                self._job_costs[job.id] = estimate
 
-    def _cost_of(self, message_id: int) -> StepCost:
-        return self._costs.get(message_id, UNKNOWN_COST)
+    def forget(self) -> None:
+        """Drop all estimates, so that each job begins with a small batch again."""
+        self._job_costs.clear()
+        self._command_costs.clear()
 
-    def _is_new(self, job: StoredJob) -> bool:
-        """Whether no step of the job's command has been measured."""
-        return job.command.message_id not in self._costs
+    def _cost_of(self, job: StoredJob) -> StepCost:
+        guess = self._command_costs.get(job.command.message_id, UNKNOWN_COST)
+        return self._job_costs.get(job.id, guess)
 
 
 def _frees(app: App, job: StoredJob) -> bool:

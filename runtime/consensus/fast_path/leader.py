@@ -152,6 +152,7 @@ class LeaderLoop:
         lead.deadline_ns = slots.NO_DEADLINE if deadline_ns is None else deadline_ns
         lead.timer_due_ns = min(due_ns, TIME_MAX)
         lead.digest, lead.time_entry = consensus.digest, consensus.time_entry
+        self._copy_jobs()
         lead.has_subscribers = feed.has_subscribers
         lead.tick_due_ns, lead.tick_ns = consensus.next_tick_ns, consensus.tick_ns
         lead.heartbeat_ticks = raft.config.heartbeat_ticks
@@ -163,6 +164,13 @@ class LeaderLoop:
         lead.unwritten_bytes = lead.given_bytes = lead.confirmed_count = lead.iterations = 0
         lead.digests_first = lead.digests_bytes = lead.peer_digests_bytes = lead.dropped = 0
         return True
+
+    def _copy_jobs(self) -> None:
+        consensus = self.consensus
+        round_trip_ns = consensus.network.quorum_round_trip_ns
+        self._lead.job_entry = consensus.jobs.awaited_entry(consensus.raft.term, round_trip_ns)
+        self._lead.job_allowance_ns = consensus.jobs.allowance_ns
+        self._lead.offer_bytes = 0
 
     def _copy_queries(self, state: FastPathState) -> bool:
         """Give C the queries that wait. Returns False if there are too many, or if Raft is also
@@ -338,6 +346,17 @@ class LeaderLoop:
         consensus.peers.dropped += lead.dropped
         deadline_ns = None if lead.deadline_ns == slots.NO_DEADLINE else lead.deadline_ns
         consensus.applied(lead.applied, lead.digest, deadline_ns)
+        if lead.offer_bytes:
+            self._return_jobs()
+
+    def _return_jobs(self) -> None:
+        """Return the last batch of jobs that C has proposed. Logic has applied all earlier ones."""
+        lead = self._lead
+        jobs = self.consensus.jobs
+        proposed_ns = lead.entries[lead.job_entry - lead.first].since_ns
+        jobs.take(memoryview(ffi.buffer(lead.offer, lead.offer_bytes)))
+        jobs.proposed(lead.job_entry, proposed_ns, self.consensus.network.quorum_round_trip_ns)
+        jobs.allowance_ns = lead.job_allowance_ns
 
     def _return_proposals(self, run: memoryview) -> None:
         """Return the entries that clients wait for: their times are still to be recorded, and they

@@ -8,6 +8,8 @@ enum {
     TAIL_BYTES = WIRE_HARD_STATE_BYTES,
     TAKE_BYTES = 1024 * 1024   /* the maximum size of messages per iteration */
 };
+/* The offsets of the fields in a JOBS slot, as runtime/protocol/job_slots.py writes them. */
+enum { OFFER_INDEX_AT = 8, OFFER_TIME_AT = 16, OFFER_BATCH_BYTES_AT = 28, OFFER_BATCH_AT = 32 };
 static const int64_t SLEEP_NS_MAX = 100000000;
 static const int FAST_INPUTS = LEADER_PERSISTED | LEADER_APPLIED | LEADER_RECEIVE | LEADER_INGRESS;
 enum { DONE = 0, IDLE = -1, INTERRUPTED = 2 /* the result of a wait that a signal has ended; see shm/waiting.h */ };
@@ -18,6 +20,7 @@ struct iteration_input {
     uint64_t persisted_bytes, durable_index, durable_bytes;
     uint64_t applied_bytes, applied, unapplied_bytes, digest, digests_first, digests_bytes;
     int64_t deadline_ns, timer_due_ns;
+    const uint8_t *offer; /* the last JOBS slot, or NULL */
     const uint8_t *received;
     uint64_t received_bytes;
     uint64_t consumed_bytes, body_bytes, body_count, queries_bytes, queries_count;
@@ -94,6 +97,8 @@ static int inspect_applied(struct leader_loop *l, struct iteration_input *f)
             /* These bytes are not part of the state until take_applied() counts them. */
             memcpy(l->digests + l->digests_bytes + f->digests_bytes, slot + WIRE_DIGESTS_BYTES, bytes);
             f->digests_bytes += bytes;
+        } else if (length > OFFER_BATCH_AT && length <= LEADER_OFFER_BYTES && wire_type(slot) == WIRE_JOBS) {
+            f->offer = slot;
         } else {
             return 0;
         }
@@ -149,6 +154,34 @@ static int queries_qualify(const struct leader_loop *l, const struct wire_split 
     return 1;
 }
 
+/* Whether the buffers of this run can take another entry with a body of this size. */
+static int has_buffer_room(const struct leader_loop *l, uint64_t body_bytes)
+{
+    uint64_t wanted = WIRE_ENTRY_BYTES + TAIL_BYTES + body_bytes;
+    return l->slots_bytes_max - l->slots_bytes >= wanted && l->last - l->first + 1 < LEADER_ENTRIES &&
+           l->write_count < LEADER_WRITES;
+}
+
+/* Returns 1 if the offered batch of jobs is due, as `due` of ../job_batches.py decides it. The batch is then in `slots`,
+ * as the next entry's body. */
+static int inspect_offer(struct leader_loop *l, struct iteration_input *f)
+{
+    uint64_t bytes = wire_u32(f->offer + OFFER_BATCH_BYTES_AT);
+    if (!bytes || bytes > wire_length(f->offer) - OFFER_BATCH_AT)
+        return 0;
+    if (!l->job_entry || wire_u64(f->offer + OFFER_INDEX_AT) < l->job_entry)
+        return 0;
+    if (wire_u64(f->offer + OFFER_TIME_AT) >= l->job_allowance_ns)
+        return 0;
+    if (entry_room(l, f) < (int64_t)bytes || !has_buffer_room(l, wire_padded(bytes)))
+        return 0;
+    uint8_t *body = l->slots + l->slots_bytes + WIRE_ENTRY_BYTES;
+    memset(body, 0, wire_padded(bytes));
+    memcpy(body, f->offer + OFFER_BATCH_AT, bytes);
+    f->body_bytes = bytes;
+    return 1;
+}
+
 /* Returns a leader_reason, or DONE: then the next entry's body is in `slots`, after the place for its header, and the
  * new queries are in `queries`, after those that wait. */
 static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
@@ -160,9 +193,7 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
     const uint8_t *run = peek(l, l->inputs[5], &bytes);
     if (!run)
         return LEADER_OTHER;
-    uint64_t wanted = WIRE_ENTRY_BYTES + TAIL_BYTES + (bytes < (uint64_t)room ? bytes : (uint64_t)room);
-    if (l->slots_bytes_max - l->slots_bytes < wanted || l->last - l->first + 1 >= LEADER_ENTRIES ||
-        l->write_count == LEADER_WRITES)
+    if (!has_buffer_room(l, (uint64_t)smaller((int64_t)bytes, room)))
         return LEADER_FULL;
     struct wire_split s = {
         .run = run, .run_bytes = bytes,
@@ -261,8 +292,17 @@ static void take_applied(struct leader_loop *l, const struct iteration_input *f)
     set(l->applied_count, l->applied);
 }
 
-/* The last 8 bytes of an entry's header: kind COMMANDS (0), and `outputs_note` of runtime/protocol/slots.py. */
-static uint64_t kind_and_note(const struct leader_loop *l)
+/* Keep the offer for Python. Its batch is about to become the next entry. */
+static void take_offer(struct leader_loop *l, const uint8_t *offer)
+{
+    l->offer_bytes = wire_length(offer);
+    memcpy(l->offer, offer, l->offer_bytes);
+    l->job_allowance_ns -= wire_u64(offer + OFFER_TIME_AT);
+    l->job_entry = l->last + 1;
+}
+
+/* `outputs_note` of runtime/protocol/slots.py, shifted past the kind of the entry. */
+static uint64_t outputs_note(const struct leader_loop *l)
 {
     uint64_t distance = l->last - l->applied;
     int is_noted = l->records_outputs && l->digest && distance <= UINT16_MAX;
@@ -271,7 +311,7 @@ static uint64_t kind_and_note(const struct leader_loop *l)
 
 /* Append an entry. ENTRY: header, u64 index | u64 term | i64 time | u16 kind | u48 note | body, as in
  * runtime/protocol/slots.py. */
-static void propose(struct leader_loop *l, const struct iteration_input *f)
+static void propose(struct leader_loop *l, const struct iteration_input *f, uint16_t kind)
 {
     int64_t passed_ns = f->now_ns - l->monotonic_ns;
     int64_t time_ns = l->log_ns + (passed_ns > 0 ? passed_ns >> l->log_halvings : 0);
@@ -282,17 +322,22 @@ static void propose(struct leader_loop *l, const struct iteration_input *f)
     wire_put_u64(slot + 8, ++l->last);
     wire_put_u64(slot + 16, l->term);
     wire_put_u64(slot + 24, (uint64_t)time_ns);
-    wire_put_u64(slot + 32, kind_and_note(l));
+    wire_put_u64(slot + 32, kind | outputs_note(l));
     *leader_entry(l, l->last) = (struct leader_entry){
         (uint64_t)f->now_ns, l->slots_bytes, (uint32_t)f->body_bytes, (uint32_t)f->body_count};
     l->last_time_ns = time_ns;
-    l->slots_bytes += WIRE_ENTRY_BYTES + f->body_bytes;
+    l->slots_bytes += WIRE_ENTRY_BYTES + wire_padded(f->body_bytes);
     l->unfed_bytes += f->body_bytes + ENTRY_OVERHEAD_BYTES;
     l->unapplied_bytes += f->body_bytes;
+    add(l->entries_count, 1);
+}
+
+static void propose_commands(struct leader_loop *l, const struct iteration_input *f)
+{
+    propose(l, f, ENTRY_COMMANDS);
     l->undurable_count++;
     l->group.request_bytes =
         f->queries_count ? (f->body_bytes + f->queries_bytes) / (f->body_count + f->queries_count) : 0;
-    add(l->entries_count, 1);
     add(l->commands_count, f->body_count);
     l->calls->record(l->entry_bytes, f->body_bytes);
 }
@@ -375,6 +420,10 @@ static int feed_queries(struct leader_loop *l)
  * runtime/consensus/ingress.py, and group_commit.h. */
 static uint64_t wanted(struct leader_loop *l, const struct iteration_input *f)
 {
+    if (f->offer) { /* clients go before a batch of jobs */
+        l->group.until_ns = 0;
+        return 0;
+    }
     if (l->last - f->applied >= l->behind_max || f->unapplied_bytes >= l->behind_bytes_max) {
         l->group.until_ns = 0;
         return UINT32_MAX;
@@ -410,6 +459,8 @@ static int step(struct leader_loop *l, int64_t until_ns)
         return LEADER_OTHER;
     if (ready & LEADER_APPLIED && !inspect_applied(l, &f))
         return LEADER_OTHER;
+    if (f.offer && !inspect_offer(l, &f))
+        return LEADER_OTHER;
     if (ready & LEADER_RECEIVE && !inspect_received(l, &f))
         return LEADER_OTHER;
     l->calls->want(l->inputs[5], wanted(l, &f));
@@ -419,6 +470,8 @@ static int step(struct leader_loop *l, int64_t until_ns)
         return LEADER_DUE;
     if (!ready && !ticks)
         return IDLE;
+    if (ready & LEADER_INGRESS && f.offer)
+        return LEADER_OTHER; /* Python sends both entries in one message */
     if (ready & LEADER_INGRESS) {
         int reason = inspect_ingress(l, &f);
         if (reason != DONE)
@@ -431,6 +484,8 @@ static int step(struct leader_loop *l, int64_t until_ns)
         broken |= l->calls->release(l->inputs[1], f.persisted_bytes) < 0;
         take_persisted(l, &f);
     }
+    if (f.offer)
+        take_offer(l, f.offer); /* before its slot is released */
     if (ready & LEADER_APPLIED) {
         broken |= l->calls->release(l->inputs[2], f.applied_bytes) < 0;
         take_applied(l, &f);
@@ -446,12 +501,14 @@ static int step(struct leader_loop *l, int64_t until_ns)
     if (f.consumed_bytes)
         broken |= l->calls->release(l->inputs[5], f.consumed_bytes) < 0;
     if (f.body_count)
-        propose(l, &f);
+        propose_commands(l, &f);
+    if (f.offer)
+        propose(l, &f, ENTRY_TIME);
     if (f.queries_bytes) {
         hold_queries(l, &f);
         done |= l->peers_count != 0;
     }
-    if (f.body_count) {
+    if (f.body_bytes) {
         leader_replicate(l); /* before persist(), so that all disks work at the same time */
         complete &= persist(l);
         done = 1;

@@ -5,6 +5,7 @@
  * on `persisted` and the peers' answers on `receive` raise the commit index, by majority. Entries that are committed
  * and durable go to `apply`, and logic confirms them on `applied`. Each run of queries starts a round of
  * heartbeats, and follows the entries before it to `apply` once a majority has answered that round or a later one.
+ * Among nearby replicas, logic's offer after a batch of jobs becomes the next entry, unless clients are waiting.
  *
  * Only one side owns the state at a time: Python copies it to `struct leader_loop` (`enter` in
  * leader.py), C loops and waits, and Python takes it back (`leave`) as if it had run every

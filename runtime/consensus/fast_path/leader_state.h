@@ -17,6 +17,7 @@ enum {
     LEADER_READS = 256,       /* the maximum of runs of queries that wait */
     LEADER_INPUTS = 6,
     LEADER_PEERS = 8,
+    LEADER_OFFER_BYTES = 1024, /* the maximum size of a JOBS slot */
     LEADER_FLIGHTS = 1024     /* the maximum of unanswered messages per peer */
 };
 
@@ -97,6 +98,8 @@ struct leader_loop {
     uint64_t digest;                       /* the last that logic has reported */
     int64_t deadline_ns, timer_due_ns;     /* the log time that logic waits for, or -1; and when that is by the clock */
     uint64_t time_entry;
+    uint64_t job_entry;                    /* the only batch of jobs in flight; 0 leaves the next one to Python */
+    uint64_t job_allowance_ns;             /* `allowance_ns` of ../job_batches.py */
     uint32_t records_outputs;              /* whether each entry records the digest of the outputs */
     uint32_t repeats;                      /* whether each write ends with the hard state */
     uint32_t has_subscribers;              /* if there is one, C takes further subscriptions like queries */
@@ -118,6 +121,8 @@ struct leader_loop {
     uint64_t peer_digests_bytes;           /* the size of the DIGESTS messages of peers */
     uint64_t dropped;                      /* the number of messages that `send` had no room for */
     uint64_t iterations;
+    uint64_t offer_bytes;                  /* the length of `offer`; 0 if this run has proposed no batch of jobs */
+    uint8_t offer[1024];                  /* LEADER_OFFER_BYTES; the JOBS slot that has become `job_entry` */
     struct leader_peer peers[8];          /* LEADER_PEERS */
     struct leader_entry entries[4096];    /* LEADER_ENTRIES; entry `index` is at `index - first` */
     struct leader_write writes[1024];     /* LEADER_WRITES, a circular buffer from write_first on */

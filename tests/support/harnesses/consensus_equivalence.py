@@ -307,6 +307,7 @@ class ConsensusProcess:
         values["journal"] = fields_of(shell.journal, "ring _packed_entry _packed")
         values["journal"]["waiting"] = b"".join(shell.journal.waiting)
         values["proposals"] = fields_of(shell.proposals, "counters")
+        values["jobs"] = fields_of(shell.jobs)
         values["peers"] = {"dropped": shell.peers.dropped}
         values["output_checks"] = fields_of(shell.output_checks, "raft")
         values["queries"] = {"next": shell.queries.next_context, "waiting": shell.queries.waiting}

@@ -2,17 +2,21 @@
 state whenever it ends."""
 
 import random
+from unittest import mock
 
 import pytest
 from campaign_length import rounds
 from harnesses.consensus_equivalence import ConsensusProcess, ScriptedClock, limits_of
 
+from leftfold.actors.machine_state.jobs import encode_batch
 from leftfold.raft import AppendEntriesReply, HeartbeatReply
 from leftfold.runtime._native import ffi, lib
+from leftfold.runtime.consensus.fast_path.leader import LeaderLoop
 from leftfold.runtime.consensus.fast_path.switch import SKIPPED_MAX
 from leftfold.runtime.consensus.process import HOUSEKEEPING_NS
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
+from leftfold.runtime.protocol.job_slots import Offer, pack_offer
 from leftfold.shm import padded
 
 SESSION = bytes(range(16))
@@ -302,11 +306,29 @@ class Script:
         return lambda process: process.put("ingress", run)
 
 
-def run_script(processes, seed, steps, *, smallest, digests, size=1, calm=0):
+class JobScript(Script):
+    """Logic also offers batches of jobs, with or after its reports."""
+
+    def logic(self):
+        rng = self.rng
+        report = super().logic()
+        is_alone = rng.random() < 0.3
+        batch = encode_batch([(7, rng.randrange(480))] * rng.choice((0, 1, 1, 1, 1, 2, 16)))
+        offer = Offer(batch, rng.choice((b"", batch)), rng.choice((1_000, 2_000_000)), 5)
+
+        def step(process):
+            if not is_alone:
+                report(process)
+            process.put("applied", pack_offer(process.applied, offer))
+
+        return step
+
+
+def run_script(processes, seed, steps, *, smallest, digests, size=1, calm=0, kind=Script):
     print("seed", seed)
     address = "127.0.0.1:1" if digests or size > 1 else ""
     python, native = processes(smallest=smallest, peer_address=address, size=size)
-    script = Script(seed, smallest=smallest, digests=digests, size=size, calm=calm)
+    script = kind(seed, smallest=smallest, digests=digests, size=size, calm=calm)
     assert_same(python, native)
     done = 0
     while done < steps:
@@ -544,3 +566,16 @@ def test_group_commit_waits_for_clients_that_mix_commands_and_queries(processes,
     assert send(long_command) == 0
     process.time.now_ns += 1_500_000
     assert send(short_query) == 1  # The others did not come back in time.
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(("size", "smallest"), [(1, True), (3, False)])
+def test_batches_of_jobs_are_the_same_in_c_and_python(processes, size, smallest):
+    original = LeaderLoop._return_jobs
+    with mock.patch.object(LeaderLoop, "_return_jobs", autospec=True, side_effect=original) as spy:
+        for seed in range(rounds(10)):
+            run_script(
+                processes, seed, 800, smallest=smallest, digests=True, size=size, kind=JobScript
+            )
+
+    assert spy.call_count > 5, "C has hardly proposed any"
