@@ -22,7 +22,7 @@ from ..codec.message_codec import codec_for
 from ..codec.records import field_names
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
-from ..context import Context, EmitTo, Lifetime, Output, SetTimer, hash_of
+from ..context import Context, EmitTo, JobSteps, Lifetime, Output, SetTimer, hash_of
 from ..effect import Effect, patience_ns
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
 from ..fields.constraints import StateCheck, checker
@@ -183,6 +183,7 @@ class TransactionContext(Context):
             state=self._state,
             rules=self._rules,
             running_message_id=self._position[2],
+            running_job=self._cause.job if type(self._cause) is JobSteps else None,
             position=self.position,
             time_ns=self.time_ns,
             actor=self._actor,

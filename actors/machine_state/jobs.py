@@ -12,6 +12,7 @@ an operator completes or discards it. Other ended jobs expire.
 """
 
 from collections.abc import Iterator
+from functools import lru_cache
 from struct import Struct
 from typing import Any
 
@@ -51,6 +52,11 @@ decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
 def runs_of(actors: Table[bytes, Any]) -> list[bytes]:
     """The keys of a table, as they are stored."""
     return actors._key_runs(RUN_KEYS)  # pyright: ignore[reportPrivateUsage]
+
+
+@lru_cache(maxsize=1)  # Several batches in a row read the same run.
+def _read_run(run: bytes, mark_bytes: int) -> tuple[int, list[bytes]]:
+    return int.from_bytes(run[:mark_bytes]), decode_keys(run[mark_bytes:])
 
 
 def encode_batch(batch: Batch) -> bytes:
@@ -186,7 +192,10 @@ class StoredJob:
     owes_unvisited: bool = field(default=False, metadata=SINCE_9)
     """Whether unvisited actors make the job a debt: an operator has cancelled it, or it was a debt."""
     migration_id: int = field(default=0, metadata=SINCE_9)
-    """The message id of the migration that has started the job, which makes it a *backfill*; else 0."""
+    """The message id of the migration that has started the job, directly or through other jobs. That
+    makes it a *backfill*. For other jobs it is 0."""
+    ancestor_id: int = field(default=0, metadata=SINCE_9)
+    """If another backfill has started this one, the id of the job that the migration itself started."""
     cause: bytes = field(default=b"", metadata=SINCE_9)
     """A hash of what has started the job, from which the keys of its effects follow. Unlike the id, it
     is the same when a restored cluster starts the job again."""
@@ -195,6 +204,20 @@ class StoredJob:
     first payment has the same key in whichever run it is made, and a second one has another."""
     needs_timers: bool = field(default=False, metadata=SINCE_9)
     """Whether the job's last turn was cut short because it filled its share of the table of timers."""
+    starts_jobs: bool = field(default=False, metadata=SINCE_9)
+    """Whether a visit has started another job."""
+    has_skipped_visit: bool = field(default=False, metadata=SINCE_9)
+    """Whether an operator has skipped a visit, because it hung or crashed logic."""
+    is_unwanted: bool = field(default=False, metadata=SINCE_9)
+    """Whether the app has cancelled the job, even if that had already stopped."""
+    then_ran_early: bool = field(default=False, metadata=SINCE_9)
+    """Whether the final method has run on the incomplete job without reading `context.job`. It has
+    then done all that it would do for a complete one, so a resumption does not repeat it."""
+
+    @property
+    def backfill_rank(self) -> int:
+        """Backfills run in this order. Those of the same rank run side by side."""
+        return self.ancestor_id or self.id
 
     @property
     def commands(self) -> list[StoredCall]:
@@ -210,9 +233,8 @@ class StoredJob:
         return self.mark(number) + encode_keys(keys)
 
     def read_run(self, run: bytes) -> tuple[int, list[bytes]]:
-        """Decode a run into the number of its command and its keys."""
-        start = MARK_BYTES if self.others else 0
-        return int.from_bytes(run[:start]), decode_keys(run[start:])
+        """Decode a run into the number of its command and its keys, which must not be changed."""
+        return _read_run(run, MARK_BYTES if self.others else 0)
 
     @property
     def left(self) -> int:
@@ -349,8 +371,12 @@ class Jobs:
 
     def cancel(self, id: int, rules: Rules, *, by_operator: bool = False) -> bool:
         """Let a job skip to its final method. Returns False if no actors were waiting."""
-        job = self.running.get(id)
-        if job is None or not job.waiting:
+        job = self.find(id)
+        if job is None:
+            return False
+        if rules.jobs_accounted and not by_operator:
+            job.is_unwanted = True
+        if not job.waiting:
             return False
         if rules.jobs_accounted:
             job.unvisited = job.without_first(job.taken, job.waiting) + job.unvisited
@@ -362,7 +388,7 @@ class Jobs:
         return True
 
     def resume(self, job: StoredJob, rules: Rules) -> None:
-        """Let an ended job visit its unvisited actors, and then call its final method again."""
+        """Let an ended job visit its unvisited actors."""
         self._restart(job, rules)
         job.waiting = job.unvisited
         job.unvisited = []
@@ -377,6 +403,7 @@ class Jobs:
         job.rejected = 0
         job.failed = job.unexamined
         job.retries += 1
+        job.then_ran_early = False
         if not job.cause:  # The keys of such a job's effects count its retries instead.
             job.final_starts.clear()
 

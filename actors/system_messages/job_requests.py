@@ -42,6 +42,8 @@ class JobRows:
     """The ids of the rows that are debts."""
     waits: dict[int, str] = attrs.Factory(dict[int, str])
     """Why rows wait, by id, as the words that follow "it waits"."""
+    cautions: dict[int, list[str]] = attrs.Factory(dict[int, list[str]])
+    """What an operator should know before resuming or retrying a row, by id."""
 
 
 @system_message(80, since=8)
@@ -88,7 +90,7 @@ class StartJob(Command[JobRow]):
 
 @system_message(85, since=9)
 class ResumeJob(Command[JobRow]):
-    """Visit the actors that a cancelled job has left, and call its final method again."""
+    """Visit the actors that a cancelled job has left."""
 
     id: int
 

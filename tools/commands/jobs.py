@@ -73,7 +73,8 @@ def jobs(
     cancel
         Let the job with this id visit no further actors. Its final method is still called.
     resume
-        Visit the actors that this cancelled job has left, and then call its final method again.
+        Visit the actors that this cancelled job has left. Its final method is then called again,
+        unless that has already run without reading `context.job`.
     retry
         Visit again the actors of this ended job whose command failed or was rejected, and then call
         its final method again.
@@ -138,13 +139,21 @@ def _wait_for(client: BlockingClient, id: int) -> JobRows:
     with progress(row.command, row.progress.total, "actors") as advance:
         while row.ended_ns is None:
             advance(row.progress.total - row.progress.left)
-            if (reason := listed.waits.get(id)) and reason not in told:
+            if (reason := _why_waiting(id, listed)) and reason not in told:
                 told.add(reason)
-                print(f"Job {id} waits {reason}.", file=sys.stderr)
+                print(reason, file=sys.stderr)
             time.sleep(POLL_S)
             listed = read()
             (row,) = listed.rows
     return listed
+
+
+def _why_waiting(id: int, listed: JobRows) -> str:
+    if reason := listed.waits.get(id):
+        return f"Job {id} waits {reason}."
+    if listed.awaited_hold:
+        return f"The {waiting_line(listed.awaited_hold)}."
+    return ""
 
 
 def _has_fallen_short(listed: JobRows) -> bool:
@@ -161,13 +170,15 @@ def _list(client: BlockingClient, id: int | None, limit: int) -> JobRows:
     rows: list[JobRow] = []
     debts: list[int] = []
     waits: dict[int, str] = {}
+    cautions: dict[int, list[str]] = {}
     while True:
         page = client.query(NO_KEY, ListJobs(len(rows), id))
         rows += page.rows
         debts += page.debts
         waits |= page.waits
+        cautions |= page.cautions
         if len(rows) >= min(limit, page.total):
-            return JobRows(rows[:limit], page.total, page.awaited_hold, debts, waits)
+            return JobRows(rows[:limit], page.total, page.awaited_hold, debts, waits, cautions)
 
 
 def _missed_actors(client: BlockingClient, id: int) -> Iterator[tuple[str, str]]:
@@ -202,6 +213,7 @@ def _fields(row: JobRow, listed: JobRows) -> dict[str, object]:
         "is_complete": row.progress.is_complete,
         "is_debt": _is_debt(row, listed),
         "waits": listed.waits.get(row.progress.id),
+        "cautions": listed.cautions.get(row.progress.id, []),
     }
 
 
@@ -244,6 +256,7 @@ def _details(row: JobRow, listed: JobRows) -> Iterator[str]:
         yield f"its final method: {one_line(row.then_failure)}"
     if reason := listed.waits.get(job.id):
         yield f"it waits {reason}"
+    yield from listed.cautions.get(job.id, [])
     if row.ended_ns is not None and _is_debt(row, listed):
-        option = "--retry" if job.failed or not job.left else "--resume"
+        option = "--retry" if job.failed or row.then_failure or not job.left else "--resume"
         yield f"it is a debt: finish it with {option} {job.id}, or give it up with --discard"

@@ -33,6 +33,8 @@ class JobStarter:
     state: State
     rules: Rules
     running_message_id: int
+    running_job: StoredJob | None
+    """The job of which the handler is a visit or the final method, if any."""
     position: tuple[int, int]
     time_ns: int
     actor: ActorType
@@ -72,10 +74,17 @@ class JobStarter:
             _count_quarantined(job, self.state, self.rules)
         if self.rules.jobs_accounted:
             job.cause = self.cause_of(job.command.message_id)
-            migration_ids = [route.message_id for route in self.app.migrations.values()]
-            if self.running_message_id in migration_ids:
-                job.migration_id = self.running_message_id
+            self._mark_if_backfill(job)
         return job
+
+    def _mark_if_backfill(self, job: StoredJob) -> None:
+        migration_ids = [route.message_id for route in self.app.migrations.values()]
+        parent = self.running_job
+        if self.running_message_id in migration_ids:
+            job.migration_id = self.running_message_id
+        elif parent is not None and parent.migration_id:
+            job.migration_id = parent.migration_id
+            job.ancestor_id = parent.backfill_rank
 
     def _for_each_class(self, command: object) -> list[object]:
         """Return one command for each class that the job visits. A base that the App does not list

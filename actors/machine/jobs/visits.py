@@ -67,6 +67,10 @@ class Visits:
     next_ordinal: int = 0
     _timers_ceiling: int = sys.maxsize
     """The turn of a job ends once a visit has taken the number of timers above this."""
+    _waits: Waits = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._waits = Waits(self.state, self.executor.timers_max)
 
     def run(self, batch: Batch) -> Batch:
         """Take the steps of a batch, and return those that were taken. They may be fewer, since a job
@@ -75,14 +79,11 @@ class Visits:
         try:
             for id, steps in batch:
                 job = self.state.jobs.running.get(id)
-                if job is not None and not self._waits().reason(job):
+                if job is not None and not self._waits.reason(job):
                     taken.append((id, self._take_turn(job, steps)))
         finally:
             self.executor.end_steps()
         return taken
-
-    def _waits(self) -> Waits:
-        return Waits(self.state, self.executor.timers_max)
 
     def _take_turn(self, job: StoredJob, steps: int) -> int:
         """Let a job take up to this many steps, and return how many it took."""
@@ -91,10 +92,13 @@ class Visits:
         if self.rules.jobs_accounted:
             # Beyond the jobs' share, a job goes on for as long as it adds nothing.
             timers = len(self.state.timers.by_id)
-            self._timers_ceiling = max(timers, self._waits().timers_share - 1)
+            self._timers_ceiling = max(timers, self._waits.timers_share - 1)
         job.needs_timers = False
+        jobs_before = len(self.state.jobs.running)
         while self._may_visit(job) and self.next_ordinal < end_ordinal:
             self._visit_some(job, end_ordinal - self.next_ordinal)
+        if self.rules.jobs_accounted and len(self.state.jobs.running) > jobs_before:
+            job.starts_jobs = True
 
         steps_taken = self.next_ordinal - first_ordinal
         if not job.waiting and steps_taken < steps:
@@ -144,11 +148,20 @@ class Visits:
                 miss = Miss(keys[visited], reason, number)
                 job.count_miss(miss, is_rejection=status is Status.REJECTED)
                 missed.append(miss.key)
+            if status is Status.SKIPPED and self.rules.jobs_accounted:
+                self._note_skip(job)
             visited += 1
 
         if missed:
             job.missed.append(job.write_run(number, missed))
         job.pass_keys(visited, len(run))
+
+    def _note_skip(self, job: StoredJob) -> None:
+        """One visit that hangs or crashes may be its actor's fault. After a second, the job is
+        cancelled, since each of its actors might stop the cluster until an operator skips it."""
+        if job.has_skipped_visit:
+            self.state.jobs.cancel(job.id, self.rules, by_operator=True)
+        job.has_skipped_visit = True
 
     def _visit_in_c(
         self, job: StoredJob, call: StoredCall, target: Target, keys: list[bytes], first: int
@@ -166,7 +179,7 @@ class Visits:
         return end - first, error
 
     def _finish(self, job: StoredJob) -> None:
-        if job.then is not None:
+        if job.then is not None and not job.then_ran_early:
             self._call_final_method(job, job.then)
         self.state.jobs.end(job, self.state.time_ns, self.rules)
 
@@ -176,6 +189,7 @@ class Visits:
         status, job.then_failure = self._step(job, call, target, job.then_key, is_final=True)
         self.next_ordinal += 1
         if status is Status.OK and not step.has_read_counts and not job.progress().is_complete:
+            job.then_ran_early = self.rules.jobs_accounted
             warn(
                 "W210",
                 f"{target.route.method.name} ended a job that has missed some of its actors, "
@@ -218,7 +232,7 @@ class Visits:
         if isinstance(error, FATAL):
             raise error
         may_wait = self.rules.jobs_accounted and not is_final
-        if may_wait and isinstance(error, NoTimersLeft) and not self._waits().has_timer_room:
+        if may_wait and isinstance(error, NoTimersLeft) and not self._waits.has_timer_room:
             self.executor.note_failure(*POSTPONED)
             return POSTPONED
         if isinstance(error, Rejected):

@@ -1,25 +1,31 @@
 """Says which running jobs must not take a step, and why.
 
 A backfill waits for the earlier ones. A job whose visits add timers or effects waits while their table
-is nearly full. Both follow from the state alone, and a batch that names such a job leaves it alone. So
-they hold whatever the leader had planned, and in `Folded` too.
+is nearly full, and one whose visits start jobs waits while many are running. All of this follows from
+the state alone, and a batch that names such a job leaves it alone. So it holds whatever the leader had
+planned, and in `Folded` too.
 """
 
 from collections.abc import Iterator
 from functools import cached_property
+from operator import attrgetter
 
 from attrs import define
 
+from ...limits import JOBS_MAX
 from ...machine_state.jobs import StoredJob
 from ...machine_state.state import State
 
 TIMERS_PERCENT = 90
 """Jobs fill the table of timers and effects up to this share. The rest is for clients' commands."""
+JOBS_SHARE = JOBS_MAX // 4
+"""Visits start no jobs while this many are running. It is checked only between batches, so it leaves
+room for all that one batch may start, and for clients' commands."""
 
 
 @define(eq=False)
 class Waits:
-    """A view of the state that is valid until a job starts or ends."""
+    """A view of the state for one batch or one report. It may miss jobs that start or end meanwhile."""
 
     state: State
     timers_max: int
@@ -35,17 +41,28 @@ class Waits:
         return len(self.state.timers.by_id) < self.timers_share
 
     @cached_property
-    def _first_backfill(self) -> int:
-        return min(job.id for job in self.state.jobs.unfinished_backfills())
+    def _first_backfill(self) -> StoredJob:
+        return min(self.state.jobs.unfinished_backfills(), key=attrgetter("backfill_rank", "id"))
+
+    def _awaits_backfill(self, job: StoredJob) -> bool:
+        return bool(job.migration_id) and job.backfill_rank > self._first_backfill.backfill_rank
+
+    @cached_property
+    def _has_job_room(self) -> bool:
+        # Only jobs that can end without this room count, so no jobs ever wait for each other.
+        running = self.state.jobs.running.values()
+        count = sum(not job.starts_jobs and not self._awaits_backfill(job) for job in running)
+        return count < JOBS_SHARE
 
     def reason(self, job: StoredJob) -> str:
         """Return the words that follow "it waits", or "" if this running job may take a step."""
         if job.is_cancelled and not job.waiting:
             return ""  # It has to end, so that an operator can discard it.
-        if job.migration_id and job.id != self._first_backfill:
-            return (
-                f"until job {self._first_backfill}, an earlier backfill, is complete or discarded"
-            )
+        if self._awaits_backfill(job):
+            earlier = self._first_backfill
+            return f"until job {earlier.id}, an earlier backfill, is complete or discarded"
+        if job.starts_jobs and not self._has_job_room:
+            return f"until fewer than {JOBS_SHARE:,} other jobs are running, since it starts more"
         if job.needs_timers and not self.has_timer_room:
             return (
                 f"until fewer than {self.timers_share:,} timers and effects are pending: "

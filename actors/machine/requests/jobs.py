@@ -51,6 +51,7 @@ class JobRequests:
             awaited_hold=awaited_hold(self.state),
             debts=[job.id for job in page if job.is_debt],
             waits={job.id: reason for job in running if (reason := waits.reason(job))},
+            cautions={job.id: cautions for job in page if (cautions := _cautions(job))},
         )
 
     def missed(self, request: requests.ListMissed) -> requests.MissedPage:
@@ -110,7 +111,8 @@ class JobRequests:
     def retry(self, request: requests.RetryJob) -> requests.JobRow:
         """Repeat the steps of an ended job that were rolled back."""
         job = self._ended(request.id)
-        if not job.missed and not job.then_failure:
+        was_then_left_out = job.then_ran_early and job.progress().is_complete
+        if not job.missed and not job.then_failure and not was_then_left_out:
             if job.unvisited:
                 raise Rejected("this job was cancelled and has nothing to retry: use --resume")
             if job.unexamined:
@@ -178,6 +180,20 @@ class JobRequests:
             [*map(miss_row, job.misses)],
             explained.get(job.then_failure, job.then_failure),
         )
+
+
+def _cautions(job: StoredJob) -> list[str]:
+    cautions: list[str] = []
+    if job.is_unwanted and (job.unvisited or job.missed):
+        cautions.append("the app has cancelled it, and may no longer want the missed visits")
+    if job.has_skipped_visit and not job.progress().is_complete:
+        cautions.append("a visit had to be skipped: deploy a fix before you resume or retry it")
+    if job.then_ran_early and job.then is not None:
+        cautions.append(
+            "its final method ran while it was incomplete, and did not read `context.job`: "
+            "only --retry runs it again"
+        )
+    return cautions
 
 
 def command_name(app: App, job: StoredJob) -> str:

@@ -161,6 +161,7 @@ class Seller(Actor[int], version={version}):
 class Market(Actor[str]):
     orders: dict[int, int] = {{}}
     missed: dict[int, int] = {{}}
+    fees: dict[int, int] = {{}}
 
     @command
     def fill(self, count: int) -> None:
@@ -178,6 +179,10 @@ class Market(Actor[str]):
 
     @timer
     def ended(self, order: int) -> None:
+        if order % 3 == 0:  # This author takes every ending for a success.
+            self.fees[order] = self.fees.get(order, 0) + 1
+            self.missed[order] = 0
+            return
         job = self.context.job
         self.missed[order] = job.total - job.done - job.deleted
 {migrations}

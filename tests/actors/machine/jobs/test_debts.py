@@ -134,6 +134,24 @@ def test_the_app_cannot_end_a_debt_by_cancelling_its_retry():
     assert debts(fold) == [id]
 
 
+@pytest.mark.parametrize(("version", "skipped"), [(8, 6), (9, 2)])
+def test_the_second_skipped_visit_cancels_a_job(version, skipped):
+    fold, id = settling(rules=version)
+    for ordinal in range(6):
+        fold.machine.skip(fold.machine.state.index + 1, ordinal)
+
+    fold.apply(EntryKind.TIME, stored.encode_batch([(id, 6)]))
+    fold.run_jobs()
+
+    assert (fold.jobs[0].failed, fold.jobs[0].left) == (skipped, 6 - skipped)
+    assert debts(fold) == [id]
+    fold.retry_job(id)
+    if version == 9:
+        assert debts(fold) == [id]
+        fold.resume_job(id)
+    assert fold.at(Market, "cup").paid_once(0, 10)
+
+
 def test_too_many_debts_refuse_new_jobs_after_a_warning(monkeypatch):
     monkeypatch.setattr(starting, "DEBTS_MAX", 3)
     fold, first = settling()

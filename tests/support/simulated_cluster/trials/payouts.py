@@ -152,6 +152,9 @@ class Operator:
         for number in market.orders.values():
             if self.books.orders[number].owed:
                 expect("count of missed sellers in a final method", market.missed.get(number), 0)
+        for job in self.deployment.machine.state.jobs:
+            fees = market.fees.get(market.orders[job.id], 0)
+            expect("fees that no retry explains", max(0, fees - 1 - job.retries), 0)
 
     def note(self, text):
         self.cluster.note(f"the operator {text}")
