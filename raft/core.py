@@ -1715,6 +1715,10 @@ class Raft:
                 if self._stored is not None:
                     self._send_snapshot(peer, self._stored)
                 return
+            if progress.bulk_probe_pending:
+                # Its entries may still be on their way, and more copies would clog a narrow link.
+                self._send_entries(peer, progress, ())
+                return
             entries = self.log.entries_upto(progress.next, config.append_bytes_max)
             far_behind = entries is None or entries[-1].index < self.log.last
             if progress.in_flight and progress.bulk is not far_behind:

@@ -50,6 +50,8 @@ class Progress:
     state: ProgressState = ProgressState.PROBE
     # PROBE: a probe is in flight; the next waits for its reply or for a heartbeat reply.
     probe_sent: bool = False
+    # Whether entries went with a probe on the bulk flow, and it has not been answered.
+    bulk_probe_pending: bool = False
     # REPLICATE: (last index, bytes) of each AppendEntries that is unanswered.
     in_flight: deque[tuple[int, int]] = Factory(deque[tuple[int, int]])
     in_flight_bytes: int = 0
@@ -96,6 +98,7 @@ class Progress:
         """An AppendEntries that ends at `last`, with `size` bytes of bodies, has been sent."""
         if self.state is ProgressState.PROBE:
             self.probe_sent = True
+            self.bulk_probe_pending = self.bulk
         elif last >= self.next:
             self.next = last + 1
             self.in_flight.append((last, size))
@@ -120,6 +123,8 @@ class Progress:
         """
         if index <= self.match or self.state is ProgressState.SNAPSHOT:
             return False
+        if index >= self.next:
+            return False  # It was sent before `next` last went back.
         if self.state is ProgressState.PROBE and index != self.next - 1:
             return False
         self._enter(ProgressState.PROBE)
@@ -251,5 +256,6 @@ class Progress:
         self.probe_sent = False
         self.in_flight.clear()
         self.in_flight_bytes = 0
+        self.bulk_probe_pending = False
         self.bulk_window_bytes = 0
         self.quiet_heartbeats = 0

@@ -101,6 +101,19 @@ def test_a_member_that_was_away_uses_two_thirds_of_its_link(needs, round_trip_ms
         assert term_of(cluster) == term
 
 
+@pytest.mark.parametrize(("round_trip_ms", "mbit"), [(70, 20), long(70, 5), long(1, 5)])
+def test_a_catch_up_does_not_clog_a_narrow_link_with_copies(round_trip_ms, mbit):
+    with linked(round_trip_ms, 1000) as cluster:
+        absent = cluster.followers()[0]
+        cluster.stop(absent)
+        store(cluster, 6)
+        cluster.network.bytes_per_s[cluster.leader().id, absent.id] = mbit * MBIT
+        began_s = cluster.now_s
+        absent.start()
+        cluster.wait_until_ready(absent)
+        assert share_of_link(6, cluster.now_s - began_s, mbit) >= 2 / 3
+
+
 def test_queries_do_not_slow_a_snapshot_down():
     with linked(70, 20) as cluster:
         absent = cluster.followers()[0]
