@@ -61,6 +61,18 @@ def test_a_list_keeps_its_items_while_it_grows_at_either_end(run, options):
         assert.deepEqual([list.numbers, list.hasMore, list.errors], [down(124, 88), false, []])""")
 
 
+@pytest.mark.parametrize("options", ["{ pageSize: 4 }", "{ pageSize: 4, cursor }"])
+def test_later_items_take_the_place_of_a_first_page_that_is_removed(run, options):
+    run(f"""await toggle(down(10, 1));
+        const list = await open("latest", {options});
+        await toggle(down(10, 7));
+        assert.deepEqual([list.numbers, list.hasMore], [down(6, 3), true]);
+        await toggle([6, 3]);
+        assert.deepEqual(list.numbers, [5, 4, 2, 1]);
+        await until(() => !list.hasMore);
+        assert(list.drawn.every(numbers => numbers.length === 4))""")
+
+
 @pytest.mark.parametrize("query", ["refusing", "cutting"])
 def test_with_a_cursor_a_bound_on_the_page_does_not_end_the_list(run, query):
     run(f"""await toggle(down(30, 1));
@@ -116,6 +128,7 @@ def test_a_list_with_a_cursor_follows_random_changes(run, query, size):
           await app.synced();
           const all = [...model].sort((left, right) => right - left);
           assert.deepEqual(list.numbers, all.slice(0, list.numbers.length));
+          assert(list.numbers.length >= Math.min(all.length, {size}, 3));  // "cutting" returns 3
           assert(before.every(number => list.numbers.includes(number) === model.has(number)));
           await until(() => list.hasMore === list.numbers.length < all.length);
         }}

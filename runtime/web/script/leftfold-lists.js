@@ -234,7 +234,12 @@ export class CursorList extends List {
     if (this.feeds.some(part => !part.answer && part !== this.loading && part !== this.end)) return null;
     this.longest = Math.max(this.longest, ...this.feeds.map(part => part.items?.length ?? 0));
     this.extendEnd();
-    const chain = new Chain(this);
+    let chain = new Chain(this);
+    if (chain.count < first.items.length) {
+      // Items were removed, and later ones move up to keep the first page full.
+      this.endAfter(first.items.at(-1), first.items.length >= first.limit);
+      chain = new Chain(this);
+    }
     if (chain.count === undefined && this.fillGap(chain)) return null;
     this.fills = 0;
     const count = chain.count ?? chain.items.length;
