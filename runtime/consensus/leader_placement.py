@@ -5,7 +5,7 @@ Raft elects whoever asks first. So the leader compares itself with the other vot
 transfer makes clients wait for about four round trips, and these rules keep it rare:
 
 * The gain must be large, and must have lasted for STEADY_NS.
-* A leader that the operator has chosen stays for TENURE_NS, or until its predecessor is stopped.
+* A leader that the operator has chosen stays for TENURE_NS, or until its predecessor has restarted.
 * A replica that was handed the lead and lost it within TENURE_NS declines it for a while, and twice as
   long each time. A leader whose transfer has failed waits in the same way.
 """
@@ -78,6 +78,8 @@ class LeaderPlacement:
     _candidacies: dict[int, Candidacy] = field(factory=dict[int, Candidacy], init=False)
     _transfer: Candidacy | None = field(default=None, init=False)
     """The last announcement of a transfer to this replica."""
+    _operators_choice: int = field(default=0, init=False)
+    """The replica to which an operator has last made this one hand over, or 0."""
     _tenure: Tenure | None = field(default=None, init=False)
     _declining: Backoff = field(factory=Backoff, init=False)
     _is_willing: bool = field(default=False, init=False)
@@ -117,6 +119,7 @@ class LeaderPlacement:
         if self._tenure is not None:
             self._tenure.is_on_trial = False
             self._tenure.challenged_ns = None
+        self._operators_choice = target
         self._send(evolve(self._own(target), hands_over=True, by_operator=True))
 
     def priority_of(self, replica: int) -> int | None:
@@ -130,19 +133,20 @@ class LeaderPlacement:
 
     def tell(self, replica: int) -> None:
         """Send a replica this one's candidacy."""
-        self._send(self._own(replica))
+        self._send(evolve(self._own(replica), by_operator=replica == self._operators_choice))
 
     def received(self, candidacy: Candidacy) -> None:
         """Take another replica's candidacy."""
         self._candidacies[candidacy.source] = candidacy
         if candidacy.hands_over:
             self._transfer = candidacy
+        is_predecessor = self._transfer and self._transfer.source == candidacy.source
+        if self._tenure and is_predecessor and not candidacy.by_operator:
+            self._tenure.is_operators_choice = False
 
     def forget(self, replica: int) -> None:
         """Forget the candidacy of a replica whose link has closed or been replaced."""
         self._candidacies.pop(replica, None)
-        if self._tenure and self._transfer and self._transfer.source == replica:
-            self._tenure.is_operators_choice = False
 
     def _own(self, target: int) -> Candidacy:
         raft = self.raft

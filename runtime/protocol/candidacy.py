@@ -25,4 +25,5 @@ class Candidacy:
     hands_over: bool = False
     """Whether the source is transferring leadership to the target."""
     by_operator: bool = False
-    """Whether an operator has asked for that transfer."""
+    """Whether an operator has asked the source to hand over to the target. The source repeats this
+    until it is restarted."""

@@ -72,6 +72,19 @@ def test_an_operators_choice_stands_for_a_while(ends_by, monkeypatch):
 
 
 @pytest.mark.campaign
+def test_an_operators_choice_outlasts_a_broken_link_to_the_former_leader():
+    with apart(1) as cluster:
+        prefer(cluster, cluster[2])
+        cluster.transfer(cluster[1])
+        cluster.run(1)
+        cluster.partition(cluster[2])
+        cluster.run(8)
+        cluster.heal()
+        cluster.run(15)
+        assert cluster.leader().id == 1
+
+
+@pytest.mark.campaign
 def test_a_preferred_member_that_keeps_losing_the_lead_gets_it_ever_more_rarely():
     with apart(1) as cluster:
         prefer(cluster, flaky := cluster[2])

@@ -27,7 +27,7 @@ def transfer(
     ----------
     to
         The new leader's id. It stays for ten minutes even if another member is better placed, unless
-        the former leader is stopped.
+        the former leader is restarted.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
