@@ -10,6 +10,7 @@ key_runs.h         packs the keys of a job
 integers.py        integers of any size
 object_keys.py     the same, beside a dict whose keys are objects
 former_names.py    fields that were renamed
+client_json.py     JSON with all the names of such a field
 records.py         attrs classes and dataclasses alike
 subclasses.py      instances of subclasses in messages
 containers.py      deque, defaultdict, Counter, NamedTuple and TypedDict

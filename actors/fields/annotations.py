@@ -30,7 +30,7 @@ from typing import (
 )
 
 import msgspec
-from attrs import Factory, define
+from attrs import Factory, define, frozen
 
 from ..class_scope import evaluated, hiding_members, own_annotations, type_parameters
 from ..codec import set_order
@@ -68,6 +68,13 @@ class Contents:
     has_set: bool = False
     has_deque: bool = False
     is_state: bool = True
+
+
+@frozen
+class _RecordedWas:
+    """Replaces a `Was` in a TypedDict, whose subclasses copy its annotations and inherit nothing else."""
+
+    names: tuple[str, ...]
 
 
 def prepare_annotations(root: type) -> None:
@@ -154,7 +161,8 @@ def _without_was(owner: type, name: str, hint: Any) -> Any:
     if get_origin(hint) is not Annotated:
         return hint
     inner, *notes = get_args(hint)
-    former = tuple(name for note in notes if isinstance(note, Was) for name in note.names)
+    renames = [note for note in notes if isinstance(note, Was | _RecordedWas)]
+    former = tuple(name for note in renames for name in note.names)
     if not former:
         return hint
     if "__boxed__" in vars(owner):
@@ -165,7 +173,9 @@ def _without_was(owner: type, name: str, hint: Any) -> Any:
     known: dict[str, tuple[str, ...]] = vars(owner).get("__former_names__", {})
     cast(Any, owner).__former_names__ = known | {name: former}
     Renamer.is_needed = True
-    others = [note for note in notes if not isinstance(note, Was)]
+    others = [note for note in notes if not isinstance(note, Was | _RecordedWas)]
+    if is_typed_dict(owner):
+        others.append(_RecordedWas(former))
     return cast(Any, Annotated)[(inner, *others)] if others else inner
 
 
@@ -178,7 +188,7 @@ def _wrapped_by(hint: Any) -> Any:
 
 def _leads_to_was(hint: Any, seen: set[int]) -> bool:
     """Whether there is a `Was` in a type, or in a class inside it."""
-    if isinstance(hint, Was) or (_has_fields(hint) and former_names_of(hint)):
+    if isinstance(hint, Was | _RecordedWas) or (_has_fields(hint) and former_names_of(hint)):
         return True
     parts = get_args(hint)
     if is_tagged_union(hint):

@@ -20,21 +20,12 @@ from typing import NamedTuple
 from .migration_code import LOADS, with_helpers
 
 CONTAINERS = (list, dict, set, deque)
-WRITING_METHODS = (
-    "add",
-    "append",
-    "appendleft",
-    "clear",
-    "discard",
-    "extend",
-    "insert",
-    "remove",
-    "update",
-)
+ADDING_METHODS = ("add", "append", "appendleft", "extend", "insert", "update")
+WRITING_METHODS = (*ADDING_METHODS, "clear", "discard", "remove")
 EXCHANGING_METHODS = ("pop", "popitem", "popleft", "setdefault")
 """These methods both change a container and return something from it."""
 VARIABLE_STORES = ("STORE_GLOBAL", "STORE_DEREF")
-ITEM_STORES = ("STORE_SUBSCR", "DELETE_SUBSCR")
+ITEM_STORES = ("STORE_SUBSCR", "STORE_SLICE", "DELETE_SUBSCR")
 
 
 class _Use(NamedTuple):
@@ -74,7 +65,7 @@ def _uses(code: CodeType, module: dict[str, object], closure: dict[str, object])
         name = instruction.argval
         if instruction.opname.endswith("_GLOBAL"):
             kind = type(module.get(name))
-        elif instruction.opname.endswith("_DEREF") and name in closure:
+        elif instruction.opname.endswith("DEREF") and name in closure:
             kind = type(closure[name])
         else:
             continue

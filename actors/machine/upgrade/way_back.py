@@ -122,7 +122,8 @@ def _risks(meanings: Meanings) -> set[Problem]:
     for active, previous in meanings.class_pairs:
         heirs = heirs_of(previous.body, active.body)
         for field in previous.body["fields"]:
-            if "validator" in field and "validator" not in heirs.get(field["name"], field):
+            heir = heirs.get(field["name"])
+            if heir and "validator" in field and "validator" not in heir:
                 risks.add(Problem(previous.name, field["name"], "has a validator", Harm.UNREADABLE))
         for hook in previous.body.get("hooks", ()):
             if hook not in active.body.get("hooks", ()):

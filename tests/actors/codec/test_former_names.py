@@ -157,6 +157,22 @@ def test_a_new_type_hides_no_rename(release):
             release(imports + price + use)
 
 
+def test_a_typed_dict_inherits_a_rename_from_a_base_that_is_in_use(release):
+    source = """
+from typing import TypedDict
+class Address(TypedDict):
+    {}
+@event
+class Moved:
+    to: Address
+class Home(Address): ...
+""" + account("home: Home | None = None")
+    new = release(source.format(FIELDS["line"]))
+    fold = started(release(source.format(FIELDS["street"])), a="self.home = {'street': 'x'}")
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").home == {"line": "x"}
+
+
 def test_a_return_value_has_no_name_to_change(release):
     with pytest.raises(DefinitionError, match="cannot rename a return value"):
         release(account("", "    @query\n    def get(self) -> Annotated[int, Was('a')]: ..."))

@@ -101,6 +101,7 @@ class Serial:
         "fields['cents'] = SEEN.setdefault(fields['cents'], 1)",
         "SEEN[fields['cents']] = 1; fields['cents'] = len(SEEN)",
         "CALLS.append(1); fields['cents'] = len(CALLS) // 100",
+        "CALLS[:] = CALLS or [fields['cents']]; fields['cents'] = CALLS[0]",
         "Serial.last += 1; fields['cents'] = Serial.last",
         "fields['cents'] = uuid.uuid4().int",
     ],
