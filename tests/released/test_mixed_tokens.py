@@ -50,6 +50,9 @@ def test_the_servers_of_an_upgraded_replica_reach_an_older_leader(tmp_path, monk
     def run(*arguments):
         return subprocess.check_output([*LEFTFOLD, *arguments, "--dir=data-2"], text=True)
 
+    def is_led_by_the_older():
+        return re.search(r"^1 .* leader", run("members"), re.MULTILINE)
+
     old = unpack_code("b84313b", tmp_path / "release")
     (tmp_path / "shop.py").write_text(APP)
     (tmp_path / "servers.toml").write_text("[web]\nport = 0\n[fix]\nport = 0")
@@ -66,11 +69,12 @@ def test_the_servers_of_an_upgraded_replica_reach_an_older_leader(tmp_path, monk
         web_port = port_after("For browsers on")
         fix_port = port_after("For FIX on")
         monkeypatch.setenv("LEFTFOLD_TRUST_OLDER_MEMBERS", "1")  # Only for the commands.
-        run("transfer", "1")
+        if not is_led_by_the_older():
+            run("transfer", "1")
 
         with closing(HTTPConnection("127.0.0.1", web_port, timeout=DEADLINE_S)) as web:
             web.request("POST", "/ask/Cart/ann/add", "{}", {"Content-Type": "application/json"})
             assert web.getresponse().read().strip() == b"7"
         with SocketPeer(fix_port, name="ANN") as member:
             assert member.log_on()[35] == "A"
-        assert re.search(r"^1 .* leader", run("members"), re.MULTILINE)
+        assert is_led_by_the_older()
