@@ -1,18 +1,20 @@
 """The `leftfold` command line: the list of commands, and their exit codes.
 
 A command that fails prints one message on stderr and exits with code 1, or with 2 for a usage
-error. Ctrl-C exits with 130, and a closed pipe (`| head`) with 0; neither shows a traceback. Each
-command has a module of the same name in commands/, which is imported only when it is called.
+error. Ctrl-C exits with 130. A closed pipe (`| head`) ends a command that only shows something, with
+code 0; any other finishes its work. None of these shows a traceback. Each command has a module of
+the same name in commands/, which is imported only when it is called.
 """
 
 import contextlib
+import errno
 import inspect
-import os
 import sys
 from collections.abc import Sequence
 from functools import cache
 from importlib import import_module
 from keyword import iskeyword
+from typing import Any
 
 from cyclopts import (
     App,
@@ -31,6 +33,7 @@ from ..runtime.errors import OperatorError
 from ..runtime.protocol.release import VERSION
 from .terminal.log_lines import ERROR, is_journal
 from .terminal.spellings import respell
+from .terminal.streams import DispensableStdout, discard_stdout
 
 EXIT_OPERATOR = 1
 EXIT_USAGE = 2
@@ -106,6 +109,8 @@ TASKS = {
 COMMANDS = tuple(command for commands in TASKS.values() for command in commands.items())
 TAKING_KEYS = ("call", "set", "state", "quarantined")
 """The commands that take an actor's key, which may begin with a dash."""
+ONLY_SHOWING = (*TASKS["Monitor"], "log", "sql", "demo")
+"""The commands that may print for a long time, and are of no use once nobody reads that."""
 PORTABLE = ("new", "schema", "types")
 """The commands that also run on macOS and Windows."""
 
@@ -211,12 +216,22 @@ def import_command(arguments: Sequence[str]) -> None:
 
 def call(arguments: Sequence[str]) -> int:
     """Run one command, and return its exit code."""
+    stdout: Any = sys.stdout
+    if arguments and arguments[0] not in ONLY_SHOWING:
+        stdout = DispensableStdout(stdout)
+    code = 0
     try:
-        code = _dispatch(arguments)
+        with contextlib.redirect_stdout(stdout):
+            code = _dispatch(arguments)
         sys.stdout.flush()
     except BrokenPipeError:
-        _close_stdout()
-        return 0
+        discard_stdout()
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        discard_stdout()
+        message = f"Cannot write {error.filename or 'the output'}: {error.strerror}."
+        return _report_error(message, EXIT_OPERATOR)
     return code
 
 
@@ -271,11 +286,6 @@ def _usage_message(error: CycloptsError) -> str:
     if isinstance(error, UnknownOptionError) and command.removeprefix("leftfold ") in TAKING_KEYS:
         message += " If it is a key, write the options first, then `--`, then the rest."
     return f"{message} See `{command} --help`."
-
-
-def _close_stdout() -> None:
-    """Point stdout at /dev/null, so that the flush at exit does not hit the closed pipe."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ NAME = re.compile(
 def parse_address(address: str | tuple[str, int]) -> tuple[str, int]:
     """Return the host and the port to connect to. Raises OperatorError."""
     host, port = _split(address if isinstance(address, str) else f"{address[0]}:{address[1]}")
-    if not host or not port:
+    if not host or not port or "/" in host:
         raise OperatorError(
             f"{address!r} is not a valid address: write host:port, as in 127.0.0.1:7700."
         )

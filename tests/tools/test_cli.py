@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any, get_args
 
@@ -13,6 +14,7 @@ from cyclopts import App, Parameter
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.release import VERSION
+from leftfold.runtime.replica.host_address import parse_address
 from leftfold.tools import cli
 from leftfold.tools.cli import COMMANDS, call
 from leftfold.tools.commands import doctor
@@ -380,3 +382,29 @@ def test_the_options_of_run_are_grouped(capsys):
     shown = capsys.readouterr().out
     assert re.findall(r"╭─ (\w+)", shown)[:3] == ["General", "Serving", "Cluster"]
     assert "Parameters" not in shown and "--accept-clock-step" in shown.rpartition("╭")[2]
+
+
+@pytest.mark.parametrize(("command", "code"), [("set", 3), ("log", 0)])
+def test_a_closed_pipe_ends_only_a_command_that_has_nothing_else_to_do(command, code, monkeypatch):
+    def announce_and_work(_):
+        print("What is about to change", flush=True)
+        return 3
+
+    monkeypatch.setattr(cli, "_dispatch", announce_and_work)
+    reading, writing = os.pipe()
+    os.close(reading)
+    with open(writing, "w") as pipe, redirect_stdout(pipe):
+        assert call([command]) == code
+
+
+def test_a_full_disk_behind_stdout_is_one_sentence(capsys):
+    with open("/dev/full", "w") as full, redirect_stdout(full):
+        assert call(["--version"]) == 1
+    assert (
+        capsys.readouterr().err == "leftfold: Cannot write the output: No space left on device.\n"
+    )
+
+
+def test_a_url_is_no_address():
+    with pytest.raises(OperatorError, match="write host:port"):
+        parse_address("http://127.0.0.1:7700")

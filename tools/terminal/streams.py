@@ -8,6 +8,7 @@ such as `\\u20ac`, so that JSON stays valid.
 import codecs
 import os
 import sys
+from typing import Any, TextIO
 
 ESCAPED = "leftfold-escaped"
 
@@ -17,6 +18,36 @@ def escape(error: UnicodeError) -> tuple[str, int]:
     assert isinstance(error, UnicodeEncodeError)
     units = error.object[error.start : error.end].encode("utf-16-be", "surrogatepass").hex()
     return "".join(f"\\u{units[at : at + 4]}" for at in range(0, len(units), 4)), error.end
+
+
+def discard_stdout() -> None:
+    """Point stdout at /dev/null, so that no later write or flush fails."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+
+
+class DispensableStdout:
+    """Stands in for stdout, and discards the text once its reader has gone."""
+
+    def __init__(self, stdout: TextIO) -> None:
+        self._stdout = stdout
+
+    def write(self, text: str) -> int:
+        """Write the text, if anyone still reads it."""
+        try:
+            return self._stdout.write(text)
+        except BrokenPipeError:
+            discard_stdout()
+            return len(text)
+
+    def flush(self) -> None:
+        """Flush the text, if anyone still reads it."""
+        try:
+            self._stdout.flush()
+        except BrokenPipeError:
+            discard_stdout()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stdout, name)
 
 
 def prepare_streams() -> None:
