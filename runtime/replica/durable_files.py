@@ -29,6 +29,11 @@ def create_directory(directory: Path, *, private: bool = False) -> None:
         sync_directory(path.parent)
 
 
+def contents_of(directory: Path) -> list[Path]:
+    """What a directory holds, apart from the `lost+found` that every new ext4 volume has."""
+    return [path for path in directory.iterdir() if path.name != "lost+found"]
+
+
 def create_private(path: Path) -> BinaryIO:
     """Create a file that only its owner may read, and open it for writing. It is not synced."""
     return open(path, "xb", opener=lambda name, flags: os.open(name, flags, PRIVATE_FILE))

@@ -25,7 +25,7 @@ from attrs import field, frozen
 
 from ..errors import DirectoryInUse, LostJournal, NewerFormat, NotAReplica, OperatorError
 from .clock import Clock
-from .durable_files import create_directory, replace, write_new
+from .durable_files import contents_of, create_directory, replace, write_new
 
 FORMAT = 1
 IDENTITY_NAME = "identity.json"
@@ -245,7 +245,7 @@ def _load(directory: Path) -> Identity | None:
 
 def _refuse_other_content(directory: Path) -> None:
     ours = {LOCK_NAME, FRESH_NAME}
-    names = sorted(path.name for path in directory.iterdir())
+    names = sorted(path.name for path in contents_of(directory))
     if "journal" in names:
         raise NotAReplica(
             f"{directory} has a journal but no {IDENTITY_NAME}: the replica has lost its "

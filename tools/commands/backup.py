@@ -18,7 +18,6 @@ reach the target.
 """
 
 import contextlib
-import os
 import shutil
 import sys
 import time
@@ -34,6 +33,7 @@ from cyclopts import Parameter
 
 from ...runtime.errors import CorruptSnapshot, JournalFailed, OperatorError
 from ...runtime.journal.segments import segment_name
+from ...runtime.replica.durable_files import contents_of
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..backups.encryption import SUFFIX, encrypt, encryption_text, parse_recipients
@@ -137,7 +137,7 @@ def backup(
     if target.endswith(f".tar{SUFFIX}") and not recipients:
         raise OperatorError(f"{target} names an encrypted backup: give --encrypt-to.")
     history = open_history(directory)
-    first = index_at(history, parse_moment(from_)) if from_ else None
+    first = index_at(history, parse_moment(from_)) if from_ is not None else None
     if recipients:
         manifest = _write_encrypted(history, target, first, recipients)
     else:
@@ -170,7 +170,7 @@ def _write_encrypted(
 ) -> Manifest:
     """Write a single backup. In a directory, it is one file."""
     path, is_file = Path(target), target.endswith((".tar", SUFFIX))
-    if target != STDOUT and path.exists() and (is_file or path.is_file() or os.listdir(path)):
+    if target != STDOUT and path.exists() and (is_file or path.is_file() or contents_of(path)):
         raise OperatorError(f"{path} exists: name a target that does not.")
     with _scratch_directory() as scratch:
         with open_target(str(scratch / "backup.tar")) as destination:

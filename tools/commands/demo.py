@@ -25,6 +25,7 @@ from rich.table import Table
 
 from ...actors.exchange import Depth
 from ...runtime.errors import OperatorError
+from ...runtime.replica.durable_files import contents_of
 from ..history.digest_worker import LogDigest, digest_log
 from ..orders.order_source import OrderSource, generated_orders, orders_of_file
 from ..orders.order_table import COLUMNS_TEXT, EXAMPLE
@@ -142,7 +143,7 @@ def _orders(file: Path | None, orders: int | None, seed: int) -> OrderSource:
 
 def _keep_directory(keep: Path) -> contextlib.AbstractContextManager[Path]:
     """The directory given with --keep, which is not removed afterwards."""
-    if keep.exists() and (not keep.is_dir() or any(keep.iterdir())):
+    if keep.exists() and (not keep.is_dir() or contents_of(keep)):
         raise OperatorError(f"{keep} is not empty: choose another directory for --keep.")
     keep.mkdir(parents=True, exist_ok=True)
     return contextlib.nullcontext(keep)

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from fnmatch import fnmatch
 from pathlib import Path
 
+from ...runtime.replica.durable_files import contents_of
 from ...runtime.replica.identity import IDENTITY_NAME, lock_directory
 from ...runtime.replica.settings_file import FILE_NAME
 from .types import BIGINT_LINE, SIGNATURE
@@ -70,7 +71,7 @@ def set_aside(directory: Path) -> Path | None:
     lock = lock_directory(directory)
     try:
         aside.mkdir(mode=0o700)
-        for path in [*directory.iterdir()]:
+        for path in contents_of(directory):
             shutil.move(path, aside)
     finally:
         os.close(lock)

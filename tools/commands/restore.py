@@ -5,8 +5,8 @@ on. The hash seed, limits and app stay the same, so that replay gives the same r
 rewritten through the journal, and the snapshot gets a new header over the same content. The old
 cluster's members are dropped: the new cluster starts with this replica alone. Its identity still
 names them, so that it does not stand in for one of them while the old cluster runs
-(runtime/gateway/peers/origin.py). Everything is written to a temporary directory next to the
-target, which is renamed once it is complete and verified.
+(runtime/gateway/peers/origin.py). Everything is written to a temporary directory, and moved
+into place once it is complete and verified.
 
 The new replica checks its replay when it starts. If Python or a library has changed since the log
 was written, the restore replays it too, so that the operator learns of a difference at once.
@@ -49,9 +49,10 @@ from ...runtime.protocol.snapshot_file import (
 )
 from ...runtime.replica import acknowledged
 from ...runtime.replica.acknowledged import Acknowledged
-from ...runtime.replica.durable_files import create_directory, sync_directory, write_new
+from ...runtime.replica.durable_files import sync_directory, write_new
 from ...runtime.replica.identity import IDENTITY_NAME, Identity
 from ..backups.encryption import decrypt, is_encrypted
+from ..backups.restore_target import move_into_place, require_empty, scratch_directory
 from ..backups.series import StoredBackup, backups_among, choose, local_text
 from ..backups.stores import open_store
 from ..history.backup_manifest import MEMBER, damaged, verify
@@ -61,7 +62,6 @@ from ..history.log_reader import History, open_history, open_segments, read_hist
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.open_files import DIRECTORY
 from ..history.start_point import snapshot_content
-from ..replicas.temporary_directory import sibling_directory
 from ..terminal.progress_bar import progress
 
 CHUNK_BYTES = 1 << 20
@@ -103,7 +103,7 @@ def restore(
     json
         Print the result as one JSON object.
     """
-    moment = parse_moment(to) if to else None
+    moment = parse_moment(to) if to is not None else None
     if directory is None:
         if to or not _is_series(backup):
             raise OperatorError(
@@ -112,7 +112,7 @@ def restore(
             )
         _list(backup, cluster, json)
         return
-    _require_empty(directory)
+    require_empty(directory)
     with (
         _fetch_backup(backup, cluster, moment, directory) as (chosen, name),
         unpacked(chosen, directory, identity, name) as (source, label),
@@ -120,7 +120,7 @@ def restore(
         history = _open_backup(source, label)
         index = _restore_index(history, moment)
         time_ns = time_ns_of(history, index)
-        with _renamed_when_complete(directory) as staging:
+        with _moved_when_complete(directory) as staging:
             restored = restore_history(history, index, staging)
     difference = _difference(directory)
     fields = {
@@ -156,16 +156,6 @@ def _difference(directory: Path) -> str:
     except OperatorError as error:
         print(f"leftfold: The restore is complete, but was not checked. {error}", file=sys.stderr)
     return ""
-
-
-def _require_empty(directory: Path) -> None:
-    try:
-        if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-            raise OperatorError(
-                f"{directory} is not empty: name a directory that does not exist yet."
-            )
-    except OSError as error:
-        raise OperatorError(f"Cannot use {directory}: {error.strerror}.") from None
 
 
 def _open_backup(source: Path, label: str) -> History:
@@ -249,8 +239,7 @@ def _fetch_backup(
             file=sys.stderr,
         )
     try:
-        create_directory(directory.absolute().parent)
-        with sibling_directory(directory, "fetched") as scratch:
+        with scratch_directory(directory, "fetched") as scratch:
             file = open_store(location).get(stored.name, scratch)
             yield str(file), f"{location.rstrip('/')}/{stored.name}"
     except OSError as error:
@@ -261,16 +250,12 @@ def _fetch_backup(
 
 
 @contextmanager
-def _renamed_when_complete(directory: Path) -> Generator[Path]:
-    """A temporary directory, renamed to `directory` if the block succeeds and removed otherwise."""
+def _moved_when_complete(directory: Path) -> Generator[Path]:
+    """A temporary directory, moved to `directory` if the block succeeds and removed otherwise."""
     try:
-        create_directory(directory.parent)
-        with sibling_directory(directory, "restoring") as staging:
+        with scratch_directory(directory, "restoring") as staging:
             yield staging
-            if directory.exists():
-                directory.rmdir()
-            staging.rename(directory)
-            sync_directory(directory.parent)
+            move_into_place(staging, directory)
     except JournalFailed as failure:
         raise OperatorError(
             _failure_message(directory, failure.sentence.partition(". ")[0])
@@ -448,8 +433,7 @@ def unpacked(
         return
     name = name or ("stdin" if backup == STDIN else backup)
     try:
-        create_directory(directory.absolute().parent)
-        with sibling_directory(directory, "unpacked") as scratch:
+        with scratch_directory(directory, "unpacked") as scratch:
             with _open_tar(backup) as file:
                 if is_encrypted(file.peek(1)):
                     # Without a name, so that no kill leaves plain text that was not authenticated.
@@ -461,7 +445,7 @@ def unpacked(
                     _unpack(file, name, scratch)
             yield scratch, name
     except OSError as error:
-        parent = directory.absolute().parent
+        parent = directory if directory.is_dir() else directory.absolute().parent
         raise OperatorError(f"Cannot unpack {name} in {parent}: {error.strerror}.") from None
 
 

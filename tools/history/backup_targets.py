@@ -21,6 +21,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.durable_files import (
     PRIVATE_DIRECTORY,
     PRIVATE_FILE,
+    contents_of,
     create_directory,
     create_private,
     sync_directory,
@@ -87,7 +88,7 @@ class Directory:
         try:
             created = not path.exists()
             create_directory(path, private=True)
-            if any(path.iterdir()):
+            if contents_of(path):
                 raise OperatorError(f"{path} is not empty: name a target that does not exist yet.")
         except OSError as error:
             raise OperatorError(f"Cannot use {path}: {error.strerror}.") from None
@@ -106,7 +107,10 @@ class Directory:
 
     def finish(self, manifest: Manifest) -> None:
         """Sync the directories, read everything back, and compare."""
-        for directory in (*(entry for entry in self.path.iterdir() if entry.is_dir()), self.path):
+        for directory in (
+            *(entry for entry in contents_of(self.path) if entry.is_dir()),
+            self.path,
+        ):
             sync_directory(directory)
         for path in self.path.rglob("*"):
             if path.is_file():
@@ -116,7 +120,7 @@ class Directory:
 
     def remove(self) -> None:
         """Leave the directory as it was found."""
-        for entry in list(self.path.iterdir()):
+        for entry in contents_of(self.path):
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
         if self.created:
             self.path.rmdir()

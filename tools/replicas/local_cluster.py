@@ -29,6 +29,7 @@ from attrs import define, field, frozen
 from ...actors.limits import Limits
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.listeners import require_address
+from ...runtime.replica.durable_files import contents_of
 from ...runtime.replica.host_address import host_and_port
 from ...runtime.replica.identity import IDENTITY_NAME, member_identity, open_identity
 from ...runtime.supervisor.supervisor import read_status
@@ -120,7 +121,7 @@ class Layout:
                 f"{directory} holds one replica, not a local cluster: start it with `leftfold run "
                 f"{app} --dir {directory}`, and add others with `leftfold join`."
             )
-        if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
+        if directory.exists() and (not directory.is_dir() or contents_of(directory)):
             raise OperatorError(
                 f"{directory} is not empty and holds no cluster: choose another directory with "
                 "--dir."

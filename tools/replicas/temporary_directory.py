@@ -51,8 +51,7 @@ def sibling_directory(target: Path, kind: str, *, private: bool = True) -> Gener
     """A new directory next to `target`, removed at the end of the block unless it was renamed. If
     it is `private`, only its owner may enter it."""
     target = target.absolute()
-    for leftover in target.parent.glob(f".{glob.escape(target.name)}.[0-9]*.{kind}"):
-        _remove_if_abandoned(leftover)
+    remove_abandoned_siblings(target, kind)
     path, lock = _create_locked(
         lambda: _make_directory(target.with_name(f".{target.name}.{os.getpid()}.{kind}"), private)
     )
@@ -61,6 +60,12 @@ def sibling_directory(target: Path, kind: str, *, private: bool = True) -> Gener
     finally:
         shutil.rmtree(path, ignore_errors=True)
         os.close(lock)
+
+
+def remove_abandoned_siblings(target: Path, kind: str) -> None:
+    """Remove what `sibling_directory` made for owners that have died. `kind` may be a pattern."""
+    for leftover in target.parent.glob(f".{glob.escape(target.name)}.[0-9]*.{kind}"):
+        _remove_if_abandoned(leftover)
 
 
 def sibling_file(target: Path, *, private: bool = True) -> tuple[Path, BinaryIO]:
