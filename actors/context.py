@@ -619,7 +619,8 @@ class Context:
         body = self._encode_body(message) if effect is None else encode_64_bits(effect)
         if len(body) > self._limits.message_bytes_max // 2:
             self._check_size(message, body)
-        id = timers.reserve((self._index, self._position[1]) if self._own_timer_ids else None)
+        position = (self._index, self._position[1]) if self._own_timer_ids else None
+        id = timers.reserve(position, self._rules)
         self._put(
             SetTimer(id, deadline_ns, route.actor.id, self._key, message_id, body, None, effect)
         )

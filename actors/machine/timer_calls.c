@@ -37,9 +37,19 @@ static int64_t next_id_of(const struct transaction *self)
 {
     const struct timer_calls *timers = &self->timers;
     int64_t index = read_counter(self->context, timers->index_at), next_id = read_counter(timers->all, timers->next_id_at);
-    if (index < 0 || next_id < 0 || index >> (62 - timers->index_shift) || next_id >> 62)
+    int64_t ordinal = (int64_t)((uint64_t *)timers->position.buf)[1];
+    int index_shift = timers->index_shift;
+    int ordinal_shift = timers->ordinal_shift;
+    int64_t first_id = 0;
+    if (timers->late_shift && index >= timers->late_index) {
+        first_id = timers->late_index << index_shift;
+        index -= timers->late_index;
+        index_shift -= timers->late_shift;
+        ordinal_shift -= timers->late_shift;
+    }
+    if (index < 0 || next_id < 0 || index >> (62 - index_shift) || next_id == INT64_MAX)
         return -1;
-    int64_t first_id = index << timers->index_shift | (int64_t)((uint64_t *)timers->position.buf)[1] << timers->ordinal_shift;
+    first_id += index << index_shift | ordinal << ordinal_shift;
     return next_id > first_id ? next_id : first_id;
 }
 
@@ -306,14 +316,15 @@ int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject
 {
     static const char *strings[NAMES] = {"after", "after_ns"};
     static char *parameters[] = {"all",        "by_id",    "parked",     "schedules",     "timer",       "cancellation",
-                                 "delay_type", "position", "timers_max", "ordinal_shift", "index_shift", NULL};
+                                 "delay_type", "position", "timers_max", "ordinal_shift", "index_shift", "late_index",
+                                 "late_shift", NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return 0;
-    return parse_named(described, "OO!O!O!O!O!O!y*nii", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
+    return parse_named(described, "OO!O!O!O!O!O!y*niiLi", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
                        &self->parked, table_type, &self->schedules, &PyType_Type,
                        &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
-                       &self->timers_max, &self->ordinal_shift, &self->index_shift) &&
+                       &self->timers_max, &self->ordinal_shift, &self->index_shift, &self->late_index, &self->late_shift) &&
            find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", NULL}) &&
            find_output_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}) &&
            (self->time_at = slot_offset(context_type, "time_ns")) && (self->index_at = slot_offset(context_type, "_index")) &&

@@ -85,7 +85,8 @@ struct timer_calls {
     PyTypeObject *delay_type;
     Py_buffer position;
     Py_ssize_t timers_max;
-    int ordinal_shift, index_shift;
+    int ordinal_shift, index_shift, late_shift; /* as in timers.py; `late_shift` is 0 under older rules */
+    long long late_index;
     size_t time_at, index_at, cause_at; /* slots of the context */
     size_t next_id_at, delay_at[3];     /* of `Timers`; of a timedelta's days, seconds and microseconds */
 };

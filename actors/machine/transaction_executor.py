@@ -32,7 +32,7 @@ from ..errors import BuildRefused, NoHoldsLeft, NoTimersLeft, Rejected, StrictVi
 from ..fields.constraints import checker
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..machine_state.state import State
-from ..machine_state.timers import INDEX_SHIFT, ORDINAL_SHIFT, Timer, Timers
+from ..machine_state.timers import INDEX_SHIFT, LATE_INDEX, LATE_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed, message_version
 from ..protocol.failure import Code, RefusedCall, describe_error
 from ..protocol.file_paths import file_name
@@ -131,6 +131,8 @@ class TransactionExecutor(Executor):
                 "timers_max": limits.timers_max,
                 "ordinal_shift": ORDINAL_SHIFT,
                 "index_shift": INDEX_SHIFT,
+                "late_index": LATE_INDEX,
+                "late_shift": LATE_SHIFT if self._rules.late_ids_packed else 0,
             },
             lifetimes={
                 "state": state,

@@ -11,7 +11,7 @@
 /* The message id of a timer that holds an effect, as in pending_effects.py. */
 enum { EFFECT = 0 };
 
-/* An id begins with the index of an entry, so an old log needs more than 64 bits. */
+/* An id begins with the index of an entry, so under older cluster versions a long log needs more than 64 bits. */
 struct timer_id {
     uint64_t low, high;
 };

@@ -35,6 +35,12 @@ ORDINAL_SHIFT = 14
 """Enough bits for all the timers that one command can set."""
 INDEX_SHIFT = 13 + ORDINAL_SHIFT
 """Enough bits for all the commands in one entry."""
+LATE_INDEX = 1 << 35
+"""By this entry, half of the ids that fit into a signed 64-bit integer are used up, which may take only
+months. From here on, each command gets 16 ids, and one that needs more takes those of the next."""
+FIRST_LATE_ID = LATE_INDEX << INDEX_SHIFT
+LATE_SHIFT = ORDINAL_SHIFT - 4
+"""Late ids are closer together by this many bits. They last for 55 years, at 20,000 entries a second."""
 PAGE_TIMERS = 256
 """A loop over the table makes Python objects of this many timers at a time."""
 PARKED_RUNS_MAX = 100
@@ -45,6 +51,8 @@ DROPPED_MAX = 1_000
 
 def position_in(id: int) -> tuple[int, int]:
     """Return the index and the ordinal of the command that has reserved the id of a timer or a job."""
+    if id > FIRST_LATE_ID:
+        id = FIRST_LATE_ID + ((id - FIRST_LATE_ID) << LATE_SHIFT)
     index, rest = divmod(id, 1 << INDEX_SHIFT)
     return index, rest >> ORDINAL_SHIFT
 
@@ -177,7 +185,7 @@ class Timers:
         heap = sorted(timer.deadline_ns << 80 | timer.id for timer in self.by_id.values())
         return f"Timers(next_id={self.next_id}, by_id={self.by_id!r}, _heap={heap})"
 
-    def reserve(self, position: tuple[int, int] | None = None) -> int:
+    def reserve(self, position: tuple[int, int] | None = None, rules: Rules | None = None) -> int:
         """The id of the next timer. Only a transaction that is rolled back gives its ids back.
 
         With the position of the command, the id depends on that alone, and not on how many timers
@@ -187,6 +195,8 @@ class Timers:
         if position is not None:
             index, ordinal = position
             first = index << INDEX_SHIFT | ordinal << ORDINAL_SHIFT
+            if index >= LATE_INDEX and rules and rules.late_ids_packed:
+                first = FIRST_LATE_ID + ((first - FIRST_LATE_ID) >> LATE_SHIFT)
             id = max(id, first)
         self.next_id = id + 1
         return id
@@ -217,7 +227,7 @@ class Timers:
         schedule = self.schedules[run.id]
         failed = tuple(id for id in schedule.failed_runs if id in self.by_id)
         if len(failed) < PARKED_RUNS_MAX and len(self.by_id) < timers_max:
-            run = run.rewritten(self.reserve(position), run.body, rules)
+            run = run.rewritten(self.reserve(position, rules), run.body, rules)
             self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
         self.park(run, failure)
 

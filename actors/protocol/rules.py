@@ -211,6 +211,9 @@ class Rules:
     refusals_remembered = Rule(9)
     """The state names a refused build, which then waits for an operator (machine/upgrade/activation.py).
     Before, a restart or a new leader could try it again."""
+    late_ids_packed = Rule(9)
+    """Late in a log, the ids of timers and jobs are closer together (machine_state/timers.py). Before,
+    they outgrew 64 bits at index 2**37, and snapshots failed from then on."""
     builds_in_parts = Rule(9)
     """The sources of a build may take several entries (build_parts.py). Before, the log did not keep
     those that needed more than one."""

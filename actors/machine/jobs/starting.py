@@ -58,7 +58,7 @@ class JobStarter:
         matches = [self._matches(route.actor, filters) for route in routes]
 
         job = StoredJob(
-            id=self.state.timers.reserve(self.position),
+            id=self.state.timers.reserve(self.position, self.rules),
             started_ns=self.time_ns,
             command=calls[0],
             others=calls[1:],

@@ -267,7 +267,7 @@ class Imports:
             if failure is not None:
                 return f"{failure.replicated}, and there is no room to park it"
             return "its sender is quarantined, and there is no room to keep it"
-        id = state.timers.reserve(self.executor.context.position)
+        id = state.timers.reserve(self.executor.context.position, self.executor.rules)
         timer = Timer(id, state.time_ns, *sender, EFFECT, encode_body(effect))
         if is_orphan:
             state.timers.park(timer, ORPHANED)

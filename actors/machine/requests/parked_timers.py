@@ -127,7 +127,7 @@ class ParkedTimers:
             raise Rejected("the active build has no method that can take it") from None
         id = timer.id
         if id in timers.by_id:  # It is the run of a schedule, which goes on.
-            id = timers.reserve(self.executor.context.position)
+            id = timers.reserve(self.executor.context.position, self.executor.rules)
         return timer.rewritten(id, body, self.executor.rules)
 
     def _rows(
