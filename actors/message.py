@@ -27,11 +27,11 @@ import attrs
 from . import _native
 from .codec.message_codec import FIELDS_MAX
 from .errors import DefinitionError
-from .fields.annotations import prepare_annotations
+from .fields.annotations import PLAIN, prepare_annotations
 from .fields.default_values import with_own_defaults
 from .fields.field_rules import check_body, check_fields, check_types
 from .fields.refusals import all_at_once
-from .versions import Versions, check_version, versions_of
+from .versions import Versions, check_version, first_version_of, versions_of
 
 Reply_co = TypeVar("Reply_co", covariant=True)
 C = TypeVar("C", bound=type)
@@ -161,7 +161,8 @@ def make_message(
     """A message class with an id, or with names, the current one first; or with both.
 
     `is_implicit`: leftfold has written the class, for the arguments or the reply of a method. An app
-    has thousands of those, so they share the methods that attrs would compile for each.
+    has thousands of those, so they share the methods that attrs would compile for each, and skip
+    the checks that they cannot fail.
     """
     check_body(cls, "message")
     for base in cls.__mro__[1:]:
@@ -187,13 +188,22 @@ def make_message(
     if inherits:
         _set_by_position(defined)
     defined.__message_id__, defined.__message_names__ = id, names  # type: ignore[attr-defined]
-    if checks_types:
+    if not checks_types:
+        prepare_annotations(defined)
+    elif not (is_implicit and _has_plain_fields(defined)):
         check_fields(defined, defined.__qualname__)
         check_types(defined)
-    else:
-        prepare_annotations(defined)
-    defined.__versions__ = versions_of(defined, version, oldest)  # type: ignore[attr-defined]
+    versions = first_version_of(defined) if is_implicit else versions_of(defined, version, oldest)
+    defined.__versions__ = versions  # type: ignore[attr-defined]
     return defined
+
+
+def _has_plain_fields(cls: type) -> bool:
+    """Whether msgspec takes the type and the name of each field as they are."""
+    return all(
+        field.type in PLAIN and field.name.isascii() and not field.name.startswith("_")
+        for field in attrs.fields(cls)
+    )
 
 
 def _share_methods(cls: Any) -> None:
@@ -230,7 +240,7 @@ def box_of(request: type, hint: object) -> type:
     """The message whose one field, `value`, carries a reply that is not a message with an id."""
     body = {"__module__": request.__module__, "__annotations__": {"value": hint}, "__boxed__": True}
     names = tuple(f"{name}:reply" for name in message_names(request))
-    return make_message(type(names[0], (), body), None, names, is_implicit=True)
+    return make_message(type(names[0], (_native.Message,), body), None, names, is_implicit=True)
 
 
 def is_boxed(cls: type) -> bool:
@@ -243,7 +253,7 @@ def _has_fields_only(cls: type) -> bool:
     created. C then constructs it (message_base.c)."""
     return (
         type(cls) is type
-        and cls.__bases__ in ((object,), (Command,))
+        and cls.__bases__ in ((object,), (Command,), (_native.Message,))
         and not any(
             isinstance(value, (FunctionType, classmethod, staticmethod, property))
             for name, value in vars(cls).items()

@@ -270,6 +270,11 @@ def versions_of(cls: type, version: int, oldest: int) -> Versions:
     return Versions(owner, version, oldest, named, fields, cls)
 
 
+def first_version_of(cls: type) -> Versions:
+    """The versions of a record class that is known to have no upcasters."""
+    return Versions(cls.__qualname__, 0, 0, {}, frozenset(field_names(cls)), cls)
+
+
 def upcasters(cls: type) -> list[tuple[str, Lift, int]]:
     """The upcasters of a class and its bases: name, function, version; each checked."""
     marked: dict[str, Any] = {}
