@@ -157,7 +157,9 @@ class App:
         self._ids_by_class: dict[type, int] = {}
         self._types: dict[type, ActorType] = {}
         self._routes: dict[type, Route] = {}
+        self._schema: dict[str, Any] | None = None
         self._schema_json: bytes | None = None
+        self._renumbered: App | None = None  # The last copy that `numbered` has made.
         for cls, declared in self._contents.actors:
             self._add_actor(cls, declared)
         self._boxed_ids = {id for id, cls in self.messages.items() if is_boxed(cls)}
@@ -197,12 +199,13 @@ class App:
         if not table:
             return self.written
         table = assign(table, self.claims)
-        for app in (self.written, self):
+        for app in filter(None, (self.written, self, self.written._renumbered)):
             if all(table[name] == id for name, id in app.ids.items()):
                 return app
         other = copy(self.written)
         other._written = self.written
         other._connect(table)
+        self.written._renumbered = other
         return other
 
     def migrations_after(self, table: Mapping[str, int]) -> list[str]:
@@ -324,10 +327,16 @@ class App:
             schema["messages"][str(route.message_id)]["migration"] = True
         return schema
 
+    def shared_schema(self) -> dict[str, Any]:
+        """The schema, which is computed only once, and which no caller may change."""
+        if self._schema is None:
+            self._schema = self.schema()
+        return self._schema
+
     def schema_json(self) -> bytes:
         """The schema as JSON. Equal schemas give identical bytes."""
         if self._schema_json is None:
-            self._schema_json = msgspec.json.encode(self.schema(), order="sorted")
+            self._schema_json = msgspec.json.encode(self.shared_schema(), order="sorted")
         return self._schema_json
 
     def route_for(self, message: type) -> Route:

@@ -60,7 +60,7 @@ EXAMPLE = re.compile(r"```python\n[^`]*```\n|(?<=\n\n)(    .*\n(?:\n*    .*\n)*)
 """An example in a docstring, either fenced or indented."""
 PLUMBING = {
     "App": (
-        "claims written numbered id_of shapes has_sets has_deques sorts_sets needs_entropy message_for encode decode"
+        "claims written numbered shared_schema id_of shapes has_sets has_deques sorts_sets needs_entropy message_for encode decode"
         " decode_whole encode_result decode_effect lift route_for actor_type is_query encode_key"
         " decode_key"
     ),

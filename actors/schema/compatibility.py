@@ -244,9 +244,8 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
     is_renamed = name != was["name"]
     if now["version"] == version:
         faults = list(comparison.fields(was, now, name))
-        is_declared = not {was["name"], ACTOR + was["name"]}.isdisjoint(
-            comparison.old.get("ids", ())
-        )
+        ids = comparison.old.get("ids", ())
+        is_declared = was["name"] in ids or ACTOR + was["name"] in ids
         if is_renamed and faults and not is_declared:
             yield Fault(
                 f"its id is {name}'s now",

@@ -91,7 +91,7 @@ def read_jobs(jobs: Jobs, payload: memoryview, app: App, written_schema: bytes) 
             ) from error
         message_ids |= {call.message_id for call in (*job.commands, job.then) if call}
     if message_ids and written_schema != app.schema_json():
-        for change in of_stored(written_schema, app.schema(), (), message_ids):
+        for change in of_stored(written_schema, app.shared_schema(), (), message_ids):
             if change.breaks:
                 raise SnapshotRefused(
                     f"a job is running; {_remedy(jobs, RUNNING_ENTRY.rules)}. {change.sentence}"

@@ -369,7 +369,7 @@ class Reader:
     def _end(self, _: memoryview) -> None:
         self.state.streams.protect(self.state.events)
         if self._effects and self._schema != self.app.schema_json():
-            for change in of_stored(self._schema, self.app.schema(), (), self._effects):
+            for change in of_stored(self._schema, self.app.shared_schema(), (), self._effects):
                 if change.breaks:
                     raise SnapshotRefused(f"an effect is pending: {change.sentence}")
         for id, count in self._counts.items():
@@ -427,7 +427,11 @@ def check_fits(app: App, header: Header, *, guesses_renames: bool = True) -> lis
     if not problems and header.schema != app.schema_json():
         try:
             changes = of_stored(
-                header.schema, app.schema(), header.actor_types, header.timers, guesses_renames
+                header.schema,
+                app.shared_schema(),
+                header.actor_types,
+                header.timers,
+                guesses_renames,
             )
         except ValueError as error:
             problems = [f"the schema in it: {error}"]

@@ -9,6 +9,7 @@ replay_diagnosis.py   if not, what has differed, and what to do about it
 replay_output.py      marks what handlers print during a replay
 handler_logs.py       gives a handler's log records their position, actor and caller
 muting.py             keeps replays and followers from repeating log records and spans
+build_analysis.py     analyzes the offered build before the replica serves
 preparer.py           prepares the state for another build, between entries
 query_guard.py        interrupts a query that takes too long, and refuses one that has crashed
 replay_check.py       whether this code can read the commands that an older build wrote

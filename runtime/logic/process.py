@@ -73,6 +73,7 @@ from ..replica.running_command import (
 )
 from . import culprits
 from .active_build import active_build_of, may_archive
+from .build_analysis import analyze_release
 from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .entry_io import EntryIO
@@ -616,6 +617,7 @@ class Logic:
         self.replaying = False
         self.machine.dropped_holds.clear()
         self._check_rollback()
+        analyze_release(self.machine, self.offered)
         withdrawn, build = self.machine.state.withdrawn_build, self.machine.build
         if build is not None and self.offered.is_called(withdrawn):
             message = (

@@ -7,18 +7,15 @@ garbage collector. runtime/supervisor/child_main.py does that.
 import socket
 from collections.abc import Callable, Collection, Iterable
 
-from ...actors.app import App
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
-from ...actors.machine.warnings.declaration_warnings import analyze_declarations
-from ...actors.machine.warnings.hidden_state import HiddenState
 from ..builds.build_loader import BuildLoader
 from ..metrics import recording
 from ..protocol.build_names import Build
 from ..replica import acknowledged
-from ..replica.reporting import reporting
 from ..replica.running_command import RunningCommand
 from ..replica.wiring import Wiring
+from .build_analysis import analyze_app
 from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .forked_child import ForkedChild
@@ -72,7 +69,7 @@ def start_logic(
             machine.name_build(first)
         return machine
 
-    _analyze(app)
+    analyze_app(app)
     if notice := _what_the_log_lacks(loader):
         report({"notice": notice})
     return Logic(
@@ -104,16 +101,6 @@ def start_logic(
         changes=loader.changes,
         clock_ns=wiring.clock.monotonic_ns,
     )
-
-
-def _analyze(app: App) -> None:
-    """Do now what depends on the offered code alone. It is cached, and would otherwise be done in or
-    right after the entry that activates the build, while clients wait."""
-    app.schema_json()
-    _ = app.rejections
-    with reporting("The analysis of the app"):
-        analyze_declarations(app)
-        HiddenState.of(app)
 
 
 def _what_the_log_lacks(loader: BuildLoader) -> str:

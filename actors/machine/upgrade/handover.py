@@ -42,7 +42,7 @@ from .migration_code import intent_of, is_read
 from .migration_history import DroppedPart, MigrationHistory
 from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
 from .removed_fields import strip_removed_fields
-from .stored_classes import StoredClasses
+from .stored_classes import StoredClasses, changed_classes
 from .upgrade_checks import impure_upcasters, invented_fields
 
 ABORTED = "an operator has aborted its activation"
@@ -221,9 +221,13 @@ class Handover:
     def checks(self) -> dict[int, Check]:
         """The checks of the actor types whose values could be harmed, by id."""
         checks: dict[int, Check] = {}
+        changed = changed_classes(self.old, self.new)["actor"]
         for id in sorted(self.old.actor_types.keys() & self.new.actor_types.keys()):
             before = self.old.actor_types[id]
             after = self.new.actor_types[id]
+            keys = KeyCheck.between(before, after)
+            if id not in changed and keys is None:
+                continue
             if self.compares_types and after.versions.refusal(before.version):
                 continue  # The conversion refuses the build.
             was = self.old_classes.find("actors", id)
@@ -231,7 +235,7 @@ class Handover:
             assert was is not None and now is not None
             intent = intent_of(after.versions, before.version)
             meanings = Meanings(was, now, intent, may_rename=after.version <= before.version)
-            check = ActorCheck(before, after, self.new, meanings, KeyCheck.between(before, after))
+            check = ActorCheck(before, after, self.new, meanings, keys)
             if meanings.risks or check.converts or check.keys:
                 checks[id] = check
         return checks

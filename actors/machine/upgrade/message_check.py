@@ -4,7 +4,6 @@ A part is searched only if one of its classes has changed in a way that could ha
 """
 
 from collections.abc import Iterator
-from functools import cached_property
 from typing import Any
 
 from attrs import Factory, define
@@ -17,7 +16,7 @@ from .inventory import UNREADABLE_VERSION, Message, Part
 from .meanings import Harm, Meanings, Problem
 from .migration_code import intent_of
 from .obstacles import remedy_for
-from .stored_classes import StoredClasses
+from .stored_classes import StoredClasses, changed_classes
 
 Harmed = tuple[Any, set[Problem]]
 """A thing in a part of the state, and what the new build would do to it."""
@@ -42,7 +41,11 @@ class MessageCheck:
 
     def harmed(self, state: State, part: Part, harms: frozenset[Harm]) -> Iterator[Harmed]:
         """The things in a part that would suffer one of these harms. Call it within `converting`."""
-        suspects = {id for id in part.classes(self.old_classes.schema) if self._may_harm(id, harms)}
+        changed = changed_classes(self.old, self.new)["message"]
+        if not changed:
+            return
+        held = changed & part.classes(self.old_classes.schema)
+        suspects = {id for id in held if self._may_harm(id, harms)}
         if not suspects:
             return
         for thing, messages in part.items(state, suspects):
@@ -52,19 +55,9 @@ class MessageCheck:
             if problems := {problem for each in found for problem in each if problem.harm in harms}:
                 yield thing, problems
 
-    @cached_property
-    def _keeps_nested_types(self) -> bool:
-        old = self.old_classes.schema
-        new = self.new_classes.schema
-        return old["classes"] == new["classes"] and old["enums"] == new["enums"]
-
     def _may_harm(self, id: int, harms: frozenset[Harm]) -> bool:
         before = self.old_classes.schema["messages"][str(id)]
         after = self.new_classes.schema["messages"].get(str(id), {})
-        # An app may have thousands of messages, and a release leaves most of them as they are.
-        is_flat = all(isinstance(field["type"], str) for field in before["fields"])
-        if before == after and (is_flat or self._keeps_nested_types):
-            return False
         meanings = self._meanings_of(id)
         if meanings is not None and any(risk.harm in harms for risk in meanings.risks):
             return True

@@ -7,7 +7,7 @@ a saved schema, no value counts as a default.
 from contextlib import suppress
 from decimal import Decimal
 from enum import Flag
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 import msgspec.inspect
@@ -156,3 +156,31 @@ class StoredClass:
             (plain,) = decode_any(encode([default]))  # In a list, a member of a union gets its tag.
             return plain
         return NO_DEFAULT
+
+
+def changed_classes(old: App, new: App) -> dict[str, frozenset[int]]:
+    """The ids of the old classes that are gone or differ at any depth, under "actor" and "message".
+
+    An app may have thousands of classes, and a release leaves most of them as they are. No check of
+    fields needs to look at those. The types within a key do not count here (key_check.py).
+    """
+    return _changes_between(old.schema_json(), new.schema_json())
+
+
+@lru_cache(2)  # A release and its rollback.
+def _changes_between(old_json: bytes, new_json: bytes) -> dict[str, frozenset[int]]:
+    old = StoredClasses(msgspec.json.decode(old_json))
+    new = StoredClasses(msgspec.json.decode(new_json))
+
+    def described(classes: StoredClasses, table: str, id: str) -> bytes | None:
+        found = classes.find(table, id)
+        return found and msgspec.json.encode(found.excerpt())  # As values, 1 and True are equal.
+
+    def changed(table: str) -> frozenset[int]:
+        return frozenset(
+            int(id)
+            for id in old.schema[table]
+            if described(old, table, id) != described(new, table, id)
+        )
+
+    return {"actor": changed("actors"), "message": changed("messages")}

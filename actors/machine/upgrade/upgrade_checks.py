@@ -25,6 +25,7 @@ from ...schema.field_compatibility import Schema, alternatives, names_of
 from ...schema.schema import split_type
 from ...versions import Versions
 from .migration_code import strings_in
+from .stored_classes import changed_classes
 from .upcaster_state import state_of
 
 DECIMAL = "7531"
@@ -71,7 +72,7 @@ def try_upcasters(old: App, new: App, rules: Rules) -> None:
 def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool = True) -> None:
     """Warn of an upcaster that would corrupt its data, or with `may_refuse` raise UpcastFailed.
     Unless it `is_isolated`, each run may leave a trace, so none is saved."""
-    schema = old.schema()
+    schema = old.shared_schema()
     remedy = 'Name the type of that field, as in @upcast(..., types={"euros": Decimal})'
     for _, _, was, now in _versioned(schema, new):
         variants = [*range(VARIANTS)]
@@ -130,9 +131,8 @@ def invented_fields(old: Schema, new: App) -> Iterator[Incompatibility]:
     A sample's made-up keys may end up as fields, so only names that the upcasters spell out count.
     The conversion checks the actors' own fields again, on the real data (versions.py).
     """
-    schema: Schema = {}
+    schema = new.shared_schema()
     for table, id, was, now in _versioned(old, new):
-        schema = schema or new.schema()
         if problem := _invention(old, was, schema, schema[table][id], now):
             yield Incompatibility(table.removesuffix("s"), int(id), True, problem)
 
@@ -204,7 +204,7 @@ def upcast_samples(old: Schema, was: Schema, now: Versions) -> Iterator[tuple[An
 
 def warn_of_broken_methods(old: App, new: App) -> None:
     """Call it when `new` has become active."""
-    for change in compare(old.schema(), new.schema()):
+    for change in compare(old.shared_schema(), new.shared_schema(), only=changed_classes(old, new)):
         was = (old.commands | old.queries).get(change.id)
         if change.breaks and change.kind == "message" and was and not was.method.internal:
             now = (new.commands | new.queries).get(change.id, was)

@@ -1,14 +1,21 @@
 """What a method costs does not depend on how many others its app has."""
 
 import math
+from unittest.mock import Mock
 
 import attrs
 
 from leftfold import Actor, App, Folded, command
 from leftfold.actors.codec.message_codec import codec_for
+from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine.upgrade import handover, message_check, stored_classes
 from leftfold.actors.machine.warnings import declaration_warnings
 from leftfold.actors.message import ID_MAX
-from leftfold.runtime.logic import startup
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.logic.build_analysis import analyze_app, analyze_release
+from leftfold.runtime.logic.upgrade_reports import report_upgrade
 
 
 class Till(Actor[str]):
@@ -33,7 +40,7 @@ def test_the_caches_by_class_hold_the_largest_app_and_its_successor():
 
 def test_the_entry_that_activates_a_build_does_not_analyze_its_declarations():
     app = App(actors=[Till])
-    startup._analyze(app)
+    analyze_app(app)
     before = declaration_warnings._findings.cache_info()
 
     Folded(app)
@@ -41,3 +48,39 @@ def test_the_entry_that_activates_a_build_does_not_analyze_its_declarations():
     after = declaration_warnings._findings.cache_info()
     assert after.misses == before.misses
     assert after.hits > before.hits
+
+
+def shop(*fields):
+    """An app in which only `Shelf` and `Shelf.stock` lead to the class with these fields."""
+    item = attrs.make_class("Item", {name: attrs.field(type=int, default=0) for name in fields})
+
+    class Shelf(Actor[str]):
+        items: dict[str, list[item | None]] = {}  # noqa: RUF012
+
+        @command
+        def stock(self, items: tuple[item, ...]) -> None: ...
+
+    return App(actors=[Till, Shelf])
+
+
+def test_a_release_and_its_rollback_compare_only_the_changed_classes(monkeypatch):
+    apps = {"old": shop("price"), "new": shop("price", "weight")}
+    offered = BuildRecord("new", NEWEST)
+    machine = Machine(apps["old"], load=lambda record: apps[record.names])
+    machine.state.ids = {"Till.ring": 40_000}  # So both builds have to be renumbered.
+    machine.apply_entry(1, 0, EntryKind.TERM_START, BuildRecord("old", NEWEST).encode())
+    analyze_release(machine, offered)
+    comparisons = stored_classes._changes_between.cache_info().misses
+    monkeypatch.delattr(App, "schema")
+    meanings = Mock(wraps=handover.Meanings)
+    monkeypatch.setattr(handover, "Meanings", meanings)
+    monkeypatch.setattr(message_check, "Meanings", meanings)
+
+    for body, name in (offered.encode(), "new"), (b"", "old"):
+        before = machine.app
+        machine.apply_entry(machine.state.index + 1, 0, EntryKind.UPGRADE, body)
+        report_upgrade(before, machine, print)
+        assert machine.app.written is apps[name]
+
+    assert {call.args[0].name for call in meanings.call_args_list} == {"Shelf", "Shelf.stock"}
+    assert stored_classes._changes_between.cache_info().misses == comparisons
