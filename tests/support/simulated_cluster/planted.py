@@ -6,6 +6,7 @@ from leftfold.actors.context import JobSteps
 from leftfold.actors.machine.jobs import pacing
 from leftfold.actors.machine.upgrade import inventory
 from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX
+from leftfold.actors.protocol.rules import Rules
 from leftfold.actors.snapshot import writer
 from leftfold.raft import core, repair
 from leftfold.runtime.consensus.fast_path.leader import LeaderLoop
@@ -106,6 +107,11 @@ def effect_keys_depend_on_the_job():
     )
 
 
+def timers_forget_their_causes():
+    """A timer that a migration has replaced gives its effects new keys."""
+    return mock.patch.object(Rules, "timer_causes_kept", False)
+
+
 PLANTED = {
     bug.__name__: bug
     for bug in (
@@ -121,5 +127,6 @@ PLANTED = {
         batch_sized_by_the_last_one,
         ended_jobs_not_checked,
         effect_keys_depend_on_the_job,
+        timers_forget_their_causes,
     )
 }

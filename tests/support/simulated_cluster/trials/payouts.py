@@ -125,6 +125,7 @@ class Operator:
             self.roll_forward: 1,
             self.back_up: 2,
             self.restore: 1,
+            self.lose_a_release: 1,
         }
         # A seed that leaves some steps out gets further with the others.
         weights = [weight * self.rng.choice((0, 1, 1, 2)) for weight in usual_weights.values()]
@@ -248,8 +249,9 @@ class Operator:
         self.note(f"orders {order} for {region}")
         self.deployment.ask("", self.app.Market.pay_out(*order, region))
 
-    def plan(self):
-        key = self._any_seller()
+    def plan(self, key=None):
+        if key is None:
+            key = self._any_seller()
         region = self.rng.choice(("", *REGIONS, EVERYWHERE))
         order = self._new_order(region, key)
         after_ns = self.rng.randrange(self.rng.choice((1, TIMER_S_MAX)) * SECOND)
@@ -408,9 +410,22 @@ class Operator:
         _, build = self._active()
         self.backups.append((backup, build, deepcopy(self.books)))
 
-    def restore(self):
+    def lose_a_release(self):
+        """Restore to before a release under which an older timer has paid. Timers are too short for
+        the other steps to do that by chance, so this one is parked."""
+        key = self._any_seller()
+        self.correct(key, "fail timer")
+        self.plan(key)
+        self.wait()
+        self.correct(key)
+        self.back_up()
+        self.release()
+        self.wait()
+        self.restore(self.backups[-1])
+
+    def restore(self, chosen=None):
         if self.backups:
-            backup, build, books = self.rng.choice(self.backups)
+            backup, build, books = chosen or self.rng.choice(self.backups)
             self._worker.cancel()
             self.deployment.restore(backup, build)
             self.books = deepcopy(books)
