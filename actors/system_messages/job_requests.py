@@ -44,6 +44,8 @@ class JobRows:
     """Why rows wait, by id, as the words that follow "it waits"."""
     cautions: dict[int, list[str]] = attrs.Factory(dict[int, list[str]])
     """What an operator should know before resuming or retrying a row, by id."""
+    given_up: list[int] = attrs.Factory(list[int])
+    """The ids of the rows whose command a change of build has dropped, so that they cannot run."""
 
 
 @system_message(80, since=8)

@@ -75,12 +75,14 @@ class JobDriver:
         )
         if situation == self._situation and not self._owes_offer:
             return b""
+        freeing_batch = self._offer.freeing_batch
+        if freeing_batch or situation != self._situation:  # Otherwise there is still none.
+            freeing_batch = encode_batch(self._pacer.plan(machine.app, waits, must_free=True).batch)
         self._situation = situation
         plan = self._pacer.plan(machine.app, waits)
-        freeing = self._pacer.plan(machine.app, waits, must_free=True)
         offer = Offer(
             batch=encode_batch(plan.batch),
-            freeing_batch=encode_batch(freeing.batch),
+            freeing_batch=freeing_batch,
             time_ns=round(plan.time_ns),
             copies_max=plan.copies_max,
         )

@@ -102,7 +102,9 @@ def jobs(
             print(json_module.dumps({"discarded": discard}) if json else "Discarded.")
             return 0
         if cancel and not client.ask(NO_KEY, CancelJob(cancel)).changed:
-            raise OperatorError(f"Job {cancel} has no actors left to visit.")
+            raise OperatorError(
+                f"Job {cancel} is already cancelled, or has no actors left to visit."
+            )
         if resume:
             client.ask(NO_KEY, ResumeJob(resume))
         if retry:
@@ -171,14 +173,18 @@ def _list(client: BlockingClient, id: int | None, limit: int) -> JobRows:
     debts: list[int] = []
     waits: dict[int, str] = {}
     cautions: dict[int, list[str]] = {}
+    given_up: list[int] = []
     while True:
         page = client.query(NO_KEY, ListJobs(len(rows), id))
         rows += page.rows
         debts += page.debts
         waits |= page.waits
         cautions |= page.cautions
+        given_up += page.given_up
         if len(rows) >= min(limit, page.total):
-            return JobRows(rows[:limit], page.total, page.awaited_hold, debts, waits, cautions)
+            return JobRows(
+                rows[:limit], page.total, page.awaited_hold, debts, waits, cautions, given_up
+            )
 
 
 def _missed_actors(client: BlockingClient, id: int) -> Iterator[tuple[str, str]]:
@@ -213,6 +219,7 @@ def _fields(row: JobRow, listed: JobRows) -> dict[str, object]:
         "is_complete": row.progress.is_complete,
         "is_debt": _is_debt(row, listed),
         "waits": listed.waits.get(row.progress.id),
+        "is_given_up": row.progress.id in listed.given_up,
         "cautions": listed.cautions.get(row.progress.id, []),
     }
 
@@ -257,6 +264,10 @@ def _details(row: JobRow, listed: JobRows) -> Iterator[str]:
     if reason := listed.waits.get(job.id):
         yield f"it waits {reason}"
     yield from listed.cautions.get(job.id, [])
-    if row.ended_ns is not None and _is_debt(row, listed):
+    if row.ended_ns is None or not _is_debt(row, listed):
+        return
+    if job.id in listed.given_up:
+        yield f"it is a debt, but a change of build has dropped its command: use --discard {job.id}"
+    else:
         option = "--retry" if job.failed or row.then_failure or not job.left else "--resume"
         yield f"it is a debt: finish it with {option} {job.id}, or give it up with --discard"

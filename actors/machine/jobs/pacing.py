@@ -127,14 +127,17 @@ class Pacer:
         overrun = took_ns / expected_ns
         cautious_factor = min(max(overrun, 1 / CHANGE_MAX), CHANGE_MAX)
         factor = max(cautious_factor, overrun / OVERRUN_MAX)
-        mean_bytes = output_bytes / sum(steps for _, steps, _ in turns)
-        for job, _, cost in turns:
+        all_steps = sum(steps for _, steps, _ in turns)
+        mean_bytes = output_bytes / all_steps
+        for job, steps, cost in turns:
             estimate = StepCost(
                 time_ns=max(1, factor * cost.time_ns),
                 output_bytes=max(1, mean_bytes, cost.output_bytes / CHANGE_MAX),
             )
             self._command_costs[job.command.message_id] = estimate
-            if job.id in state.jobs.running:
+            # A few slow steps among many quick ones of other jobs would pass for quick too.
+            is_measured = job.id in self._job_costs or 2 * steps >= all_steps
+            if is_measured and job.id in state.jobs.running:
                 self._job_costs[job.id] = estimate
 
     def forget(self) -> None:

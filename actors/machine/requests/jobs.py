@@ -19,6 +19,7 @@ from ..execution import Executor
 from ..jobs.pacing import awaited_hold
 from ..jobs.starting import check_debts
 from ..jobs.waits import Waits
+from ..upgrade.inventory import UNREADABLE_VERSION
 from .operator_commands import FORBIDDEN_BY_THE_APP, check_action
 
 ROWS_MAX = 16
@@ -52,6 +53,7 @@ class JobRequests:
             debts=[job.id for job in page if job.is_debt],
             waits={job.id: reason for job in running if (reason := waits.reason(job))},
             cautions={job.id: cautions for job in page if (cautions := _cautions(job))},
+            given_up=[job.id for job in page if job.command.version == UNREADABLE_VERSION],
         )
 
     def missed(self, request: requests.ListMissed) -> requests.MissedPage:

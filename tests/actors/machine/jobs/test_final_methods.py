@@ -6,6 +6,7 @@ import pytest
 
 from leftfold import Actor, App, Folded, Rejected, command, timer
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine.upgrade.inventory import _give_up_job
 from leftfold.actors.system_messages.job_requests import CancelJob, ListJobs, ResumeJob, RetryJob
 from leftfold.testing import CommandFailed
 from leftfold.tools.commands.jobs import _details
@@ -175,6 +176,15 @@ def test_an_operator_learns_that_the_app_has_cancelled_the_job_too():
 
     assert "the app has cancelled it" in advice(fold)
     assert fold.ask_system(ListJobs()).debts == [id]
+
+
+def test_a_debt_whose_command_was_dropped_can_only_be_discarded():
+    fold, id = paying(is_careful=True)
+    fold.cancel_job(id)
+
+    _give_up_job(fold.machine.state, id)
+
+    assert advice(fold).endswith(f"has dropped its command: use --discard {id}")
 
 
 def test_version_8_stores_nothing_about_a_final_method_or_the_apps_cancellation():

@@ -70,6 +70,20 @@ def test_small_jobs_share_a_batch_and_do_not_wait_for_a_large_one():
     assert [*state.jobs.running] == [large]
 
 
+def test_a_batch_is_repeated_only_after_its_job_has_been_measured_by_itself():
+    fold = market_of(2_000)
+    pacer = Pacer()
+    job, other = (fold.at(Market, "cup").settle("home") for _ in range(2))
+    waits = Waits(fold.machine.state, timers_max=100)
+    assert pacer.plan(fold.app, waits).copies_max == 1
+
+    pacer.learn([(other, 470), (job, 10)], waits.state, BATCH_NS, 0)
+    assert pacer.plan(fold.app, waits).copies_max == 1
+
+    pacer.learn([(job, 100)], waits.state, BATCH_NS, 0)
+    assert pacer.plan(fold.app, waits).copies_max > 1
+
+
 def test_no_other_body_of_a_time_entry_is_a_batch():
     assert read_batch(encode_batch([(1 << 60, 7), (2, 0)])) == [(1 << 60, 7), (2, 0)]
     for body in b"", b"visits".ljust(32), b"forget".ljust(30), bytes(12):
