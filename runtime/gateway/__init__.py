@@ -5,6 +5,7 @@ event_loop.c          the loop: wait, deliver the replica's answers, receive, se
 connections.c         the clients' connections, without I/O
 sockets.c             epoll, accept, recv and send for them
 delivery.c            routes replies and events to their connections
+read_ahead.c          keeps the input of a client that sends without reading
 answer_parts.c        sends large answers, without holding up other replies
 client_protocol.h     what a protocol for clients must implement
 frame_connection.c    leftfold's own protocol

@@ -298,6 +298,7 @@ static void end(struct gateway *gateway, struct connection *connection, uint8_t 
     free(connection->leftover);
     connection->leftover = NULL;
     connection->leftover_bytes = 0;
+    connection_drop_ahead(gateway, connection);
     connection_make_dirty(gateway, connection);
 }
 
@@ -352,6 +353,15 @@ static uint64_t idle_ns_of(const struct gateway *gateway, const struct connectio
                                                         : gateway->limits.idle_ns;
 }
 
+/* If a client's socket has filled up in both directions, no further event comes for it. */
+static void check_slow_reader(struct gateway *gateway, struct connection *connection, int is_overdue)
+{
+    if (is_overdue)
+        connection_fail(gateway, connection, WIRE_SLOW_READER);
+    else
+        connection_read_ahead(gateway, connection);
+}
+
 /* Close a GREETING or OPEN connection that has timed out. This process may itself have been paused,
  * so check for unread bytes before declaring a client idle. */
 static void expire_client(struct gateway *gateway, struct connection *connection)
@@ -361,8 +371,11 @@ static void expire_client(struct gateway *gateway, struct connection *connection
     int greeting = connection->state == CONNECTION_GREETING;
     uint64_t since_ns = greeting ? connection->since_ns : connection->received_ns;
     uint64_t limit_ns = greeting ? gateway->limits.hello_ns : idle_ns_of(gateway, connection);
+    int is_overdue = limit_ns && has_elapsed(gateway->now_ns, since_ns, limit_ns);
     if (wait == WAITING_TOO_LONG)
         connection_fail(gateway, connection, WIRE_NO_ANSWER);
+    else if (wait == NOT_WAITING && connection_waits_for_reader(connection))
+        check_slow_reader(gateway, connection, is_overdue);
     else if (wait == WAITING || connection->in_ready || (!greeting && !limit_ns))
         return; /* The replica has not answered, or the gateway has not read. */
     else if (has_elapsed(gateway->now_ns, since_ns, limit_ns) &&

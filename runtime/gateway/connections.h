@@ -212,6 +212,7 @@ struct connection {
     uint8_t has_challenged;              /* its first HELLO held a challenge */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
+    struct queued_input *first_input, *last_input;  /* read ahead; they follow the leftover */
     uint8_t *output;
     uint32_t output_start, output_end, output_capacity;
     uint32_t parts_bytes;
@@ -241,6 +242,7 @@ struct gateway {
     uint8_t (*sessions_to_close)[16];
     uint8_t *scratch;         /* the leftover of a connection, and the bytes read after it */
     uint64_t scratch_bytes;   /* its capacity */
+    uint64_t read_ahead_bytes;  /* of all connections */
     uint64_t event_serial;
     uint64_t now_ns;
     uint64_t retained_bytes;  /* retained events for one subscriber, still to come */
@@ -299,6 +301,17 @@ void connection_release(struct gateway *gateway, struct connection *connection);
 
 /* If consensus has stopped repeating its roster, tell the clients that there is no leader here. */
 void gateway_expire_roster(struct gateway *gateway);
+
+/* read_ahead.c */
+
+/* Whether the client's socket is full of output, and its protocol takes no input meanwhile. */
+int connection_waits_for_reader(struct connection *connection);
+/* Read once from such a client, and keep the bytes. If there were any, it becomes ready again. */
+void connection_read_ahead(struct gateway *gateway, struct connection *connection);
+/* Move up to `room` of the kept bytes to `to`. Returns their number. */
+uint64_t connection_take_ahead(struct gateway *gateway, struct connection *connection, uint8_t *to,
+                               uint64_t room);
+void connection_drop_ahead(struct gateway *gateway, struct connection *connection);
 
 /* answer_parts.c */
 

@@ -57,6 +57,7 @@ void gateway_free(struct gateway *gateway)
             continue;
         close_socket(connection);
         connection_drop_parts(gateway, connection);
+        connection_drop_ahead(gateway, connection);
         free(connection->leftover);
         free(connection->output);
         if (connection->protocol->release)
@@ -181,8 +182,10 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
         connection->stalled = 1;
         return 0;
     }
-    ssize_t got = recv(connection->fd, gateway->scratch + connection->leftover_bytes, room,
-                       MSG_DONTWAIT);
+    uint8_t *to = gateway->scratch + connection->leftover_bytes;
+    if (connection->first_input)
+        return connection_take_ahead(gateway, connection, to, room);
+    ssize_t got = recv(connection->fd, to, room, MSG_DONTWAIT);
     if (got > 0) {
         /* Fewer bytes than asked mean that the socket is empty, unless the client has
          * disconnected: then the end of the stream is still to be read. */
@@ -199,6 +202,9 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
          * since it is not read until they are, so send what is queued. */
         connection->readable = 0;
         connection_hang_up(gateway, connection);
+    } else if (got == 0 && connection->protocol->may_read &&
+               connection->output_start != connection->output_end) {
+        connection->readable = 0; /* Each event repeats the half-close, while replies remain. */
     } else {
         connection_done(gateway, connection);
     }
@@ -256,6 +262,8 @@ int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t 
         if (connection->state == CONNECTION_OPEN && !connection_may_read(connection)) {
             /* The protocol makes it ready again, after an answer or when output was sent. */
             connection->stalled = 0;
+            if (connection_waits_for_reader(connection))
+                connection_read_ahead(gateway, connection);
         } else if (connection->stalled) { /* it is the first to continue when there is room */
             connection->in_ready = 1;
             queue_push_front(&gateway->ready, number);

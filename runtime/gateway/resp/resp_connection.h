@@ -5,7 +5,8 @@
  *
  * Requests are handled in batches. A batch is what has arrived, within limits, and the next one
  * begins when all of it is answered. So answers are in order, a connection sees its own writes, and
- * a read is never overtaken by a later write. If a client sends more, it waits in the socket.
+ * a read is never overtaken by a later write. If a client sends more, it waits in the socket, or
+ * in read_ahead.c.
  *
  * A batch has parts. The commands for the cache (actors/cache) go to the replica as one slot, a
  * QUERY if all of them only read, else a COMMAND, and come back as one reply. A command of the app

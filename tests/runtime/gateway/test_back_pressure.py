@@ -5,6 +5,7 @@ The real event loop runs each case. `make sanitize` also shows that no buffer ov
 """
 
 import random
+import socket
 import time
 
 import pytest
@@ -93,6 +94,47 @@ def test_every_redis_request_is_answered(seed: int) -> None:
             for client, replies in expected.items():
                 assert len(client.received) == len(replies)
                 assert client.received == replies
+
+
+@pytest.mark.parametrize("seed", seeds(1, 30))
+def test_a_redis_client_may_send_a_whole_pipeline_before_it_reads(seed: int) -> None:
+    rng = random.Random(seed)
+    fold = Fold(cache.app, start_ns=time.time_ns())
+    fold.start_term()
+    requests, replies = zip(*(draw_pipeline(rng, b"key", 65536) for _ in range(60)), strict=True)
+    with SteppedGateway(frame_bytes_max=65536, resp_app=cache.app) as gateway:
+        client = gateway.connect(b"".join(requests))
+        client.sends_first = True
+
+        serve(gateway, fold, [client], rng)
+
+        assert len(client.unsent) == 0
+        assert client.received == b"".join(replies)
+
+
+@pytest.mark.parametrize("then", ["half-closes", "disconnects", "never reads"])
+def test_a_redis_client_with_unread_replies_is_closed_in_the_end(then: str) -> None:
+    fold = Fold(cache.app)
+    with SteppedGateway(frame_bytes_max=65536, resp_app=cache.app) as gateway:
+        native = gateway.gateway._native
+        client = gateway.connect(encoded(b"ECHO", bytes(30_000)) * 100)
+        for _ in range(100):
+            client.send()
+            gateway.turn()
+        assert len(client.unsent) == 0
+
+        if then == "half-closes":
+            client.sock.shutdown(socket.SHUT_WR)
+            gateway.settle(fold, client)
+            assert client.received.count(b"$30000") == 100
+        elif then == "disconnects":
+            client.sock.close()
+            gateway.settle(fold)
+        else:
+            client.sock.send(b"PING\r\n")
+            lib.gateway_expire(native, time.monotonic_ns() + 2 * gateway.gateway.limits.idle_ns)
+
+        assert lib.gateway_report(native).connections == 0
 
 
 def test_a_full_read_after_an_incomplete_redis_request_fits_the_buffer() -> None:

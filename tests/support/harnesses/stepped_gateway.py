@@ -41,6 +41,8 @@ class Remote:
     sock: socket.socket
     unsent: bytes = b""
     received: bytes = b""
+    sends_first: bool = False
+    """Whether it reads nothing until all is sent, as redis-py does with a pipeline."""
 
     def send(self, bytes_max: int | None = None) -> int:
         """Send as much of `unsent` as the socket takes; returns how much that was."""
@@ -52,6 +54,8 @@ class Remote:
 
     def receive(self, bytes_max: int = 1 << 16) -> int:
         """Read once into `received`; returns how much had arrived."""
+        if self.sends_first and self.unsent:
+            return 0
         data = b""
         with suppress(BlockingIOError, ConnectionError):
             data = self.sock.recv(bytes_max, socket.MSG_DONTWAIT)
@@ -195,7 +199,9 @@ class SteppedGateway:
         quiet_turns = 0
         while quiet_turns < QUIET_TURNS:
             moved = sum(client.send() for client in clients if client.unsent)
+            taken_bytes = self.gateway._report.bytes_in
             self.turn()
+            moved += self.gateway._report.bytes_in - taken_bytes
             moved += self.answer(backend)
             moved += sum(client.receive() for client in clients)
             quiet_turns = 0 if moved else quiet_turns + 1
