@@ -219,6 +219,14 @@ def test_an_event_is_exported_and_a_command_imported(at):
     assert not content.unreadable and content.command.body == encode(sent)
 
 
+def test_a_renamed_field_is_exported_under_both_names_and_imported_again():
+    app, Put, _ = app_of({"price": Annotated[int, Was("cents")]})
+    body = encode(Put(5))
+    record = EventRecords(app)(RawEvent((1, 0, 0), 0, 1, b"a", 1, 0, body, b""))
+    assert json.loads(record.line)["fields"] == {"price": 5, "cents": 5}
+    assert MessageReader(app)(record.line).command.body == body
+
+
 @each_sample
 def test_the_console_reaches_every_part_by_its_label(at):
     def check(value):
