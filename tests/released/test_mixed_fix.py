@@ -1,6 +1,7 @@
 """A member trades on while its acceptor and its cluster are of different releases."""
 
 import contextlib
+import itertools
 import re
 import shutil
 import subprocess
@@ -65,6 +66,13 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, star
             assert member.next(11, 39) == (id, "0")
         return [member.next(39, 527) for member in members]
 
+    def fills(is_old_venue):
+        """The two reports of the next trade. The venue of 0.2.0 does not number its trades."""
+        if is_old_venue and release == "2b45309":
+            return [("2", None)] * 2
+        return [("2", f"EURUSD-{next(numbers)}")] * 2
+
+    numbers = itertools.count(1)
     (tmp_path / "named.py").write_text(NAMED)
     old = unpack_code(release, tmp_path / "release")
     wait_for_open_venue()
@@ -77,13 +85,13 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, star
             for port, name in zip(ports, ("ANN", "BOB"), strict=True)
         ]
         assert all(member.log_on("789=1|")[35] == "A" for member in members)
-        assert trade("before") == [("2", None)] * 2
+        assert trade("before") == fills(is_old_venue=True)
 
         replica.terminate()
         replica.wait(DEADLINE_S)
         start(None, "run", app, "--dir", "data", "--port", port)
 
-        assert trade("after") == [("2", "EURUSD-1")] * 2
+        assert trade("after") == fills(is_old_venue=False)
         members[1].leave()
         members[1] = stack.enter_context(SocketPeer(ports[1], name="BOB", number=members[1].number))
         assert members[1].log_on()[35] == "A"
@@ -92,8 +100,9 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, star
         members[1].send("H", "11=after|55=EUR/USD|54=2|")
         assert members[1].next(150, 39) == ("I", "2")
 
-        assert "stays active" in upgrade(tmp_path, "--back", "--drop-values").stderr
-        assert trade("still") == [("2", "EURUSD-2")] * 2
+        rollback = upgrade(tmp_path, "--back", "--drop-values")
+        assert rollback.returncode == 0, rollback.stderr
+        assert trade("back") == fills(is_old_venue=True)
 
 
 @pytest.mark.long

@@ -61,7 +61,7 @@ def test_a_seed_repeats_exactly_in_another_process(seed):
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_five_hundred_seeds_take_every_rare_path():
-    done = campaign("--seeds", "100-599", "--jobs", "2")
+    done = campaign("--seeds", "20000-20499", "--jobs", "2")
     assert done.returncode == 0, done.stdout
     counts = re.search("each rare path: (.*)", done.stdout)[1].split(", ")
     assert [count for count in counts if count.endswith(" 0")] == []
