@@ -64,8 +64,8 @@ def migration(
     `was`: its former name, after a rename. `again`: it is meant to run although a migration with
     the same code has run before. Without one of these, such a build is refused.
 
-    `repeatable`: it may run once more if a rollback has dropped what it wrote. Otherwise, a build that
-    still has the migration is then refused.
+    `repeatable`: it may run once more if a rollback or a revert has dropped what it wrote. Otherwise,
+    a build that still has the migration is then refused.
     """
 
     def decorate(function: Any) -> Any:
@@ -161,6 +161,8 @@ def take_timers(actor: object, method: str) -> list[FormerTimer]:
             for order in Order.all():
                 for old in take_timers(order, "expire"):
                     order.context.set_timer(Order.cancel(), at=old.due)
+
+    It also takes schedules. If `old.cron` or `old.every` is set, call `Context.schedule` instead.
     """
     return _previous("take_timers").take_timers(actor, method)
 

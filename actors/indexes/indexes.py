@@ -278,9 +278,14 @@ def build(
             ]
             more = len(duplicates) - len(pairs)
             where = declared.fields[0].where if len(slots) == 1 else f"{actor.name}({name})"
+            remedy = "correct the data with the present build"
+            if rules.stored_values_checked:
+                remedy += (
+                    "; or if the field is new, give it the default None and fill it in a @migration"
+                )
             raise IndexViolated(
                 f"{where} is to be unique, but {'; '.join(pairs)}"
-                f"{f'; and {more} more' if more else ''}: correct the data with the present build"
+                f"{f'; and {more} more' if more else ''}: {remedy}"
             )
     return built
 

@@ -205,6 +205,9 @@ class Rules:
     """A change of build checks the meaning of every stored value, consent is for one field, and a
     rollback is judged by the values (machine/upgrade/handover.py). Each converted value has its
     declared type. Before, the verdicts were those of machine/upgrade/version_8.py."""
+    migrations_reviewed = Rule(9)
+    """A build is refused if a migration overtakes a backfill, or overlooks values or a schedule
+    (machine/upgrade/migration_review.py). Before, that went unnoticed."""
     timer_causes_kept = Rule(9)
     """A timer's effects keep their keys when it is upcast, retried, or replaced by a migration
     (machine_state/timer_causes.py). Before, they got new ones, so a restore could repeat them."""

@@ -17,7 +17,11 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
         for name in machine.migrated:
             report({"notice": f"The migration {name} has run."})
         for problem in machine.dropped_values:
-            report({"warning": f"Values were dropped, as the operator has allowed: {problem}."})
+            report(
+                {
+                    "warning": f"Values were dropped, as the operator or a migration has allowed: {problem}."
+                }
+            )
         for problem in machine.given_up:
             report(
                 {"warning": f"Some stored messages can no longer be retried or read: {problem}."}

@@ -107,7 +107,8 @@ class EventRecords:
             raise OperatorError(
                 f"Event {position_text(event.position)} is message {event.message_id} of actor type "
                 f"{event.actor_type}, which App {app.name!r} lacks here: start the exporter with the "
-                "cluster's code."
+                "cluster's code. If a release or a rollback has removed that class, first export "
+                "its events with the code that emitted them."
             )
         try:
             return self._record(event)

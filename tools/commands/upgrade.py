@@ -66,7 +66,7 @@ def upgrade(
     drop_values: bool = False,
     drop_actors: list[str] | None = None,
     check: str | None = None,
-    last: Annotated[int, between(1, 1_000_000_000)] = 100_000,
+    last: Annotated[int, between(0, 1_000_000_000)] = 100_000,
     json: bool = False,
 ) -> int:
     """Show which build of the app is active, and which builds the replicas offer.
@@ -97,7 +97,7 @@ def upgrade(
         under a new Python, or with new libraries, to check those too. Nothing is changed. Without
         a value, it checks `app` under `[run]` in leftfold.toml.
     last
-        With --check: how many recent commands to replay.
+        With --check: how many recent commands to replay; 0 checks only the types and stored values.
     json
         Print one JSON object.
     """
@@ -370,8 +370,14 @@ def _print_check(result: UpgradeCheck) -> None:
             f"warning: The comparison leaves out {counted(result.left_out, 'earlier command')}, "
             "since the two builds cannot both read the state of that time."
         )
+    if result.is_inconclusive:
+        console.print(
+            "error: No command is left to compare. Check again when the cluster has served some, or "
+            "check only the stored values with --last 0."
+        )
+        return
     if not result.commands:
-        console.print("The log holds no command that could be replayed.")
+        console.print("No command was replayed, so only the types and stored values are checked.")
         return
     if not result.is_known:
         console.print(
@@ -429,6 +435,8 @@ def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
     """Print what the upgrade does to stored data, given `UpgradeCheck.to_dict()`."""
     for finding in sorted(report["findings"], key=lambda finding: not finding["breaks"]):
         console.print(f"{'error' if finding['breaks'] else 'warning'}: {finding['sentence']}")
+    for problem in report["dropped"]:
+        console.print(f"warning: Some stored values would be dropped: {problem}.")
     for problem in report["given_up"]:
         console.print(
             f"warning: Some stored messages could no longer be retried or read: {problem}."

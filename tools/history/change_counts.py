@@ -52,6 +52,7 @@ class Conversion:
     migrated: Survey = field(factory=Survey)
     migration_seconds: float = 0.0
     given_up: list[str] = field(factory=list[str])
+    dropped: list[str] = field(factory=list[str])
     rollback_refused: str = ""
     """Why a rollback in the very next entry was refused; empty if it went ahead."""
     rollback_conditions: list[Condition] = field(factory=list[Condition])

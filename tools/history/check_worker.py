@@ -165,6 +165,7 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
         raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
     app, types = machine.app, _keyed_types(machine)
     result.given_up = machine.given_up
+    result.dropped = machine.dropped_values
     if began_s:
         result.migration_seconds = round(time.process_time() - began_s, 3)
         result.migrations = machine.migrated

@@ -99,6 +99,8 @@ class UpgradeCheck:
     """The CPU time that they took here, for which clients would wait."""
     given_up: list[str] = field(factory=list[str])
     """The dropped timers, ended jobs and the like that the new code could not use."""
+    dropped: list[str] = field(factory=list[str])
+    """The values of removed fields in the actors that the migrations pass over."""
     rollback_refused: str = ""
     """Why the stored values rule out a rollback right after the upgrade; empty if they do not."""
     rollback_conditions: list[Condition] = field(factory=list[Condition])
@@ -109,11 +111,16 @@ class UpgradeCheck:
     """How the active build, run here, differs from what the replicas recorded."""
 
     @property
+    def is_inconclusive(self) -> bool:
+        """Whether all of the commands that were asked for had to be left out."""
+        return self.left_out > 0 and not self.commands
+
+    @property
     def passes(self) -> bool:
         """Whether nothing breaks, and nothing differs."""
         breaks = any(finding.breaks for finding in self.findings)
         differs = self.answers or self.state.actors or not self.replay.passes
-        return not (breaks or self.refused or differs)
+        return not (breaks or self.refused or differs or self.is_inconclusive)
 
     def to_dict(self) -> Line:
         """As plain values."""
@@ -140,6 +147,7 @@ class UpgradeCheck:
             "migrated": self.migrated.to_dict(),
             "migration_seconds": self.migration_seconds,
             "given_up": self.given_up,
+            "dropped": self.dropped,
             "rollback_refused": self.rollback_refused or None,
             "rollback_conditions": [attrs.asdict(each) for each in self.rollback_conditions],
             "replay": attrs.asdict(self.replay) | {"state": self.replay.state.to_dict()},
@@ -152,6 +160,8 @@ def check_upgrade(history: History, name: str, sources: Path, last: int) -> Upgr
     app = load_app(name, sources)
     new = str(build_of(app, name.partition(":")[0]))
     side = Side("The new code", history, name, sources)
+    if not last:
+        return _check(side, new, last, after=history.last)
     result = _check(side, new, last, after=history.earliest or 0)
     if result.has_begun or not result.commands:
         return result
@@ -283,6 +293,7 @@ def _add_conversion(
         conversion.migration_seconds,
     )
     result.given_up = conversion.given_up
+    result.dropped = conversion.dropped
     result.rollback_refused = conversion.rollback_refused
     result.rollback_conditions = conversion.rollback_conditions
     lines: Iterator[bytes] = iter(())

@@ -25,10 +25,12 @@ item_origins.py       pairs the items of a collection with an upcaster's results
 stored_classes.py     the schemas and the defaults that the check compares
 actor_check.py        applies that check to actors
 key_check.py          applies it to their keys
+event_keys.py         applies it to the keys of retained events
 message_check.py      applies it to the rest of the inventory
 former_events.py      applies it to the events that only an earlier build describes
 obstacles.py          the wording of a refusal
 migration_history.py  which migrations count as having run
+migration_review.py   judges what they have done, before it is committed
 migration_code.py     what the code of a migration or an upcaster reads
 upgrade_checks.py     tries upcasters on samples, and warns of broken clients
 upcaster_state.py     finds what an upcaster keeps between its calls

@@ -36,8 +36,9 @@ from ..transaction_executor import TransactionExecutor
 from . import build_change, cluster_versions, upgrade_checks
 from .build_change import Indexes, Takeover
 from .cluster_versions import Stage, Switch
-from .former_state import serving_former_state
+from .former_state import FormerState, serving_former_state
 from .handover import ABORTED, Handover
+from .migration_review import MigrationReview
 from .preparation import Preparation, Prepared, is_worthwhile
 from .timer_successors import TimerSuccessors
 from .version_8 import Version8Handover
@@ -363,8 +364,13 @@ def _run_migrations(
     successors = TimerSuccessors(timers, timers.next_id)
     keeps_causes = executor.rules.timer_causes_kept
     on_timer_set = successors.note_set if keeps_causes else None
-    with serving_former_state(handover, successors):
-        failure = executor.migrate(routes, handover and handover.judge_timers, on_timer_set)
+    former = None
+    judge = None
+    if handover is not None:
+        former = FormerState(handover, successors)
+        judge = MigrationReview(handover, machine.state, former, successors).judge
+    with serving_former_state(former):
+        failure = executor.migrate(routes, judge, on_timer_set)
     if keeps_causes and not failure:
         successors.pass_on_causes()
     machine.migration_error = executor.last_error

@@ -5,7 +5,7 @@ not convert may be shared by both states, so it is read from the new one: what a
 depends on how a replica has converted its state.
 """
 
-from collections import Counter, OrderedDict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -40,9 +40,9 @@ SETS: tuple[Any, ...] = (set, frozenset)
 
 
 @contextmanager
-def serving_former_state(handover: Handover | None, successors: TimerSuccessors) -> Generator[None]:
-    """Migrations run in this block. Under older rules there is no handover."""
-    Migrating.previous = handover and FormerState(handover, successors)
+def serving_former_state(former: "FormerState | None") -> Generator[None]:
+    """Migrations run in this block. Under older rules there is no former state."""
+    Migrating.previous = former
     try:
         yield
     finally:
@@ -86,6 +86,8 @@ class FormerState:
 
     _handover: Handover
     _successors: TimerSuccessors
+    seen: defaultdict[int, set[bytes]] = Factory(lambda: defaultdict(set))
+    """The keys of the actors that `former` was called for, by actor type."""
     _timers: dict[int, dict[bytes, list[Timer]]] = Factory(dict[int, dict[bytes, list[Timer]]])
     """The timers of the methods that were asked for, by message id and key."""
     _copiers: dict[type, Callable[[Any], object]] = Factory(dict[type, Callable[[Any], object]])
@@ -98,6 +100,7 @@ class FormerState:
         stored = instances.get(key) if instances else None
         if stored is None:
             raise ContextMisuse(f"{named(new, key)} did not exist in the previous build")
+        self.seen[new.id].add(key)
         old = handover.old.actor_types[new.id]
         losses = handover.losses.get(new.id)
 

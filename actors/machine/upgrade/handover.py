@@ -33,6 +33,7 @@ from ...snapshot import reader, writer
 from .actor_check import ActorCheck, Check, Findings, Instances, converting
 from .build_change import Actors, as_written, guesses_renames
 from .dropped_values import Losses
+from .event_keys import events_with_harmed_keys
 from .former_events import FormerEvents
 from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
 from .key_check import KEY, KEY_REMEDY, KeyCheck
@@ -82,7 +83,7 @@ class Handover:
     rules: Rules = Rules(NEWEST)  # noqa: RUF009 (it is frozen)
     """The rules of the new build."""
     dropped: list[str] = Factory(list[str])
-    """What is lost by the operator's consent."""
+    """What is lost by the operator's consent, or because a migration has passed over its actor."""
     given_up: list[str] = Factory(list[str])
     """What can no longer be retried or read, and needs no consent."""
     aside: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
@@ -116,7 +117,7 @@ class Handover:
             obstacles += self.migrations.obstacles(self.old_classes, self.new_classes)
         if not self.pending:
             obstacles += self._timer_obstacles(())
-        self.dropped += self._overcome(obstacles)
+        self.judge_losses(obstacles)
         return converted
 
     def judge_code(self) -> None:
@@ -130,7 +131,11 @@ class Handover:
 
     def judge_timers(self, outputs: Iterable[Output]) -> None:
         """Raises BuildRefused for the timers that the migrations with these outputs have left."""
-        self.dropped += self._overcome(list(self._timer_obstacles(outputs)))
+        self.judge_losses(list(self._timer_obstacles(outputs)))
+
+    def judge_losses(self, obstacles: list[Obstacle]) -> None:
+        """Raises BuildRefused unless the operator's consent lifts these obstacles."""
+        self.dropped += self._overcome(obstacles)
 
     def set_timers_aside(self) -> None:
         """Take the unreadable timers out of the state, before it is converted."""
@@ -158,9 +163,9 @@ class Handover:
                 state.creations.remove(name)
         state.fingerprints.update(self._fingerprints())
         state.former_events = self._former_events.after_switch()
-        self.migrations.record(state)
-        if self.is_rollback and self.rules.values_kept:
-            self.migrations.record_rollback(state, set(self._dropped_by_rollback()))
+        if self.rules.values_kept:
+            self.migrations.record(state)
+            self.migrations.record_removals(state, set(self._dropped_parts()))
 
     def restore_timers(self) -> None:
         """Undo `set_timers_aside`, since the build is refused."""
@@ -210,7 +215,7 @@ class Handover:
     @cached_property
     def migrations(self) -> MigrationHistory:
         """Which migrations have run."""
-        return MigrationHistory(self.old, self.new, self.state)
+        return MigrationHistory(self.old, self.new, self.state, self.is_rollback)
 
     @property
     def pending(self) -> list[str]:
@@ -370,14 +375,14 @@ class Handover:
             if is_lowered and findings.hashes and is_written:
                 raise BuildRefused(self._version_has_risen(id))
             for problem in sorted(findings.holders):
-                if not self._has_consent(id, problem):
+                if not self.has_consent(id, problem, len(findings.holders[problem])):
                     yield self._actor_obstacle(id, problem, findings.holders[problem])
 
-    def _has_consent(self, id: int, problem: Problem) -> bool:
-        """Whether a migration vouches for this loss."""
+    def has_consent(self, id: int, problem: Problem, holders: int) -> bool:
+        """Whether a migration vouches for this loss in so many actors."""
         if self.is_rollback or not problem.is_removal:
             return False
-        return is_read(id, problem.name, self.migrations.vouching())
+        return is_read(id, problem.name, self.migrations.vouching(holders))
 
     def _actor_obstacle(self, id: int, problem: Problem, holders: Instances) -> Obstacle:
         actor = self.old.actor_types[id]
@@ -404,17 +409,18 @@ class Handover:
             elif len(check.findings.hashes) == len(self.state.actors.get(id, ())):
                 yield id, check.findings.fingerprint
 
-    def _dropped_by_rollback(self) -> Iterator[DroppedPart]:
-        """Yield the classes, fields and timer methods that the rollback removes. One that holds
+    def _dropped_parts(self) -> Iterator[DroppedPart]:
+        """Yield the classes, fields and timer methods that the new build lacks. One that holds
         nothing counts too: its backfill may not have begun, or have found nothing to copy yet."""
         for id in self.old.actor_types.keys() - self.new.actor_types.keys():
             if not self.old.actor_types[id].is_keyless:
                 yield DroppedPart(id, "")
         for id, check in self.checks.items():
-            assert isinstance(check, ActorCheck), "cluster version 8 records no rollback"
+            assert isinstance(check, ActorCheck), "cluster version 8 records no removals"
             for problem in (risk for risk in check.meanings.risks if risk.is_loss):
                 is_nested = problem.owner != self.old.actor_types[id].name
-                yield DroppedPart(id, problem.name, problem.owner if is_nested else "")
+                constructor = problem.owner if is_nested else ""
+                yield DroppedPart(id, problem.name, constructor, check.meanings.is_scalar(problem))
         for id in self.unreadable | {timer.message_id for timer, _ in self._harmed_timers}:
             route = self.old.timers[id]
             method = route.method.name.rpartition(".")[2]
@@ -434,8 +440,17 @@ class Handover:
         if self.old.schema_json() == self.new.schema_json():
             return []
         with self.converting():
-            harms = part.harms_of_rollback if self.is_rollback else part.harms
-            return list(self._message_check.harmed(self.state, part, harms))
+            return list(self._message_check.harmed(self.state, part, self._harms_to(part)))
+
+    def _harms_to(self, part: Part) -> frozenset[Harm]:
+        return part.harms_of_rollback if self.is_rollback else part.harms
+
+    def _event_key_obstacles(self, part: Part) -> Iterator[Obstacle]:
+        harms = self._harms_to(part)
+        harmed = list(events_with_harmed_keys(self.old, self.new, self.state, part, harms))
+        self._to_give_up += ((part, slot) for slot, _ in harmed)
+        remedy = f"keep the type of the key until no such {part.noun} is left"
+        return self._obstacles_in(evolve(part, remedy=remedy), harmed)
 
     def _message_obstacles(self) -> Iterator[Obstacle]:
         for part in PARTS:
@@ -443,6 +458,7 @@ class Handover:
                 continue
             harmed = self._harmed(part)
             if part in (EVENTS, HELD_EVENTS):
+                yield from self._event_key_obstacles(part)
                 with self.converting():
                     harmed += self._former_events.misread(part, besides=harmed)
             self._to_give_up += ((part, thing) for thing, _ in harmed)

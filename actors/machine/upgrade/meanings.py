@@ -16,7 +16,7 @@ from enum import IntEnum, auto
 from types import NoneType
 from typing import Any
 
-from attrs import Factory, define, frozen
+from attrs import Factory, define, evolve, frozen
 
 from ...codec.integers import encode
 from ...codec.unions import TAG
@@ -169,6 +169,17 @@ class Meanings:
     def class_pairs(self) -> list[tuple[StoredClass, StoredClass]]:
         """The old class and each one inside it, with the new class that reads its objects."""
         return [(record.old, record.new) for record in (self._root, *self._records.values())]
+
+    def is_scalar(self, problem: Problem) -> bool:
+        """Whether the old field that has this problem holds no container and no record."""
+        classes = (old for old, _ in self.class_pairs if old.name == problem.owner)
+        fields = (field for old in classes for field in old.body["fields"])
+        return not any(
+            split_type(option)[0] in ("class", "dict", *ARRAYS)
+            for field in fields
+            if field["name"] == problem.name
+            for option in alternatives(self._old.schema, field["type"])
+        )
 
     # Types
 
@@ -375,6 +386,10 @@ class Meanings:
             heirs = [heir for heir in field.heir_names if heir in upcast]
             if not heirs and self._is_lost(record, field, value, is_handed_on=name in upcast):
                 yield field.loss
+            if heirs and self._misses_rename(name, heirs[0]):
+                is_overwritten = value != upcast[heirs[0]]
+                if is_overwritten and not record.old.is_default(field.name, value):
+                    yield evolve(field.loss, name=name)
             if field.name in self._intent.reinterpreted:
                 continue
             if heirs:
@@ -382,6 +397,11 @@ class Meanings:
             for lookalike, choices in field.lookalikes.items():
                 if lookalike in upcast:
                     yield from self._in_value(choices, value, upcast[lookalike])
+
+    def _misses_rename(self, stored_name: str, new_name: str) -> bool:
+        """Whether the upcasters know a field only by a name under which it is not stored."""
+        named = self._intent.droppable
+        return new_name in named and stored_name not in named
 
     def _is_lost(self, record: _Record, field: _Field, value: Any, *, is_handed_on: bool) -> bool:
         """Whether it is a loss that this value does not reach the new class."""

@@ -7,8 +7,9 @@ and the second from the names of the attributes that the code loads.
 
 import ast
 import dis
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from hashlib import blake2b
+from itertools import pairwise
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, cast
 
@@ -22,10 +23,18 @@ from ...plain.actor_class import Actor
 from ...plain.mentions import is_library, packages_of, reached_from, values_named_by
 from ...protocol.syntax import significant, words
 from ...schema.routes import Route
+from ...schema.schema import split_type
 from ...versions import Versions
 from .meanings import Intent
 
 LOADS = ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
+ITEM_STORES = ("STORE_SUBSCR", "STORE_SLICE", "DELETE_SUBSCR")
+ADDING_METHODS = ("add", "append", "appendleft", "extend", "insert", "update")
+WRITING_METHODS = (*ADDING_METHODS, "clear", "discard", "remove")
+EXCHANGING_METHODS = ("pop", "popitem", "popleft", "setdefault")
+"""These methods both change a container and return something from it."""
+REPEATING_CALLS = frozenset(("all", "find", "for_each", "map", "schedule", "set_timer"))
+"""With these, code can reach any number of actors without a loop of its own."""
 
 
 def described(app: App, route: Route) -> AppliedMigration:
@@ -82,15 +91,64 @@ def is_read(actor_type: int, field: str, migrations: list[AppliedMigration]) -> 
     return any(actor_type in each.actor_types and field in each.attributes for each in migrations)
 
 
-def names_used_by(app: App, migration: Route) -> set[str]:
-    """Every attribute, global name and string in a migration's code, and in what that calls."""
-    _, _, codes = _reads(app, migration.method.function, enters_commands=True)
+def names_used_by(app: App, route: Route) -> set[str]:
+    """Every attribute, global name and string in a handler's code, and in what that calls."""
+    _, codes = _reach(app, route)
     return {name for code in codes for name in (*names_in(code), *strings_in(code))}
 
 
-def types_used_by(app: App, migration: Route) -> set[int]:
-    """The actor types that a migration names, itself or in the commands that it runs."""
-    classes, _, _ = _reads(app, migration.method.function, enters_commands=True)
+def names_used_at_once_by(app: App, migration: Route) -> set[str]:
+    """Like `names_used_by`. If a migration starts a job, only its own body is sure to run at once."""
+    names = names_used_by(app, migration)
+    if "for_each" not in names:
+        return names
+    code = cast(FunctionType, migration.method.function).__code__
+    return {*names_in(code), *strings_in(code)}
+
+
+def strings_used_by(app: App, route: Route) -> set[str]:
+    """The strings in a handler's code, which include the keywords that it gives to a constructor."""
+    _, codes = _reach(app, route)
+    return {text for code in codes for text in strings_in(code)}
+
+
+def names_changed_by(app: App, route: Route) -> set[str]:
+    """The attributes that a handler assigns, or whose items it may change."""
+    _, codes = _reach(app, route)
+    names = set[str]()
+    for code in codes:
+        for first, second in pairwise(_instructions(code)):
+            is_chain = first.opname in LOADS and second.opname in LOADS
+            is_mutation = is_chain and second.argval in (*WRITING_METHODS, *EXCHANGING_METHODS)
+            if is_mutation or first.opname == "STORE_ATTR":
+                names.add(first.argval)
+        # Such an instruction does not say which dict it changes.
+        if any(each.opname in ITEM_STORES for each in _instructions(code)):
+            names |= _dict_fields(app).intersection(_loaded(code))
+    return names
+
+
+def _dict_fields(app: App) -> set[str]:
+    actors = app.shared_schema()["actors"].values()
+    fields = (field for actor in actors for field in actor["fields"])
+    return {field["name"] for field in fields if split_type(field["type"])[0] == "dict"}
+
+
+def has_loop(app: App, migration: Route) -> bool:
+    """Whether a migration may reach more actors than those that it names one by one."""
+    if REPEATING_CALLS & names_used_by(app, migration):
+        return True
+    _, codes = _reach(app, migration)
+    if any(each.opname == "FOR_ITER" for code in codes for each in _instructions(code)):
+        return True
+    # No instruction marks a `while` on every version of Python.
+    function = _parsed(mark_of(migration).source)
+    return function is not None and any(isinstance(node, ast.While) for node in ast.walk(function))
+
+
+def types_used_by(app: App, route: Route) -> set[int]:
+    """The actor types that a handler names, itself or in the commands that it runs."""
+    classes, _ = _reach(app, route)
     return {id for id, actor in app.actor_types.items() if classes & {*actor.cls.__mro__}}
 
 
@@ -140,21 +198,32 @@ def mark_of(route: Route) -> MigrationMark:
     return vars(route.message)["__migration__"]
 
 
-def _identity(source: str) -> str:
-    """A hash of a function's body; empty if that is unknown, or does nothing."""
+def _parsed(source: str) -> ast.FunctionDef | None:
     try:
         tree = ast.parse(f"if 1:\n{source}" if source[:1].isspace() else source)
     except SyntaxError:
-        return ""
-    function = next((node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)), None)
+        return None
+    return next((node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)), None)
+
+
+def _identity(source: str) -> str:
+    """A hash of a function's body; empty if that is unknown, or does nothing."""
+    function = _parsed(source)
     body = significant(function.body, function) if function else []
     # A module's name is not part of a build, so the same code may import from another one.
     text = "\n".join(words(body, imported=lambda _: ()))
     return blake2b(text.encode(), digest_size=8).hexdigest() if body else ""
 
 
+def _reach(app: App, route: Route) -> tuple[set[type], set[CodeType]]:
+    """The actor classes and the code that a handler may use, now or in a job."""
+    own = [] if route.actor.is_keyless else [route.actor.cls]
+    classes, _, codes = _reads(app, route.method.function, own, enters_commands=True)
+    return classes, codes
+
+
 def _reads(
-    app: App, migration: Any, *, enters_commands: bool = False
+    app: App, migration: Any, known: Iterable[type] = (), *, enters_commands: bool = False
 ) -> tuple[set[type], set[str], set[CodeType]]:
     """The actor classes that a migration names, and the attributes that it loads: itself, in the
     functions that it names, and in the methods that it calls on those classes. Last comes the code of
@@ -162,7 +231,7 @@ def _reads(
     actors = {base for actor in app.actor_types.values() for base in actor.cls.__mro__}
     packages = packages_of([migration, *(actor.cls for actor in app.actor_types.values())])
     packages -= packages_of([Actor])  # leftfold's own code differs between releases.
-    classes = set[type]()
+    classes = set(known)
     attributes = set[str]()
     seen = set[object]()
     codes = set[CodeType]()
@@ -204,9 +273,11 @@ def _is_authors(function: FunctionType, packages: set[str]) -> bool:
 
 
 def _loaded(code: CodeType) -> Iterator[str]:
-    for instruction in dis.get_instructions(code):
-        if instruction.opname in LOADS:
-            yield instruction.argval
+    return (each.argval for each in _instructions(code) if each.opname in LOADS)
+
+
+def _instructions(code: CodeType) -> Iterator[dis.Instruction]:
+    yield from (each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG")
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _loaded(constant)
+            yield from _instructions(constant)

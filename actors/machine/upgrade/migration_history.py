@@ -3,10 +3,12 @@
 A migration has run once the log knows its name, its jobs are complete or discarded, and its release
 has not been rolled back since. Only then does it satisfy `after=`, or vouch for the removal of a field.
 
-A rollback leaves two kinds of mark, which hold whether or not a later build still has the migration:
+A migration can get these marks, which hold whether or not a later build still has it:
 
-    outdated   the old build has run since, and the migration has not seen what that wrote
-    undone     the rollback has also dropped what the migration wrote
+    outdated   its release was rolled back, and it has not seen what the old build wrote then
+    undone     the rollback has also dropped what it wrote
+    reverted   a new release has removed both the migration and what it wrote
+    narrow     it has no loop, and so has seen only the few actors that it names
 
 They are ordinary entries of `State.migrations`, so that they survive a rollback to cluster version 8.
 They name no actor type, and so vouch for nothing there.
@@ -25,14 +27,20 @@ from .migration_code import (
     applied_by,
     dependencies,
     described,
+    has_loop,
     mark_of,
+    names_changed_by,
     names_used_by,
     repeated_migration,
+    strings_used_by,
     types_used_by,
     unmet_dependency,
 )
 from .obstacles import Obstacle
 from .stored_classes import StoredClasses
+
+NAMED_ACTORS_MAX = 20
+"""Code without a loop is taken to have read at most this many actors. Nobody spells out more."""
 
 
 @frozen
@@ -44,10 +52,12 @@ class DroppedPart:
     """The name of a field, or of a timer's method; empty for the actors themselves."""
     constructor: str = ""
     """A class by which code can write this part without spelling out its name."""
+    is_scalar: bool = False
+    """Whether it is a field that only an assignment can change. A mark does not keep this."""
 
-    def is_among(self, names: Collection[str]) -> bool:
+    def is_among(self, names: Collection[str], changed: Collection[str]) -> bool:
         """Whether code that uses the actor type and these names may write this part."""
-        if not self.name or self.name in names:
+        if not self.name or self.name in (changed if self.is_scalar else names):
             return True
         return bool(self.constructor) and self.constructor in names
 
@@ -66,9 +76,11 @@ def _parts_in(mark: AppliedMigration) -> Iterator[DroppedPart]:
 def _written_by(app: App, migration: str, parts: Collection[DroppedPart]) -> list[DroppedPart]:
     if not parts:
         return []
-    names = names_used_by(app, app.migrations[migration])
-    types = types_used_by(app, app.migrations[migration])
-    return [part for part in parts if part.actor_type in types and part.is_among(names)]
+    route = app.migrations[migration]
+    names = names_used_by(app, route)
+    changed = names_changed_by(app, route) | strings_used_by(app, route)
+    types = types_used_by(app, route)
+    return [part for part in parts if part.actor_type in types and part.is_among(names, changed)]
 
 
 def _outdated_key(migration_id: int) -> str:
@@ -79,6 +91,14 @@ def _undone_key(migration_id: int) -> str:
     return f"undone {migration_id}"
 
 
+def _reverted_key(migration_id: int) -> str:
+    return f"reverted {migration_id}"
+
+
+def _narrow_key(migration_id: int) -> str:
+    return f"narrow {migration_id}"
+
+
 @define(eq=False, slots=False)
 class MigrationHistory:
     """The migrations of a state whose build changes from `old` to `new`."""
@@ -86,6 +106,7 @@ class MigrationHistory:
     old: App
     new: App
     state: State
+    is_rollback: bool = False
 
     @cached_property
     def applied(self) -> dict[str, AppliedMigration]:
@@ -104,8 +125,15 @@ class MigrationHistory:
         return {name: described(self.new, self.new.migrations[name]) for name in self.pending}
 
     def is_undone(self, name: str) -> bool:
-        """Whether a rollback has dropped what this migration wrote."""
-        return _undone_key(self._id_of(name)) in self.state.migrations
+        """Whether a rollback, or a release that reverted this migration, has dropped what it wrote."""
+        return _undone_key(self._id_of(name)) in self.state.migrations or self._is_reverted(name)
+
+    def _is_reverted(self, name: str) -> bool:
+        # Removing an old field along with its migration looks the same as a revert. So the mark
+        # counts only if the migration returns, and never stands in the way of a rollback.
+        if self.is_rollback or name not in self.new.migrations:
+            return False
+        return _reverted_key(self._id_of(name)) in self.state.migrations
 
     def is_outdated(self, name: str) -> bool:
         """Whether this applied migration's release has been rolled back since it ran."""
@@ -132,13 +160,20 @@ class MigrationHistory:
                     return job.id
         return None
 
-    def vouching(self) -> list[AppliedMigration]:
-        """The migrations whose reading of a field is consent to drop it."""
-        have_run = [
+    def completed(self, holders: int) -> list[AppliedMigration]:
+        """The migrations that count as having run, and can have seen this many actors."""
+        return [
             migration
             for name, migration in self.applied.items()
             if not (self._has_missed_writes(name) or self.unfinished_job(name))
+            and (holders <= NAMED_ACTORS_MAX or not self._is_narrow(name))
         ]
+
+    def _is_narrow(self, name: str) -> bool:
+        return _narrow_key(self._id_of(name)) in self.state.migrations
+
+    def vouching(self, holders: int) -> list[AppliedMigration]:
+        """The migrations whose reading of a field is consent to drop it from this many actors."""
         # A job of the new build comes too late to see a field that this build removes.
         read_at_once = [
             migration
@@ -146,7 +181,7 @@ class MigrationHistory:
             if "for_each" not in migration.attributes
             or "former" in names_used_by(self.new, self.new.migrations[name])
         ]
-        return have_run + read_at_once
+        return self.completed(holders) + read_at_once
 
     def advice_for(self, actor_type: int, field: str) -> str:
         """Advice for the removal of a field that a migration reads but cannot vouch for; else empty."""
@@ -167,8 +202,9 @@ class MigrationHistory:
             if not self.is_undone(name):
                 yield repeated_migration(self.new, name, migration, self.applied)
             elif not mark_of(self.new.migrations[name]).repeatable:
+                cause = "an earlier release" if self._is_reverted(name) else "a rollback"
                 yield (
-                    f"a rollback has dropped what the migration {name} wrote: if it is safe to run "
+                    f"{cause} has dropped what the migration {name} wrote: if it is safe to run "
                     "it again, write @migration(repeatable=True); otherwise replace it with one "
                     "that restores only the dropped values"
                 )
@@ -200,19 +236,28 @@ class MigrationHistory:
             id = self._id_of(name)
             state.migrations.pop(_undone_key(id), None)
             state.migrations.pop(_outdated_key(id), None)
+            state.migrations.pop(_narrow_key(id), None)
+            if not has_loop(self.new, self.new.migrations[name]):
+                state.migrations[_narrow_key(id)] = _mark()
             # If it has run before, only the code that has run now can vouch for a field.
             for known in state.migrations:
                 if self._id_of(known) == id:
                     state.migrations[known] = migration
+        for route in self.new.migrations.values():
+            state.migrations.pop(_reverted_key(route.message_id), None)
 
-    def record_rollback(self, state: State, dropped: Collection[DroppedPart]) -> None:
-        """Mark the migrations of the release that is rolled back, in the new state."""
+    def record_removals(self, state: State, dropped: Collection[DroppedPart]) -> None:
+        """Mark the migrations that only the old build has, in the new state."""
         for name, route in self.old.migrations.items():
             if route.message_id in self.new.messages:
                 continue
-            state.migrations[_outdated_key(route.message_id)] = _mark()
-            if parts := _written_by(self.old, name, dropped):
-                state.migrations[_undone_key(route.message_id)] = _mark(parts)
+            parts = _written_by(self.old, name, dropped)
+            if self.is_rollback:
+                state.migrations[_outdated_key(route.message_id)] = _mark()
+                if parts:
+                    state.migrations[_undone_key(route.message_id)] = _mark(parts)
+            elif parts:
+                state.migrations[_reverted_key(route.message_id)] = _mark()
 
     def _left_empty(self, name: str, old: StoredClasses, new: StoredClasses) -> list[str]:
         """Name what an undone migration had filled, if it returns and no migration fills it."""

@@ -53,6 +53,10 @@ class TimerSuccessors:
             self._predecessors[timer_id] = described.id
             _native.on_rollback(self._predecessors.pop, timer_id)
 
+    def replaced_schedules(self) -> set[int]:
+        """The ids of the new timers that were set with one of the times of a taken schedule."""
+        return {new for new, old in self._predecessors.items() if self._taken[old].schedule}
+
     def pass_on_causes(self) -> None:
         """Give each successor the cause of its predecessor."""
         by_id = self._timers.by_id

@@ -17,15 +17,10 @@ from random import Random
 from types import CodeType, FunctionType
 from typing import NamedTuple
 
-from .migration_code import LOADS, with_helpers
+from .migration_code import EXCHANGING_METHODS, ITEM_STORES, LOADS, WRITING_METHODS, with_helpers
 
 CONTAINERS = (list, dict, set, deque)
-ADDING_METHODS = ("add", "append", "appendleft", "extend", "insert", "update")
-WRITING_METHODS = (*ADDING_METHODS, "clear", "discard", "remove")
-EXCHANGING_METHODS = ("pop", "popitem", "popleft", "setdefault")
-"""These methods both change a container and return something from it."""
 VARIABLE_STORES = ("STORE_GLOBAL", "STORE_DEREF")
-ITEM_STORES = ("STORE_SUBSCR", "STORE_SLICE", "DELETE_SUBSCR")
 
 
 class _Use(NamedTuple):

@@ -56,7 +56,7 @@ class Version8History(MigrationHistory):
     def unfinished_job(self, name: str) -> int | None:
         return None
 
-    def vouching(self) -> list[AppliedMigration]:
+    def vouching(self, holders: int) -> list[AppliedMigration]:
         return [*self.applied.values(), *self.starting.values()]
 
 

@@ -352,6 +352,8 @@ class Installation:
     """The names of the migrations whose timers a rollback has dropped."""
     emptied: dict = Factory(dict)
     """The method of those timers, by the subject of each such migration."""
+    reverted: set = Factory(set)
+    """The subjects of the migrations that a release has removed along with their timer."""
     outdated: set = Factory(set)
     """The names of the migrations whose release was rolled back."""
     events: list = Factory(list)
@@ -377,6 +379,9 @@ class Installation:
         of that release, and the same for the values that it drops without consent."""
         old, after = self.release, evolve(deepcopy(self), release=new, unchanged=None)
         names = {each.name for each in self.applied} - self.undone
+        if not is_rollback:
+            returning_moves = self.reverted & _moves(new)
+            names -= {each.name for each in self.applied if each.subject in returning_moves}
         pending = [each for each in new.migrations if names.isdisjoint((each.name, *each.was))]
         steps = new.upcasters[len(old.upcasters) :]
         is_lowered = len(new.upcasters) < len(old.upcasters)
@@ -422,7 +427,11 @@ class Installation:
             self.undone -= _names(each)
             self.outdated -= _names(each)
             self.emptied.pop(each.subject, None)
+        self.reverted -= _moves(new)
         if not is_rollback:
+            is_renamed = {*old.arguments} - {*new.arguments} and {*new.arguments} - {*old.arguments}
+            if lost_timers or is_renamed or old.timer != new.timer:
+                self.reverted |= _moves(old) - _moves(new)
             return
         kept = {name for each in new.migrations for name in _names(each)}
         for each in old.migrations:

@@ -109,3 +109,20 @@ def test_a_value_that_was_corrected_no_longer_fails_the_check(release, tmp_path)
     report = check(log, written(tmp_path / "new", unique), "--last", "2")
 
     assert report["passes"] and report["commands"] == report["commands_left_out"] == 1
+
+
+@pytest.mark.campaign
+def test_a_check_that_leaves_out_every_command_does_not_pass(release, tmp_path):
+    old = release(SOURCE)
+    log = WrittenLog(tmp_path / "data", old.app, NAME)
+    log.append(EntryKind.TERM_START, [record_of(written(tmp_path / "old", SOURCE))])
+    log.commands(log.open_session())
+    log.commands(*(log.command(key, old.Account.bill()) for key in "ab"))
+    log.commands(log.command("a", old.Account.promote()))
+    new = written(tmp_path / "new", SOURCE.replace("Tier.BASIC", "index(Tier.BASIC, unique=True)"))
+
+    report = check(log, new, "--last", "1")
+
+    assert not report["passes"] and report["refused"] is None
+    arguments = "upgrade", "--check", NAME, "--dir", log.directory, "--last", "0"
+    assert leftfold(*arguments, cwd=new, variables=NO_BYTECODE).returncode == 0

@@ -106,3 +106,24 @@ def test_version_8_strands_a_key_and_a_later_build_can_bring_it_back(release):
     repair = release(keyed(WALLET, "EUR=1"))
     fold.upgrade(repair.app)
     assert fold.ask(EUROS, repair.Account.visit()) == 2
+
+
+@pytest.mark.parametrize(
+    ("before", "key", "after"),
+    [HARMFUL["renumbered"], HARMFUL["reordered"], (keyed("int"), 65, keyed("str"))],
+    ids=["renumbered", "reordered", "number to text"],
+)
+def test_the_key_of_an_event_keeps_its_meaning_after_its_actor_is_gone(release, before, key, after):
+    def leaving(source):
+        source = source.replace(
+            "self.visits += 1", "self.context.emit(Left()); self.context.delete()"
+        )
+        return release(f"@event\nclass Left: ...\n{source}")
+
+    old = leaving(before)
+    fold = Folded(old.app)
+    fold.at(old.Account, key).visit()
+    with pytest.raises(UpgradeRefused, match=r"Account\.key .* 1 retained event"):
+        fold.upgrade(leaving(after).app)
+    try_again(fold, drop_values=True)
+    assert not fold.machine.refused_build and not fold.machine.state.events

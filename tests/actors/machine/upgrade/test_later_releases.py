@@ -266,3 +266,58 @@ def test_a_quarantine_prevents_only_the_rollback_of_its_own_class(release, cls, 
     else:
         fold.roll_back()
         assert fold.app.written is old.app
+
+
+# Reverted and skipped releases
+
+
+def reverted(release, part, options=""):
+    """A feature was released with its migration, and then a new release took both out."""
+    source, code = FILLED[part]
+    source += migration("fill", code, options)
+    fold = started(release(account()), a="self.cents = 5")
+    fold.upgrade(release(source).app)
+    with pytest.raises(UpgradeRefused):
+        fold.upgrade(release(account("unrelated: int = 0")).app)
+    try_again(fold, drop_values=True)
+    restart(fold)
+    return fold, release(source + LAMP, "Account, Lamp")
+
+
+@pytest.mark.parametrize("part", ["Account.credit", "Account.bill"])
+def test_a_reverted_migration_is_not_skipped_and_blocks_no_rollback(release, part):
+    fold, again = reverted(release, part)
+    with pytest.raises(UpgradeRefused, match="an earlier release has dropped what the migration"):
+        fold.upgrade(again.app)
+    fold.roll_back()
+    fold.upgrade(again.app)
+    assert not fold.machine.migrated
+
+    fold, again = reverted(release, part, "(repeatable=True)")
+    fold.upgrade(again.app)
+    assert fold.machine.migrated == ["fill"]
+    fold.check_replay()
+
+
+@pytest.mark.parametrize("options", ["", "(repeatable=True)"])
+def test_a_migration_that_only_reads_a_new_field_is_not_undone(release, options):
+    bonus = migration("bonus", "if not each.is_frozen: each.cents += 1", options)
+    new = release(account("is_frozen: bool = False") + bonus)
+    fold = started(release(account()), a="pass")
+    fold.upgrade(new.app)
+    fold.roll_back()
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").cents == 1
+
+
+def test_an_upcaster_that_counts_on_a_skipped_rename_is_refused(release):
+    def wrapping(name):
+        code = f"fields = dict(cents=fields['cents'], towns=[fields.get({name!r}, '')])"
+        return release(account("towns: Annotated[list[str], Was('city')] = []", upcaster(code), V1))
+
+    fold = started(release(account("city: str = ''")), a="self.city = 'Rome'")
+    with pytest.raises(UpgradeRefused, match="city is left out by an upcaster"):
+        fold.upgrade(wrapping("towns").app)
+    new = wrapping("city")
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").towns == ["Rome"]

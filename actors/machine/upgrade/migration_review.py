@@ -1,0 +1,166 @@
+"""Judges what the migrations of one upgrade have done, before their transaction commits.
+
+A migration can succeed and still go wrong in three ways, which show only once it has run:
+
+- It has worked on values that an earlier migration's job has yet to write.
+- It has read a removed field from only some of the actors that hold a value in it.
+- It has replaced a schedule with a timer that runs once.
+
+The last two may be intended. They are accepted where the code shows that its author has chosen.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
+
+from attrs import frozen
+
+from ...context import Output, SetTimer
+from ...errors import BuildRefused
+from ...machine_state.jobs import StoredJob
+from ...machine_state.state import State
+from ...schema.routes import Route
+from .actor_check import Instances
+from .former_state import FormerState
+from .handover import Handover
+from .meanings import Problem
+from .migration_code import (
+    has_loop,
+    is_read,
+    names_changed_by,
+    names_used_at_once_by,
+    names_used_by,
+    strings_used_by,
+    types_used_by,
+)
+from .obstacles import Obstacle, counted, holding, some_keys
+from .timer_successors import TimerSuccessors
+
+TIMER_CALLS = frozenset(("set_timer", "schedule"))
+RECURRENCE = frozenset(("cron", "every", "schedule"))
+"""A migration that uses one of these names knows that a timer may recur."""
+
+
+@frozen
+class MigrationReview:
+    """The judge of the pending migrations of one handover."""
+
+    handover: Handover
+    state: State
+    """The state of the new build, with the migrations' changes."""
+    former: FormerState
+    successors: TimerSuccessors
+
+    def judge(self, outputs: Iterable[Output]) -> None:
+        """Raises BuildRefused if the migrations with these outputs must be rolled back."""
+        handover = self.handover
+        outputs = list(outputs)
+        if handover.rules.migrations_reviewed:
+            self._check_order(outputs)
+            handover.judge_losses([*self._unread_values(), *self._ended_schedules(outputs)])
+        handover.judge_timers(outputs)
+
+    # Earlier backfills
+
+    def _check_order(self, outputs: list[Output]) -> None:
+        new = self.handover.new
+        started = [job for job in outputs if isinstance(job, StoredJob) and job.total]
+        positions = {route.message_id: at for at, route in enumerate(new.migrations.values())}
+        # A backfill may have thousands of nested jobs with the same command.
+        calls = {
+            (job.migration_id, call.message_id)
+            for job in (*self.state.jobs.unfinished_backfills(), *started)
+            for call in filter(None, (*job.commands, job.then))
+        }
+        for name in self.handover.pending:
+            migration = new.migrations[name]
+            for migration_id, message_id in sorted(calls):
+                command = new.commands.get(message_id) or new.timers.get(message_id)
+                is_earlier = positions.get(migration_id, -1) < positions[migration.message_id]
+                if command and is_earlier and (fields := self._contested(migration, command)):
+                    raise BuildRefused(
+                        f"the migration {name} uses {', '.join(fields)} before the job of an earlier "
+                        f"migration has run {command.method.name} everywhere: release {name} once "
+                        "that job is complete, or do its work in a job too; if it may go first, "
+                        "define it above the other migration"
+                    )
+
+    def _contested(self, migration: Route, command: Route) -> list[str]:
+        """Name the fields that a job's command writes, and that a migration uses."""
+        new = self.handover.new
+        names = names_used_at_once_by(new, migration)
+        types = types_used_by(new, migration)
+        return sorted(
+            f"{new.actor_types[id].name}.{name}"
+            for id, name in self._fields_written_by(command, among=names)
+            if id in types
+        )
+
+    def _fields_written_by(self, command: Route, among: set[str]) -> Iterator[tuple[int, str]]:
+        new = self.handover.new
+        classes = self.handover.new_classes
+        own = command.actor.id
+        others = types_used_by(new, command) - {own}
+        changed = names_changed_by(new, command)
+        for name in filter(None, among & (changed | strings_used_by(new, command))):
+            # If another class has this field too, the job probably copies it there.
+            if targets := [id for id in others if classes.count_parts(id, name)]:
+                yield from ((id, name) for id in targets)
+            elif name in changed and classes.count_parts(own, name):
+                yield own, name
+
+    # Removed fields
+
+    def _unread_values(self) -> Iterator[Obstacle]:
+        handover = self.handover
+        for id, check in handover.checks.items():
+            actor = handover.old.actor_types[id]
+            for problem, holders in sorted(check.findings.holders.items()):
+                readers = self._only_readers(id, problem, len(holders))
+                if not readers or not (unread := self._unread(id, holders)):
+                    continue
+                held = holding(problem, len(unread), f"{actor.name} actor")
+                sentence = f"{held} that no migration has read"
+                if any(has_loop(handover.new, reader) for reader in readers):
+                    handover.dropped.append(sentence)  # It has chosen among the actors.
+                else:
+                    yield Obstacle(
+                        f"{sentence} ({some_keys(actor, unread)})",
+                        f"read it for each actor of {handover.new.actor_types[id].name}.all()",
+                    )
+
+    def _only_readers(self, id: int, problem: Problem, holders: int) -> list[Route]:
+        """The pending migrations that vouch for a loss; empty if an applied one does."""
+        history = self.handover.migrations
+        if not self.handover.has_consent(id, problem, holders):
+            return []
+        if is_read(id, problem.name, history.completed(holders)):
+            return []
+        return [
+            history.new.migrations[name]
+            for name, migration in history.starting.items()
+            if is_read(id, problem.name, [migration])
+        ]
+
+    def _unread(self, id: int, holders: Collection[bytes]) -> Instances:
+        seen = self.former.seen[id]
+        remaining = self.state.actors[id]
+        return Instances((key, None) for key in holders if key not in seen and key in remaining)
+
+    # Schedules
+
+    def _ended_schedules(self, outputs: list[Output]) -> Iterator[Obstacle]:
+        new = self.handover.new
+        replaced = self.successors.replaced_schedules()
+        migrations = (new.migrations[name] for name in self.handover.pending)
+        if not replaced or any(RECURRENCE & names_used_by(new, each) for each in migrations):
+            return
+        timers = (output for output in outputs if isinstance(output, SetTimer))
+        counts = Counter(timer.message_id for timer in timers if timer.id in replaced)
+        for id, count in sorted(counts.items()):
+            route = new.timers[id]
+            if TIMER_CALLS.isdisjoint(names_used_by(new, route)):  # It does not set its next run.
+                yield Obstacle(
+                    f"a migration turns {counted(count, 'schedule')} into a single run of "
+                    f"{route.method.name}",
+                    "where a taken timer has `cron` or `every`, call `context.schedule`",
+                )
