@@ -717,6 +717,10 @@ def read_status(directory: Path) -> dict[str, Any]:
     try:
         record: dict[str, Any] = json.loads((directory / "replica.json").read_text())
     except FileNotFoundError:
+        if (directory / IDENTITY_NAME).exists():  # As after a restore.
+            raise OperatorError(
+                f"The replica in {directory} has never run: start it with `leftfold run`."
+            ) from None
         nested = sorted(str(path.parent) for path in directory.glob("*/replica.json"))
         where = (
             f"name one of {', '.join(nested)}"

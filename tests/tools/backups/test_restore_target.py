@@ -66,3 +66,9 @@ def test_a_new_volume_can_hold_a_replica(volume):
 def test_an_empty_moment_does_not_mean_the_default(archive):
     assert call(["restore", archive, "restored", "--to", ""]) == 1
     assert call(["backup", "data", "other.tar", "--from", ""]) == 1
+
+
+def test_status_does_not_deny_that_a_restored_replica_exists(archive, capsys):
+    assert call(["restore", archive, "restored"]) == 0
+    assert call(["status", "restored"]) == 1
+    assert "has never run" in capsys.readouterr().err
