@@ -197,7 +197,7 @@ class Folded:
     ) -> None:
         """`rules`: the cluster version, to see how a log of an older release behaves. `now`: the
         log time at the start; by default 14 November 2023, 22:13:20 UTC. `limits`: a
-        `leftfold.actors.limits.Limits`, such as `Limits(timers_max=10)`, to test an app at one."""
+        `leftfold.actors.limits.Limits`, such as `Limits(actors_max=10)`, to test an app at one."""
         self.app = app
         """The App, with the ids that this log has assigned."""
         self.apps = [app]

@@ -3,14 +3,21 @@
 scenario.py    `Scenario`: a `Folded` that checks invariants, restarts and upgrades
 steps.py       the steps of a history: how each runs, and how it reads in a test
 run.py         one history as it is taken, and the ids that its steps produce
+fixtures.py    the steps that a prepared `Folded` has taken
+renaming.py    an earlier step, with the ids of another history
 caching.py     the lookups of invariants, while their results still hold
 app_code.py    the lines of the App that have run, and the constants and comparisons of its handlers
 survey.py      what each actor holds, and what kind of state it is in
 prospects.py   which steps lead toward rare states
-guidance.py    which step is promising, and from where a history continues
+landmarks.py   the shortest way to everything that has been reached
+shortening.py  removes the steps that such a way does not need
+guidance.py    which step is promising, and which command has yet to succeed
 values.py      values of any type, from Hypothesis strategies for the App's schema
 edges.py       the extreme values of each type
 arguments.py   the next command, with its key, its arguments and its caller
+pauses.py      how long time passes
+walk.py        the new steps of a history
+beginnings.py  its first steps, which follow, vary or combine known ways
 generation.py  random histories
 shrinking.py   the shortest and simplest history that still fails
 source.py      values as Python source

@@ -128,9 +128,12 @@ class Code:
         return cls(function for app in apps if app for function in _handlers_of(app))
 
     def of_route(self, route: Route) -> "Code":
-        """The part that one handler may reach."""
+        """The part that one handler and its guard may reach."""
         if route not in self._parts:
-            self._parts[route] = Code([route.method.function], route.actor.cls)
+            functions = [route.method.function]
+            if route.guard and isinstance(route.guard.allow, FunctionType):
+                functions.append(route.guard.allow)
+            self._parts[route] = Code(functions, route.actor.cls)
         return self._parts[route]
 
     @cached_property
@@ -142,6 +145,49 @@ class Code:
             for code, _ in self._reachable
             for operand, operation in pairwise(dis.get_instructions(code))
         )
+
+    @cached_property
+    def attributes_read(self) -> set[str]:
+        """The names of the attributes that it may read."""
+        return {
+            instruction.argval
+            for code, _ in self._reachable
+            for instruction in dis.get_instructions(code)
+            if instruction.opname == "LOAD_ATTR"
+        }
+
+    @cached_property
+    def may_never_end(self) -> bool:
+        """Whether it has a loop that is not over a collection."""
+        for code, _ in self._reachable:
+            by_offset = {at.offset: at for at in dis.get_instructions(code)}
+            for jump in (at for at in by_offset.values() if "JUMP_BACKWARD" in at.opname):
+                if by_offset[jump.argval].opname != "FOR_ITER":
+                    return True
+        return self.may_loop_in_c
+
+    @property
+    def reads_time(self) -> bool:
+        """Whether its outcome may depend on when it runs."""
+        return "now" in self.names or "time_ns" in self.names
+
+    @cached_property
+    def keys(self) -> dict[str, list[Any]]:
+        """By the name of a class, the constant keys in calls such as `Bank.at("main")`."""
+        found: dict[str, set[Any]] = {}
+        for code, names in self._reachable:
+            loads = [at for at in dis.get_instructions(code) if at.opname != "PUSH_NULL"]
+            for cls, method, argument in zip(loads, loads[1:], loads[2:], strict=False):
+                if cls.opname != "LOAD_GLOBAL" or method.argval not in ("at", "exists"):
+                    continue
+                key: object = None
+                if argument.opname == "LOAD_GLOBAL":
+                    key = names.get(argument.argval)
+                elif argument.opname in LOADS_CONSTANT:
+                    key = argument.argval
+                if type(key) in (str, int):
+                    found.setdefault(cls.argval, set()).add(key)
+        return {name: sorted(keys, key=repr) for name, keys in found.items()}
 
     def comparisons(self) -> dict[str, list[str | int]]:
         """For each attribute or variable, the others and the integers that share a line with it, if

@@ -24,12 +24,13 @@ from .app_code import Code, callers_named_by
 from .guidance import Candidate, Guide, Tally
 from .run import Run, is_key
 from .source import fields_of
-from .steps import CALLERS, Ask
+from .steps import CALLERS, Ask, name_of
 from .survey import ABSENT, ID_TYPES, NUMBERS, Description
-from .values import START, Values, tests_in
+from .values import LEAVES, START, Values, tests_in
 
 NAMED_CALLERS = ("ann", "bob", "cy")
 KEYS_PER_CLASS = 3
+PROVEN_MAX = 16
 FUTILE = 1e-5
 """The promise of a command that the machine is sure to refuse."""
 NUMBER_MAX, STORED_LOOP_MAX, LOOP_MAX = 10**15, 100_000, 10_000
@@ -83,7 +84,7 @@ class Arguments:
                     promise = promises[name] = self._guide.promise(name, actor)
                 options.append((route, key))
                 weights.append(share * weight * promise)
-        return [self._candidate(*option) for option in self._rng.choices(options, weights, k=count)]
+        return [self.candidate(*option) for option in self._rng.choices(options, weights, k=count)]
 
     def remember(self, step: Ask) -> None:
         """Note the values of a command that has succeeded."""
@@ -91,6 +92,9 @@ class Arguments:
         def note(value: Any, name: str, _: object) -> Any:
             self._used.setdefault((name, value.__class__), []).append(value)
             self._seen.add(value)
+            proven = self._guide.proven[name_of(step), name, value.__class__]
+            if len(proven) < PROVEN_MAX and not self._has_edges:
+                proven[value] = None
             return value
 
         self._values.replace(step.message.__class__, step.message, note)
@@ -101,18 +105,71 @@ class Arguments:
         ids = (_id(cls, number) for number in count(KEYS_PER_CLASS * len(self._classes)))
         return next(id for id in ids if id not in self._seen)
 
+    def existing_keys(self, actor: ActorType) -> list[Key]:
+        """The actors of a class that may get commands. Those that were touched last come last."""
+        listed = self._values.keys.get(actor.name)
+        return [key for key in self._keys_of(actor) if not listed or key in listed]
+
+    def absent_keys(self, actor: ActorType) -> list[Key]:
+        """The ids that arguments have given for a class, and that no command has created yet."""
+        if actor.is_created_explicitly or not self.may_invent_keys(actor):
+            return []
+        return [
+            value
+            for (name, cls), values in self._used.items()
+            if cls is actor.key and actor.name.lower() in name
+            for value in values
+            if is_key(value) and self._run.described(actor.name, value) is ABSENT
+        ]
+
+    def may_invent_keys(self, actor: ActorType) -> bool:
+        """Whether any id will do as the key of such an actor."""
+        is_prescribed = actor.name in self._values.keys or actor.name in self._app_code.keys
+        return not is_prescribed and not actor.has_text_keys and not actor.is_keyless
+
+    def retry(self, step: Ask) -> Candidate:
+        """A command that was refused, with some or all of its arguments drawn again."""
+        route = self._run.setup.route_of(step)
+        if self._rng.random() < 0.4:
+            return self.candidate(route, step.key)
+        return self.candidate(route, step.key, step, lambda _: self._rng.random() < 0.5)
+
+    def with_other_amounts(self, step: Ask) -> Candidate:
+        """A command with some of its numbers drawn again."""
+
+        def keeps(value: Any) -> bool:
+            return type(value) not in NUMBERS or self._rng.random() < 0.3
+
+        return self.candidate(self._run.setup.route_of(step), step.key, step, keeps)
+
     def _targets(self, actor: ActorType) -> list[Target]:
         """Some actors of a class. The key None stands for a new one."""
-        listed = self._values.keys.get(actor.name)
-        keys = [key for key in self._keys_of(actor) if not listed or key in listed]
+        keys = self.existing_keys(actor)
         weight = 1 if not keys else 0.5 if len(keys) < self._width else 0.2 / len(keys)
+        if any(key in keys for key in self._app_code.keys.get(actor.name, ())):
+            weight /= 10  # It is probably the only one that matters.
         targets: list[Target] = [(None, ABSENT, weight, self._guide.absent_promises)]
         for at, key in enumerate(keys and [*keys[:-3:-1], self._rng.choice(keys)]):
             described = self._run.described(actor.name, key)
             targets.append((key, described, 1 - self._focus if at else 1, described.promises))
         return targets
 
-    def _candidate(self, route: Route, key: Key | None) -> Candidate:
+    def candidate(
+        self,
+        route: Route,
+        key: Key | None,
+        model: Ask | None = None,
+        keeps: Callable[[Any], bool] = lambda _: False,
+    ) -> Candidate:
+        """A command for this actor, or for a new one. With a `model`, it has those of the model's
+        values that it `keeps`."""
+
+        def kept_or_drawn(value: Any, name: str, notes: Sequence[Any]) -> Any:
+            if keeps(value) or value.__class__ not in LEAVES:
+                self._note_argument(name, value)
+                return value
+            return self._argument(self._rng.choice(self._values.pool(value.__class__)), name, notes)
+
         self._name, self._code = route.message.__qualname__, self._app_code.of_route(route)
         self._situation, self._sources, self._chosen, self._actors = [], [], [], [ABSENT]
         outcomes, self._number_max = self._guide.outcomes.get(route.message, Tally()), NUMBER_MAX
@@ -127,15 +184,19 @@ class Arguments:
                     other = self._run.described(actor.name, held)
                     compared = self._run.surveyor.compare(target.sizes, other.sizes)
                     self._note(actor.name, (other.kind, *compared))
-        message = self._values.message(route.message, self._rng)
-        message = self._values.replace(route.message, message, self._argument)
+        if model is None:
+            message = self._values.message(route.message, self._rng)
+            message = self._values.replace(route.message, message, self._argument)
+        else:
+            message = self._values.replace(route.message, model.message, kept_or_drawn)
         for field in fields_of(message.__class__):  # What has no sources, such as an enum.
             value = getattr(message, field.name)
             if isinstance(value, CHOICES) and value not in self._chosen:
                 self._note(field.name, [(value, target.kind)])
             elif hasattr(value, "__len__") and not isinstance(value, str | bytes):
                 self._note(field.name, [len(cast(Any, value))])
-        step = Ask(key, message, self._caller(route, key))
+        caller = model.caller if model and keeps(model.caller) else self._caller(route, key)
+        step = Ask(key, message, caller)
         candidate = self._guide.candidate(self._name, step, self._run, (route.actor.name, key))
         candidate.situation += self._situation
         candidate.sources = self._sources
@@ -153,6 +214,9 @@ class Arguments:
         made_up = self._made_up(actor)
         sources: list[Source] = [("own", 2, [made_up]), *self._mentions(actor.key, 0.2)]
         sources.append(("unused", 0.5, partial(self.unused, actor.key)))
+        constants = [at for at in self._app_code.keys.get(actor.name, ()) if type(at) is actor.key]
+        absent = [at for at in constants if self._run.described(actor.name, at) is ABSENT]
+        sources.append(("constant", 30, absent))
         if actor.key is str and self._callers is not CALLERS:
             sources.append(("caller", 2, [*filter(None, self._callers)]))
         return key if is_key(key := self._draw("key", sources)) else made_up
@@ -177,7 +241,12 @@ class Arguments:
         sources: list[Source] = [("pool", 2, [value]), ("sibling", 0.3, siblings)]
         sources.append(("again", 2, self._used.get((name, cls), ())))
         for path, held in self._actors[0].values.get(cls, {}).items():
-            sources.append((path, 2 if path.endswith("[]") else 0.5 if cls in NUMBERS else 1, held))
+            sources.append((path, _relevance(path, name, cls), held))
+        for named in self._actors[1:] if cls not in NUMBERS else ():
+            for path, held in named.values.get(cls, {}).items():
+                sources.append((f"named {path}", 2 if path.endswith("[]") else 0.3, held))
+        if proven := self._guide.proven.get((self._name, name, cls)):
+            sources.append(("proven", 0.5, lambda: rng.choice(list(proven))))
         if cls in ID_TYPES:
             sources += self._ids(cls, name)
         if cls in NUMBERS:
@@ -187,7 +256,7 @@ class Arguments:
         elif constants := self._code.constants.get(cls):
             sources.append(("constant", 0.3, partial(rng.choice, constants)))
         with suppress(ArithmeticError, ValueError):  # It was derived from an extreme value.
-            drawn = self._draw(name, sources)
+            drawn = self._draw((name, cls), sources)
             is_id = drawn in self._run.ids.get(cls, ())
             value = (
                 value if cls in NUMBERS and abs(drawn) > self._number_max and not is_id else drawn
@@ -214,7 +283,7 @@ class Arguments:
         """The ids that earlier steps have produced, and the values in the actors that they touched."""
         rng, run = self._rng, self._run
         yield "produced", weight, run.ids.get(cls, ())
-        if run.changes and (touched := rng.choice(run.changes[-4:])[1]):
+        if run.changes and (touched := rng.choice(run.changes[-4:]).touched):
             name, key = rng.choice(touched)
             if held := run.described(name, key).values.get(cls):
                 path = rng.choice(list(held))
@@ -223,9 +292,12 @@ class Arguments:
     def _numbers(self, cls: type) -> Iterator[Source]:
         rng, known = self._rng, self._code.constants
         yield "small", self._smallness, lambda: cls(rng.choice((1, 1, 2, 2, 3)))
+        yield "plenty", 0.5, lambda: cls(10 ** rng.randint(3, 5))
         yield "uneven", 1, lambda: cls(rng.randint(1, 10 ** rng.randint(2, 4)))
         if constants := known[int] if cls is int else known[int] + known[cls]:
             yield "constant", 1, lambda: cls(rng.choice(constants)) + rng.randint(-1, 1)
+        if len(bounds := known[int]) > 1:
+            yield "between", 0.7, lambda: cls(rng.randint(*sorted(rng.sample(bounds, 2))))
         paths = (each for actor in self._actors for each in actor.values.get(cls, {}).values())
         if held := [each[-1] for each in paths if each[-1]]:
             yield "held", 0.5, partial(rng.choice, held)
@@ -239,8 +311,11 @@ class Arguments:
         rng, now = self._rng, self._run.scenario.now
         held = [each[-1] for each in self._actors[0].values.get(cls, {}).values()]
         base = rng.choice([*siblings * 4, *held, now if cls is datetime else now.date()])
-        unit = rng.choice([DAY if cls is date else DAY / 24, DAY, *self._code.constants[timedelta]])
-        return base + unit * rng.choice((-1, 1, 1, 1, 2, 2, 3))
+        units = [DAY if cls is date else DAY / 24, DAY, *self._code.constants[timedelta]]
+        unit = rng.choice(units)
+        if unit > DAY and rng.random() < 0.7:  # Many timers may fire on the way to a distant day.
+            unit = DAY
+        return base + unit * rng.choice((-1, 0, 1, 1, 1, 2, 2, 3))
 
     def _caller(self, route: Route, key: Key) -> str:
         """A guard refuses anonymous clients, so its method would never run."""
@@ -248,8 +323,12 @@ class Arguments:
         if guard is None and "caller" not in self._code.names:
             return choice(self._callers)
         names = NAMED_CALLERS if guard is not None and not any(self._callers) else self._callers
+        if (allowed := self._allowed(route, key)) and self._rng.random() < 0.97:
+            caller = choice(allowed)
+            if "caller" in self._code.names:
+                self._note_argument("caller", caller)
+            return caller
         sources: list[Source] = [("pool", 2, partial(choice, names))]
-        sources.append(("owner", 20, [str(key)] if guard and guard.allow == OWNER else ()))
         sources += ((f"named {name}", 2, [name]) for name in callers_named_by(route))
         for path, held in self._actors[0].values.get(str, {}).items():
             sources.append((path, 1, [each for each in held if is_open or each in names]))
@@ -261,14 +340,39 @@ class Arguments:
         self._note_argument("caller", caller)
         return caller
 
-    def _draw(self, name: str, sources: Sequence[Source]) -> Any:
+    def _allowed(self, route: Route, key: Key) -> list[str]:
+        """Some callers that the route's guard names for this actor."""
+        guard = route.guard
+        if guard is not None and guard.allow == OWNER:
+            return [str(key)] if str(key).isprintable() else []
+        if guard is None or not guard.is_function:
+            return []
+
+        def names() -> list[str]:
+            actor = self._run.instance(route.actor.name, key) if guard.takes_actor else None
+            return sorted(str(name) for name in guard.names(actor) if name)
+
+        try:
+            allowed = self._run.scenario.machine.read(names)
+        except Exception:  # noqa: BLE001 - if that is a bug, the command will show it
+            return []
+        if self._callers is not CALLERS:
+            listed = (*self._callers, *callers_named_by(route))
+            allowed = [name for name in allowed if name in listed]
+        return [name for name in allowed if is_key(name) and name.isprintable()]
+
+    def _draw(self, name: Hashable, sources: Sequence[Source]) -> Any:
         rng, tallies = self._rng, self._guide.tallies[self._name, name, "sources"]
-        weights = [
-            weight * ((tally := tallies[source]).successes + 0.5) / (tally.tries + 1) if has else 0
-            for source, weight, has in sources
-        ]
+        # A source is compared with the others, since the state alone may explain most refusals.
+        total = tallies[None]
+        rate = total.successes / (total.tries + 1)
+        weights: list[float] = []
+        for source, weight, values in sources:
+            tally = tallies[source]
+            advantage = (tally.successes + 1) / (tally.tries * rate + 1)
+            weights.append(weight * advantage**1.5 if values else 0)
         ((source, _, values),) = rng.choices(sources, weights)
-        self._sources.append(tallies[source])
+        self._sources += total, tallies[source]
         if callable(values):
             return values()
         return values[-1] if rng.random() < self._focus else rng.choice(values)
@@ -290,6 +394,15 @@ class Arguments:
 
     def _note(self, about: str, facts: Iterable[Hashable]) -> None:
         self._situation += map(self._guide.tallies[self._name, about].__getitem__, facts)
+
+
+def _relevance(path: str, name: str, cls: type) -> float:
+    """The weight of an actor's field as the source of an argument."""
+    if path.endswith(f".{name}"):
+        return 4 if "[]" in path else 1
+    if path.endswith("[]"):
+        return 2
+    return 0.5 if cls in NUMBERS else 1
 
 
 def _id(cls: type, number: int) -> Key:

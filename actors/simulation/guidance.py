@@ -3,38 +3,39 @@
 A step is chosen by its situation: the facts about its actor (survey.py), and how its arguments relate
 to them. It is promising if it has seldom been tried with those facts, and none of them has always
 meant a refusal.
-
-A landmark is a line, a path through a handler, a fact, a kind of state or an order of two steps on one
-actor. The shortest way to each is kept, and most histories continue from a rare one.
 """
 
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
-from enum import Enum
 from random import Random
+from typing import Any
 
-from attrs import define, evolve
+from attrs import define, field
 
 from ..app import App
 from ..protocol.slot_layout import Status
 from ..schema.routes import Route
+from .app_code import Code
+from .landmarks import Landmarks, way_to
 from .prospects import Prospects
-from .run import Address, Run
-from .steps import Advance, Ask, Finish, Restart, Step, Upgrade
-from .survey import ABSENT, Description, Kind
+from .run import Run
+from .steps import Address, Ask, Step, name_of
+from .survey import ABSENT, Description
 
-CONTINUED = 0.8
-"""The share of histories that continue from an earlier one."""
 GREED = 1.5
 """With a larger exponent, less promising steps are taken less often."""
 REFUSAL_WEIGHT = 0.3
 """What a refusal takes from the novelty of a situation, next to a success."""
-STEPS_PER_LANDMARK, BUDGET_STEPS_MIN, BUDGET_STEPS_MAX = 18, 5_000, 10_000
+STEPS_PER_LANDMARK, BUDGET_STEPS_MIN, BUDGET_STEPS_MAX = 30, 5_000, 8_000
+ENTRIES_PER_STEP = 2
+"""So many entries of a long pause take about as long as a step."""
 USUAL_LENGTH = 60
 """The default budget is for this `steps_max`, and grows in proportion to a larger one."""
+GOAL_PATIENCE = 10
+"""After so many histories without progress, a goal is pursued less and less often."""
+GATHERED_WAYS = (1, 2, 3, 5, 8)
 RELATED_MAX = 4
 STRICTLY_CHECKED = ("line", "path", "fact")
-LANDMARK_SORTS = (*STRICTLY_CHECKED, "kind", "order")
 
 
 @define(eq=False)
@@ -45,6 +46,19 @@ class Tally:
     successes: int = 0
     novelty: float = 1.0
     """It shrinks with each step that `learn` counts."""
+
+    def odds(self, tries_per_success: float) -> float:
+        """The chance of another try, if a success is worth so many."""
+        return (tries_per_success * (self.successes + 1) / (self.tries + 1)) ** 2
+
+
+@define(eq=False)
+class Obstacle:
+    """One refusal of a command, and how often each remedy has got further."""
+
+    lines_count: int
+    other_arguments: Tally = field(factory=Tally)
+    waiting: Tally = field(factory=Tally)
 
 
 @define(eq=False)
@@ -58,58 +72,53 @@ class Candidate:
     sources: Sequence[Tally] = ()
 
 
-@define(eq=False)
-class Landmark:
-    """The shortest known way to something, and the kinds of the actors at its end."""
-
-    steps: list[Step]
-    kinds: list[Kind]
-    histories: set[int]
-
-
 class Guide:
     """What the histories of one simulation have reached so far."""
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: App, code: Code) -> None:
         routes = (*app.commands.values(), *app.queries.values())
         self.outcomes = {route.message: Tally() for route in routes if is_external(app, route)}
         self.tallies = defaultdict[Hashable, dict[Hashable, Tally]](lambda: defaultdict(Tally))
         """By the name of a step, or by that and an argument; then by fact. None has all steps."""
         self.absent_promises: dict[str, float] = {}
         """As `Description.promises`, for the actors that do not exist."""
-        self.unchecked = 0
-        """So many steps of the current history lead to something that strict mode has not seen."""
-        self._app, self._number, self._steps, self._prospects = app, 0, 0, Prospects()
-        self._landmarks: dict[str, dict[Hashable, Landmark]] = {sort: {} for sort in LANDMARK_SORTS}
+        self.unchecked: list[int] = []
+        """The positions of the current history's steps that strict mode has not seen the like of."""
+        self.proven = defaultdict[Hashable, dict[Any, None]](dict)
+        """By command, argument and type: the first values with which it has succeeded."""
+        self._app = app
+        self._code = code
+        self._steps = 0
+        self._obstacles: dict[Hashable, Obstacle] = {}
+        self._approaches: dict[type, tuple[int, list[Step]]] = {}
+        """By command: the lines of its furthest refusal, and the way to that."""
+        self._pursuits = Counter[type]()
+        """How many histories have had a command as their goal since it last got further."""
+        self._writers: set[str] = set()
+        self.limits_met = Counter[str]()
+        """How often a command was refused after it had succeeded several times in a row."""
+        self._taken = Counter[str]()
+        self.milestone = ""
+        """The name of the rarest step that has changed an actor in the current history."""
+        self._prospects = Prospects()
+        self.landmarks = Landmarks(self._prospects)
         self._orders: dict[Address, tuple[str, ...]] = {}
         self._furthest: dict[type, tuple[int, str]] = {}
         self._variations = Counter[str]()
 
-    def begin(self, rng: Random, upgrades: bool, steps_max: int) -> list[Step]:
-        """The first steps of the next history, which leave room for more. There may be none."""
-        self._number, self._orders, self.unchecked = self._number + 1, {}, 0
+    def begin_history(self) -> None:
+        """Forget what only the last history needed."""
+        self._orders = {}
+        self.milestone = ""
+        self.unchecked = []
         self._prospects.update()
         self.absent_promises.clear()
-        candidates = [
-            landmark
-            for landmark in self._landmarks[rng.choice(LANDMARK_SORTS)].values()
-            if 0 < len(landmark.steps) < steps_max
-            and any(type(step) is Upgrade for step in landmark.steps) == upgrades
-        ]
-        if not candidates or rng.random() >= CONTINUED:
-            return []
-        weights = [
-            (steps_max - len(at.steps)) * self._prospects.best(at.kinds) / len(at.histories) ** 2
-            for at in candidates
-        ]
-        (chosen,) = rng.choices(candidates, weights)
-        chosen.histories.add(self._number)
-        return chosen.steps
+        self.landmarks.begin_history()
 
     def candidate(self, name: str, step: Step, run: Run, address: Address) -> Candidate:
         """A step in the situation of the actor at which it aims."""
         actor, order = run.described(*address), self._orders.get(address, ())
-        facts = (*actor.facts, actor.kind, order[-1:], order)
+        facts = (*actor.facts, actor.kind, order[-1:], order, ("after", self.milestone))
         return Candidate(name, step, actor, [*map(self.tallies[name].__getitem__, facts)])
 
     def promise(self, name: str, actor: Description, situation: Sequence[Tally] = ()) -> float:
@@ -125,23 +134,69 @@ class Guide:
             if successes < tries and successes + 1 < odds * (tries * rate + 1):
                 odds = (successes + 1) / (tries * rate + 1)
         # Or commands with many facts, and those that always succeed, would crowd out the others.
-        novelty /= len(situation) ** 0.5 * (1 + total.successes / 20) ** 0.3
+        novelty /= len(situation) ** 0.5 * (1 + total.successes / 20) ** 0.5
         odds = odds**1.5 * ((alike.successes + 2) / (alike.tries + 2)) ** 0.3
         gain, kept = self._prospects.of(name, actor.kind)
         return (
             odds * (novelty * kept + gain) / (1 + actor.repeats.get((name, actor.kind), 0)) ** 2
         ) ** GREED
 
+    def worth(self, name: str, actor: Description, *, is_detour: bool) -> float:
+        """How rare a command is, and how likely to succeed. A detour should also leave the way open."""
+        tallies = self.tallies[name]
+        alike = tallies[actor.kind]
+        chance = (alike.successes + 1) / (alike.tries + 1)
+        if not alike.successes:  # One of its facts may have meant a refusal in other kinds.
+            total = tallies[None]
+            rate = total.successes / (total.tries + 1)
+            facts = (tallies[fact] for fact in actor.outline)
+            chance *= min(((at.successes + 1) / (at.tries * rate + 1) for at in facts), default=1)
+        _, kept = self._prospects.of(name, actor.kind)
+        caution = 1 if is_detour else 0.5
+        rarity = (10 + self._taken[name]) ** -0.5
+        return chance * rarity * kept**caution
+
+    def obstacle(self, run: Run) -> Obstacle:
+        """What has refused the run's last step."""
+        status = str(run.scenario.refusal).partition(":")[0]
+        key = name_of(run.history[-1]), status, frozenset(run.lines.path)
+        return self._obstacles.setdefault(key, Obstacle(len(run.lines.path)))
+
+    def is_rare(self, rng: Random, chosen: Candidate) -> bool:
+        """Whether a step has so seldom succeeded with such an actor that it deserves retries."""
+        alike = self.tallies[chosen.name][chosen.actor.kind]
+        return rng.random() < 3 / (3 + alike.successes)
+
+    def is_awaited(self, rng: Random, name: str, actor: Description) -> bool:
+        """Whether a history should wait for a timer before it ends. Most have fired often enough."""
+        tallies = self.tallies["endings", name]
+        alike = tallies[actor.kind], tallies[self.milestone]
+        if rng.random() >= 2 / (1 + min(tally.tries for tally in alike)):
+            return False
+        for tally in alike:
+            tally.tries += 1
+        return True
+
     def varies(self, rng: Random, name: str) -> bool:
-        """Whether to follow a command with more of its like. Rare commands get their share."""
-        varies = rng.random() < 1 / (4 + 2 * self._variations[name])
+        """Whether to follow a command with more of its like. Rare commands get their share, and
+        so do those whose repetitions have met a limit."""
+        fruitless = self._variations[name] / (1 + self.limits_met[name])
+        varies = rng.random() < 1 / (3 + fruitless**2)
         self._variations[name] += varies
         return varies
 
-    def learn(self, chosen: Candidate, has_succeeded: bool) -> None:
-        """Count a candidate that has been taken."""
+    def learn(self, chosen: Candidate, run: Run) -> None:
+        """Count the candidate that the run has just taken."""
         name, actor = chosen.name, chosen.actor
-        for tally in (self.tallies[name][None], *chosen.situation, *chosen.sources):
+        has_succeeded = run.scenario.refusal is None
+        # Setting a field to the value that it has always succeeds, and shows nothing.
+        is_idle = bool(run.touched and not run.written) and name in self._writers
+        if run.written:
+            self._writers.add(name)
+        for tally in chosen.sources:
+            tally.tries += 1
+            tally.successes += has_succeeded and not is_idle
+        for tally in (self.tallies[name][None], *chosen.situation):
             tally.tries = tries = tally.tries + 1
             tally.successes = successes = tally.successes + has_succeeded
             tally.novelty = 1 / (1 + successes + REFUSAL_WEIGHT * (tries - successes))
@@ -154,7 +209,6 @@ class Guide:
     def record(self, run: Run, *, is_kept: bool) -> None:
         """Note what the run's last step has reached. Unless it `is_kept`, no other history continues
         from there."""
-        self._steps += 1
         step, refusal, path = run.history[-1], run.scenario.refusal, run.lines.path
         if isinstance(step, Ask) and (outcomes := self.outcomes.get(cls := step.message.__class__)):
             outcomes.tries += 1
@@ -163,9 +217,17 @@ class Guide:
             lines = -1 if str(refusal).startswith(Status.FORBIDDEN.name) else len(path)
             if refusal and (cls not in self._furthest or lines > self._furthest[cls][0]):
                 self._furthest[cls] = lines, refusal.removeprefix("REJECTED: ")
+            if is_kept and lines > 0 and not outcomes.successes and len(run.scenario.apps) == 1:
+                self._approach(run, cls)
         name = name_of(step)
         reached: list[tuple[str, Hashable]] = [("line", line) for line in sorted(path)]
-        reached += [("path", (name, frozenset(path)))] if refusal is None else []
+        if path:
+            reached.append(("path", (name, frozenset(path))))
+        if run.touched:
+            reached.append(("success", name))
+            self._taken[name] += 1
+            if not self.milestone or self._taken[name] < self._taken[self.milestone]:
+                self.milestone = name
         for address in run.touched:
             of, actor, former = address[0], run.described(*address), run.former[address]
             self._prospects.add(name, former.kind, actor.kind)
@@ -178,24 +240,55 @@ class Guide:
             reached += [("fact", (of, fact)) for fact in facts]
             reached += [("kind", (of, actor.kind)), ("order", (of, order))]
         if is_kept and run.scenario.apps[-1] is self._app:
-            self._reach(run, reached)
+            new_sorts = self.landmarks.reach(run, reached)
+            if not new_sorts.isdisjoint(STRICTLY_CHECKED):
+                self.unchecked.append(len(run.history) - 1)
 
-    def _reach(self, run: Run, reached: list[tuple[str, Hashable]]) -> None:
-        way: list[Step] = []
-        for sort, key in reached:
-            known = self._landmarks[sort].get(key)
-            if known is None and sort in STRICTLY_CHECKED:
-                self.unchecked = len(run.history)
-            if known is None or self._number not in known.histories:
-                way, histories = way or _way_to(run), known.histories if known else set[int]()
-                histories.add(self._number)
-                if known is None or len(way) <= len(known.steps):
-                    kinds = [run.described(*address).kind for address in run.touched]
-                    self._landmarks[sort][key] = Landmark(way, kinds, histories)
+    def choose_goal(self, rng: Random) -> tuple[Route, list[list[Step]]] | None:
+        """A command that has never succeeded, the way to its furthest attempt, and the ways to some
+        other steps that it may need first. The more often one has been the goal, the less likely."""
+        goals = [cls for cls in self._approaches if not self.outcomes[cls].successes]
+        if not goals:
+            return None
+        cls = min(goals, key=self._pursuits.__getitem__)
+        if rng.random() >= GOAL_PATIENCE / (1 + self._pursuits[cls]):
+            return None
+        self._pursuits[cls] += 1
+        route = self._app.route_for(cls)
+        ways = [self._approaches[cls][1]]
+        if others := self.landmarks.ways_to_successes():
+            named = self._code.of_route(route).names
+            weights = [self._relevance(way, named) / len(way) ** 0.5 for way in others]
+            ways += rng.choices(others, weights, k=rng.choice(GATHERED_WAYS))
+        return route, ways
+
+    def _relevance(self, way: list[Step], named: set[str]) -> int:
+        """A handler most likely needs a set-up of the classes that it names."""
+        for step in reversed(way):
+            if isinstance(step, Ask):
+                actor = self._app.route_for(step.message.__class__).actor
+                return 4 if actor.cls.__name__ in named else 1
+        return 1
+
+    def _approach(self, run: Run, cls: type) -> None:
+        """Keep the way to a refusal if it got further than the others, or as far in fewer steps."""
+        lines_count = len(run.lines.path)
+        furthest, shortest = self._approaches.get(cls, (0, []))
+        if lines_count < furthest:
+            return
+        way = way_to(run)
+        if lines_count > furthest:
+            self._pursuits[cls] = 0
+        if lines_count > furthest or len(way) <= len(shortest):
+            self._approaches[cls] = lines_count, way
+
+    def spend(self, run: Run) -> None:
+        """Charge a history to the budget. A pause in which many timers fire counts as several steps."""
+        self._steps += max(len(run.history), len(run.scenario.log) // ENTRIES_PER_STEP)
 
     def is_spent(self, steps_max: int) -> bool:
         """Whether the default budget is used up. An App with few landmarks is explored sooner."""
-        landmarks = sum(map(len, self._landmarks.values()))
+        landmarks = len(self.landmarks)
         steps = min(max(STEPS_PER_LANDMARK * landmarks, BUDGET_STEPS_MIN), BUDGET_STEPS_MAX)
         return self._steps >= steps * max(1, steps_max / USUAL_LENGTH)
 
@@ -209,28 +302,6 @@ class Guide:
             for cls, outcomes in self.outcomes.items()
             if not outcomes.successes
         }
-
-
-def name_of(step: Step) -> str:
-    """What steps have in common that differ only in their values."""
-    if isinstance(step, Finish):
-        is_choice = isinstance(step.message, bool | Enum)
-        return f"{step.effect.__qualname__}: {step.message if is_choice else type(step.message)}"
-    return (step.message if isinstance(step, Ask) else step).__class__.__qualname__
-
-
-def _way_to(run: Run) -> list[Step]:
-    """The last change, and the earlier ones that have touched the same actors, directly or not."""
-    needed: set[Address] = set()
-    way: list[Step] = []
-    for step, touched in reversed(run.changes):
-        if is_needed := not needed or not needed.isdisjoint(touched):
-            needed.update(touched)
-        if isinstance(step, Advance) and way and isinstance(later := way[-1], Advance):
-            way[-1] = evolve(step, seconds=step.seconds + later.seconds, ids=step.ids + later.ids)
-        elif is_needed if isinstance(step, Ask) else not isinstance(step, Restart):
-            way.append(step)
-    return way[::-1]
 
 
 def is_external(app: App, route: Route) -> bool:

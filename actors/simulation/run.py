@@ -2,21 +2,21 @@
 
 An id is a value that could be a key: in a reply, in an event, as the key of a new actor, or new in
 an actor's fields. Many depend on the position in the log, as `context.uuid()` does. So each step
-remembers its ids, and when it is taken again in another history, `renamed` says what has become of
+remembers its ids, and when it is taken again in another history, renaming.py says what has become of
 them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from datetime import date, datetime
 from itertools import islice
 from typing import Any, cast
 from uuid import UUID
 
-from attrs import evolve
+from attrs import define, evolve
 
 from ..fields.text_keys import Key
 from ..indexes.lookups import Lookup
+from ..invariants import Actors
 from ..machine_state.pending_effects import EFFECT, decode_effect
 from ..machine_state.timers import Timer
 from ..protocol.slot_layout import EntryKind
@@ -27,15 +27,54 @@ from .app_code import Lines
 from .caching import CachedLookup, cached_lookups
 from .scenario import Scenario
 from .source import fields_of, is_record
-from .steps import Advance, Ask, Setup, Step, Upgrade
+from .steps import Address, Advance, Ask, Finish, RunJobs, Setup, Step, Upgrade
 from .survey import ABSENT, ID_TYPES, Description, Surveyor
 
 ID_BYTES_MAX = 128
 STEP_IDS_MAX = 16
 UNGUESSABLE_LENGTH = 8
 
-Address = tuple[str, Key]
-"""The name of an actor's class, which all versions of the App share, and its key."""
+JOBS: Address = ("", "jobs")
+"""Stands for the jobs among what a step has read or written."""
+
+
+@define
+class Change:
+    """A step that may have changed the state."""
+
+    step: Step
+    touched: list[Address]
+    """The actors that its handlers have reached, and those whose facts have changed with the time."""
+    read: list[Address]
+    """All that its outcome may depend on."""
+    written: list[Address]
+
+
+@define
+class AwaitedEffect:
+    """An effect that has no result yet."""
+
+    cls: type
+    number: int
+    """Its position among those of its class, as in `Finish`."""
+    key: str
+    owner: tuple[int, bytes]
+
+
+def pending_effects(scenario: Scenario) -> list[AwaitedEffect]:
+    """The effects in `scenario.effects`, without decoding their messages."""
+    timers = scenario.machine.state.timers
+    counts: dict[type, int] = {}
+    effects: list[AwaitedEffect] = []
+    for id in timers.effects.by_key.values():
+        timer = timers.by_id[id]
+        pending = decode_effect(timer.body)
+        if pending.outcome is None:
+            cls = scenario.app.messages[pending.message_id]
+            number = counts.get(cls, 0)
+            counts[cls] = number + 1
+            effects.append(AwaitedEffect(cls, number, pending.key, timer.owner))
+    return effects
 
 
 class Trial(Scenario):
@@ -95,6 +134,10 @@ class StrictTrial(Trial):
 
     _checks_strictly = True
 
+    def watch_hidden_state(self, is_watched: bool) -> None:
+        """Switch the slowest check, which only a step that does something new needs."""
+        self._is_strict = is_watched
+
 
 class Run:
     """A scenario, and the steps that it has taken."""
@@ -103,8 +146,10 @@ class Run:
         self.setup, self.surveyor, self.lines = setup, surveyor, lines
         self.scenario = steps.begin(setup, upgrades, Trial)
         self.history: list[Step] = []
-        self.changes: list[tuple[Step, list[Address]]] = []
-        """The steps that may have changed the state, with the actors that they touched."""
+        self.began_ns = self.scenario.time_ns
+        self.changes: list[Change] = []
+        self.read: list[Address] = []
+        """What the outcome of the last step may depend on, even if it was refused."""
         self.touched: list[Address] = []
         """By the last step. `former` has what they were before it."""
         self.former: dict[Address, Description] = {}
@@ -112,44 +157,111 @@ class Run:
         """By class and key. Those that were touched last come last."""
         self.ids: dict[type, list[Key]] = {}
         """By type, oldest first."""
-        self.renamed: dict[Key, Key] = {}
-        """What steps produced in an earlier run, and what they have produced instead in this one."""
         self._stored: set[Key] = set()
+        self.written: list[Address] = []
+        """What the last step has changed."""
+        self._survey(set(), self._outdated())
 
-    def take(self, step: Step, *, is_checked: bool = True) -> None:
-        """Take a step, and add it to the history even if it raises."""
-        scenario, changed = self.scenario, set[tuple[int, bytes]]()
-        events = len(scenario.events)
+    def take(self, step: Step, *, is_checked: bool = True, is_traced: bool = True) -> None:
+        """Take a step, and add it to the history even if it raises. It is quicker without the check
+        of the invariants, and without the trace of its lines."""
+        scenario = self.scenario
+        if isinstance(step, Finish):
+            step = evolve(step, owner=self.owner_of(step))
         self.history.append(step)
         self.lines.path.clear()
-        scenario.lines, scenario.changed, scenario.refusal = self.lines, changed, None
-        scenario.checks_invariants, scenario.checked_ns = is_checked, -1
-        produced = [steps.run(step, scenario, self.setup)]
         self.touched = []
+        self.read = self._named_by(step) if isinstance(step, Ask) else []
+        self.written = []
+        events_count = len(scenario.events)
+        jobs_count = sum(1 for _ in scenario.machine.state.jobs)
+        changed = scenario.changed = set[tuple[int, bytes]]()
+        is_traced = is_traced or self.surveyor.code.may_never_end  # Only the trace could stop it.
+        scenario.lines = self.lines if is_traced else Trial.lines
+        scenario.refusal = None
+        scenario.checks_invariants = is_checked
+        scenario.checked_ns = -1
+
+        reply = steps.run(step, scenario, self.setup)
         if scenario.refusal is not None:
+            self.history[-1] = evolve(step, ids=()) if step.ids else step
             return
         is_query = False
         if isinstance(step, Ask) and scenario.app.id_of(cls := step.message.__class__):
-            actor, is_query = scenario.app.route_for(cls).actor, scenario.app.is_query(cls)
+            actor = scenario.app.route_for(cls).actor
+            is_query = scenario.app.is_query(cls)
             if not is_query:  # It may have set a timer, and changed no field.
                 changed.add((actor.id, actor.encode_key(step.key)))
         if not is_query and scenario.checked_ns != scenario.time_ns:
             scenario.check_invariants()
-        produced += [event.message for event in scenario.events[events:]]
-        produced += self._survey(step, changed)
-        ids = tuple(islice(ids_in(produced), STEP_IDS_MAX))
-        for id in ids:
+
+        if isinstance(step, Upgrade):
+            self.actors.clear()
+        outdated = self._outdated() if isinstance(step, Upgrade | Advance) else []
+        produced = [("reply", id) for id in islice(ids_in(reply), STEP_IDS_MAX)]
+        for event in scenario.events[events_count:]:
+            produced += (("event", id) for id in ids_in(event.message))
+        produced += self._survey(changed, outdated)
+        ids = tuple(produced[:STEP_IDS_MAX])
+        for _, id in ids:
             self.ids.setdefault(type(id), []).append(id)
-        for old, new in zip(step.ids, ids, strict=False):
-            if type(old) is type(new) and old != new:
-                self.renamed[old] = new
-        self.history[-1] = step = evolve(step, ids=ids) if ids or step.ids else step
+        if ids != step.ids:
+            self.history[-1] = step = evolve(step, ids=ids)
         if not is_query:
-            self.changes.append((step, self.touched))
+            self._add_change(step, jobs_count)
+
+    def _add_change(self, step: Step, jobs_count: int) -> None:
+        self.read += self.touched
+        if isinstance(step, RunJobs | Advance):
+            self.read.append(JOBS)
+        if (
+            isinstance(step, RunJobs)
+            or sum(1 for _ in self.scenario.machine.state.jobs) > jobs_count
+        ):
+            self.written.append(JOBS)
+        self.changes.append(Change(step, self.touched, self.read, self.written))
+
+    def _named_by(self, step: Ask) -> list[Address]:
+        """The actors that a command may ask about. The machine does not report those of `exists`."""
+        route = self.setup.route_of(step)
+        code = self.surveyor.code.of_route(route)
+        named = [(route.actor.name, step.key)]
+        if classes := [name for name in self.actors if name in code.names]:
+            ids = [step.key, step.caller, *ids_in(step.message)]
+            ids += (id for id in self.described(*named[0]).roles if type(id) in (str, UUID))
+            for name in classes:
+                keys = (*ids, *code.keys.get(name, ()))
+                named += ((name, key) for key in keys if key in self.actors[name])
+        return named
+
+    def is_refused(self) -> bool:
+        """Whether the last step was rejected or refused."""
+        return self.scenario.refusal is not None
+
+    def owner_of(self, step: Finish) -> Address | None:
+        """The actor that this step would give its result to."""
+        alike = [effect for effect in pending_effects(self.scenario) if effect.cls is step.effect]
+        if not alike:
+            return None
+        return self.address_of(*alike[min(step.number, len(alike) - 1)].owner)
+
+    def dated_actors(self) -> list[Address]:
+        """Of each class, the actor that was touched last, if it holds a date."""
+        return [
+            (name, key)
+            for name, actors in self.actors.items()
+            for key in islice(reversed(actors), 1)
+            if actors[key].is_dated
+        ]
 
     def described(self, name: str, key: Key) -> Description:
         """The actor of this class and key."""
         return self.actors.get(name, {}).get(key, ABSENT)
+
+    def instance(self, name: str, key: Key) -> Any:
+        """The live actor of this class and key. Raises KeyError if there is none."""
+        types = {actor.name: actor for actor in self.scenario.app.actor_types.values()}
+        return Actors(types[name], self.scenario.machine.state)[key]
 
     def address_of(self, type_id: int, encoded: bytes) -> Address:
         """From what the machine stores."""
@@ -161,41 +273,47 @@ class Run:
         id = (decode_effect(timer.body) if timer.message_id == EFFECT else timer).message_id
         return getattr(self.scenario.app.messages.get(id), "__qualname__", "")
 
-    def _survey(self, step: Step, changed: set[tuple[int, bytes]]) -> list[Key]:
-        """Describe again the actors that may have changed. Returns the new ids among their keys and
-        fields."""
-        state, now = self.scenario.machine.state, self.scenario.now
-        stale = set(changed)
-        if isinstance(step, Upgrade):
-            self.actors.clear()
-        if isinstance(step, Upgrade | Advance):
-            for id, instances in state.actors.items():
-                for encoded in instances:
-                    known = self.described(*self.address_of(id, encoded))
-                    if known is ABSENT or date in known.values or datetime in known.values:
-                        stale.add((id, encoded))
-        pending: dict[tuple[int, bytes], list[str]] = {owner: [] for owner in stale}
-        for timer in state.timers.by_id.values() if stale else ():
+    def _outdated(self) -> list[tuple[int, bytes]]:
+        """The actors that have no description, or one that depends on the time."""
+        return [
+            (id, encoded)
+            for id, instances in self.scenario.machine.state.actors.items()
+            for encoded in instances
+            if (known := self.described(*self.address_of(id, encoded))) is ABSENT or known.is_dated
+        ]
+
+    def _survey(
+        self, changed: set[tuple[int, bytes]], outdated: list[tuple[int, bytes]]
+    ) -> list[tuple[str, Key]]:
+        """Describe these actors again. Returns the new ids among their keys and fields."""
+        state = self.scenario.machine.state
+        now = self.scenario.now
+        pending: dict[tuple[int, bytes], list[str]] = {at: [] for at in (*changed, *outdated)}
+        for timer in state.timers.by_id.values() if pending else ():
             if timer.owner in pending:
                 pending[timer.owner].append(self.name_of(timer))
-        ids: list[Key] = []
-        for id, encoded in sorted(stale):
+        ids: list[tuple[str, Key]] = []
+        for id, encoded in sorted(pending):
             name, key = address = self.address_of(id, encoded)
             if self.scenario.app.actor_types[id].is_keyless:
                 continue
-            instances, instance = self.actors.setdefault(name, {}), state.actors[id].get(encoded)
+            known = self.actors.setdefault(name, {})
+            before = self.former[address] = known.get(key, ABSENT)
+            after = ABSENT
             if (id, encoded) in changed:
+                known.pop(key, None)
+            if (instance := state.actors[id].get(encoded)) is not None:
+                after = known[key] = self.surveyor.describe(instance, pending[id, encoded], now)
+                if before is ABSENT:
+                    ids.append((name, key))
+                else:
+                    after.repeats = before.repeats
+            if (id, encoded) in changed or (before is not ABSENT and before.facts != after.facts):
                 self.touched.append(address)
-            before = self.former[address] = instances.get(key, ABSENT)
-            if before is ABSENT:
-                ids.append(key)
-            elif instance is None or (id, encoded) in changed:
-                del instances[key]
-            if instance is not None:
-                instances[key] = self.surveyor.describe(instance, pending[id, encoded], now)
-                instances[key].repeats = {} if before is ABSENT else before.repeats
-                fresh = [id for id in instances[key].roles if id not in self._stored]
-                ids += filter(_is_unguessable, fresh)
+            if before.content != after.content:
+                self.written.append(address)
+                fresh = [id for id in after.roles if id not in self._stored]
+                ids += (("field", id) for id in fresh if _is_unguessable(id))
                 self._stored.update(fresh)
         return ids
 

@@ -4,11 +4,12 @@ The tests that `simulate` prints and that the console copies are written with it
 """
 
 from collections.abc import Callable, Iterable
+from copy import deepcopy
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
-from attrs import evolve
+from attrs import evolve, frozen
 
 from ..app import App
 from ..effect import Cancelled, Effect, GaveUp
@@ -47,6 +48,17 @@ def pending_timers(
     ]
 
 
+@frozen
+class NotedCall:
+    """A call of a Scenario's method that its log does not show, or not in full."""
+
+    position: int
+    """The length of the log before the call."""
+    method: str
+    arguments: tuple[Any, ...]
+    keywords: dict[str, Any]
+
+
 class Scenario(Folded):
     """A `Folded` that checks the invariants after every entry, and raises BrokenInvariant.
 
@@ -72,6 +84,10 @@ class Scenario(Folded):
         """`invariants` are checked in addition to the App's own."""
         self.refusal: str | None = None
         """Why the last `attempt` was rejected or refused; None if it succeeded."""
+        # With these and the log, `simulate` can repeat the scenario (fixtures.py).
+        self.started_ns = time_ns
+        self.added_invariants = tuple(invariants)
+        self.noted_calls: list[NotedCall] = []
         self._invariants: Invariants | None = None
         self._padding = b""
         self._returned = 0
@@ -79,7 +95,16 @@ class Scenario(Folded):
         self.time_ns = time_ns
         self.machine.state.jumps_ns += time_ns - START_NS  # No session has aged.
         self.machine.state.time_ns = time_ns
-        self._invariants = Invariants(self.app, invariants)
+        self._invariants = Invariants(self.app, self.added_invariants)
+
+    def _note(self, method: str, *arguments: object, **keywords: object) -> None:
+        given = {name: value for name, value in keywords.items() if value not in (None, "")}
+        self.noted_calls.append(NotedCall(len(self.log), method, deepcopy(arguments), given))
+
+    def connect(self, caller: str) -> None:
+        """Open a caller's session, as their first request would. That takes a position in the log,
+        and so changes what `context.rng` gives to later commands."""
+        self._ensure_session(caller)
 
     def _warn_of_unanswered(self, next_ns: int) -> None:
         """A simulation leaves effects unanswered on purpose."""
@@ -107,6 +132,7 @@ class Scenario(Folded):
         `App(imports=[...])` is really imported: it has no reply, and `check_replay` follows."""
         if self._is_imported(key_and_message(key, command)[1]):
             return self._import(*key_and_message(key, command))
+        self._note("ask_trusted", key, command, caller=caller)
         executor = self.machine._executor  # pyright: ignore[reportPrivateUsage]
         guarded, executor.guarded = executor.guarded, {}
         try:
@@ -119,6 +145,7 @@ class Scenario(Folded):
         return cls in self.app.imports and self.app.route_for(cls).method.internal
 
     def _import(self, key: Key, command: object) -> None:
+        self._note("attempt", key, command)
         route = self.app.route_for(type(command))
         id, body = self.app.encode(command)
         key_type: Any = route.actor.key.__name__
@@ -162,6 +189,7 @@ class Scenario(Folded):
 
     def return_post(self, post: Post, reason: str = "rejected") -> None:
         """Have one of `posts` fail in the other cluster, and come back to its sender."""
+        self._note("return_post", post, reason)
         self.posts.remove(post)
         self._returned += 1
         back = evolve(post, failure=reason, stamp=(self._returned, 0, 0, 0), posted=post.stamp[1:3])
@@ -204,7 +232,8 @@ class Scenario(Folded):
         except UpgradeRefused:
             self._invariants = before
             raise
-        self._invariants = Invariants(self.app, invariants)
+        self.added_invariants = tuple(invariants)
+        self._invariants = Invariants(self.app, self.added_invariants)
         self.check_invariants()
 
     def check_invariants(self) -> None:
@@ -217,6 +246,7 @@ class Scenario(Folded):
     def given(self, key: Key, actor: object) -> None:
         """Put an actor into the state, as if earlier commands had left it there. From then on the
         state may be partial, so invariants are no longer checked."""
+        self._note("given", key, actor)
         state, type_ = self.machine.state, self.app.actor_type(type(actor))
         instances, encoded = state.actors[type_.id], self.app.encode_key(type_.cls, key)
         state.actors_count += encoded not in instances
@@ -226,6 +256,7 @@ class Scenario(Folded):
 
     def given_timer(self, key: Key, message: object, *, due_ns: int | None = None) -> None:
         """Give an actor a timer that is due now, or at the log time `due_ns`; `advance` fires it."""
+        self._note("given_timer", key, message, due_ns=due_ns)
         actor = self.app.route_for(type(message)).actor.cls
         due_ns = self.time_ns if due_ns is None else due_ns
         self._set_timer(actor, key, due_ns, *self.app.encode(message))
@@ -241,6 +272,7 @@ class Scenario(Folded):
     ) -> None:
         """Give an actor a pending effect; `finish` delivers its result. With `gave_up`, it has been
         abandoned or cancelled, and `advance()` delivers that."""
+        self._note("given_effect", cls, key, effect, effect_key, gave_up=gave_up)
         id, body = self.app.encode(effect)
         version = message_version(type(effect))
         pending = PendingEffect(effect_key, id, version, body, self.time_ns, NEVER_NS)
@@ -254,6 +286,7 @@ class Scenario(Folded):
     def given_job(self, key: Key, message: object, *, ended: Job | None = None) -> None:
         """Have a job that is about to visit this actor; `run_jobs` does that. With `ended`, the
         message is for its final method, which gets those counts."""
+        self._note("given_job", key, message, ended=ended)
         state, route = self.machine.state, self.app.route_for(type(message))
         id, body = self.app.encode(message)
         call = StoredCall(route.actor.id, id, route.versions.current, body)
@@ -271,6 +304,7 @@ class Scenario(Folded):
     def given_position(self, index: int, ordinal: int, *, caller: str = "") -> None:
         """Run the next command at this position, which determines `context.rng` and timer ids.
         As after `given`, invariants are no longer checked."""
+        self._note("given_position", index, ordinal, caller=caller)
         self._invariants = None
         self._ensure_session(caller)
         self.machine.state.index, self._padding = index - 1, IGNORED_SLOT * ordinal

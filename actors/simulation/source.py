@@ -58,6 +58,8 @@ class Source:
     def of(self, value: Any) -> str:
         """An expression that equals the value. Fields that have their default are left out."""
         cls: Any = value.__class__
+        if isinstance(value, type):
+            return self.name(value.__module__, value.__qualname__)
         if isinstance(value, Enum):
             name = self.name(cls.__module__, cls.__qualname__)
             is_member = value.name in cls.__members__

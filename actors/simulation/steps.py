@@ -5,22 +5,32 @@ any part of a history is a history, which is what shrinking needs.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from datetime import timedelta
+from enum import Enum
+from functools import partial
 from typing import Any, TypeVar
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from ..app import App
+from ..errors import Rejected
 from ..fields.text_keys import Key
 from ..invariants import Invariant
 from ..limits import Limits
+from ..schema.routes import Route
+from ..testing import START_NS
 from .app_code import Lines
 from .scenario import Scenario
 from .source import Source
 
 CALLERS = ("", "a", "b")
 """Unless the user lists others. With these, names from the state call too."""
+DEFAULT_SEED = 1
+DEFAULT_REASON = "rejected"
+
+Address = tuple[str, Key]
+"""The name of an actor's class, which all versions of the App share, and its key."""
 
 
 @frozen
@@ -31,12 +41,27 @@ class Setup:
     previous: App | None
     invariants: tuple[Invariant, ...]
     limits: Limits | None
+    seed: int = DEFAULT_SEED
+    """The machine's seed, which is not that of the search."""
+    time_ns: int = START_NS
+    given: "tuple[Step, ...]" = ()
+    """The steps of a fixture up to the last that its log does not explain. They come before every
+    history and are never shrunk, since a part of them could leave an impossible state."""
+    fixture: "tuple[Step, ...]" = ()
+    """The other steps of the fixture."""
+
+    def route_of(self, step: "Ask") -> Route:
+        """The route of a command, in the version of the App that it was written for."""
+        cls: type = step.message.__class__
+        if self.previous is None or self.app.id_of(cls):
+            return self.app.route_for(cls)
+        return self.previous.route_for(cls)
 
 
 @frozen
 class _Step:
-    ids: tuple[Key, ...] = field(default=(), kw_only=True, eq=False, repr=False)
-    """What the step produced when it was last taken (run.py)."""
+    ids: tuple[tuple[str, Key], ...] = field(default=(), kw_only=True, eq=False, repr=False)
+    """What the step produced when it was last taken, each id with its origin (run.py)."""
 
 
 @frozen
@@ -62,6 +87,8 @@ class Finish(_Step):
     effect: type
     number: int
     message: Any
+    owner: Address | None = field(default=None, kw_only=True, eq=False, repr=False)
+    """The actor that got the result when the step was last taken."""
 
 
 @frozen
@@ -69,6 +96,7 @@ class ReturnPost(_Step):
     """A post comes back."""
 
     number: int
+    reason: str = DEFAULT_REASON
 
 
 @frozen
@@ -90,16 +118,37 @@ class Upgrade(_Step):
     """The previous version of the App is replaced. Without this step, a history has no such version."""
 
 
-Step = Ask | Advance | Finish | ReturnPost | RunJobs | Restart | Upgrade
+@frozen
+class Call(_Step):
+    """A fixture has called another method of the Scenario. The search makes up no such step."""
+
+    method: str
+    arguments: tuple[Any, ...]
+    keywords: dict[str, Any] = field(factory=dict[str, Any])
+
+
+Step = Ask | Advance | Finish | ReturnPost | RunJobs | Restart | Upgrade | Call
 History = Sequence[Step]
 S = TypeVar("S", bound=Scenario)
 
 
+def name_of(step: Step) -> str:
+    """What steps have in common that differ only in their values."""
+    if isinstance(step, Finish):
+        is_choice = isinstance(step.message, bool | Enum)
+        return f"{step.effect.__qualname__}: {step.message if is_choice else type(step.message)}"
+    return (step.message if isinstance(step, Ask) else step).__class__.__qualname__
+
+
 def begin(setup: Setup, upgrades: bool, cls: type[S] = Scenario) -> S:
     """The scenario in which a history begins."""
+    create = partial(cls, limits=setup.limits, seed=setup.seed, time_ns=setup.time_ns)
     if upgrades and setup.previous is not None:
-        return cls(setup.previous, limits=setup.limits)
-    return cls(setup.app, invariants=setup.invariants, limits=setup.limits)
+        return create(setup.previous)
+    scenario = create(setup.app, invariants=setup.invariants)
+    for step in setup.given:
+        run(step, scenario, setup)
+    return scenario
 
 
 def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
@@ -114,9 +163,9 @@ def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
         case Finish():
             if (at := _effect_at(step, scenario)) is not None:
                 scenario.finish(scenario.effects[at], step.message)
-        case ReturnPost(number):
+        case ReturnPost(number, reason):
             if number < len(scenario.posts):
-                scenario.return_post(scenario.posts[number])
+                scenario.return_post(scenario.posts[number], reason)
         case RunJobs(steps, number):
             if number is None:
                 scenario.run_jobs(steps)
@@ -126,6 +175,9 @@ def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
             scenario.restart()
         case Upgrade():
             scenario.upgrade(setup.app, invariants=setup.invariants)
+        case Call(method, arguments, keywords):
+            with suppress(Rejected):
+                getattr(scenario, method)(*arguments, **keywords)
     return None
 
 
@@ -159,10 +211,13 @@ def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], 
     start = f"{app}{invariants}"
     if Upgrade() in history and setup.previous is not None:
         start = name_of(setup.previous, source)
-    limits = "" if setup.limits is None else f", limits={source.of(setup.limits)}"
-    source.lines.append(
-        f"scenario = {source.name('leftfold.testing', 'Scenario')}({start}{limits})"
-    )
+    if setup.limits is not None:
+        start += f", limits={source.of(setup.limits)}"
+    if setup.seed != DEFAULT_SEED:
+        start += f", seed={setup.seed}"
+    if setup.time_ns != START_NS:
+        start += f", time_ns={setup.time_ns:_}"
+    source.lines.append(f"scenario = {source.name('leftfold.testing', 'Scenario')}({start})")
 
     def write(step: Step, scenario: Scenario) -> None:
         match step:
@@ -176,8 +231,9 @@ def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], 
             case Finish():
                 effect = f"scenario.effects[{_effect_at(step, scenario)}]"
                 call = f"finish({effect}, {source.of(step.message)})"
-            case ReturnPost(number):
-                call = f"return_post(scenario.posts[{number}])"
+            case ReturnPost(number, reason):
+                reason_argument = "" if reason == DEFAULT_REASON else f", {source.of(reason)}"
+                call = f"return_post(scenario.posts[{number}]{reason_argument})"
             case RunJobs(steps, number):
                 call = f"run_jobs({steps})"
                 if number is not None:
@@ -186,9 +242,12 @@ def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], 
                 call = "restart()"
             case Upgrade():
                 call = f"upgrade({app}{invariants})"
+            case Call(method, arguments, keywords):
+                named = (f"{name}={source.of(value)}" for name, value in keywords.items())
+                call = f"{method}({', '.join([*map(source.of, arguments), *named])})"
         source.lines.append(f"scenario.{call}")
 
-    replay(history, setup, write)
+    replay([*setup.given, *history], evolve(setup, given=()), write)
     return source
 
 

@@ -6,7 +6,7 @@ search tells states apart only by their facts. Nothing here depends on the hash 
 
 from bisect import bisect
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -27,6 +27,8 @@ COUNT_MAX = 4
 """Larger collections are alike, unless the code compares their length."""
 DISTANCE_MAX = 12
 """Up to this limit, each step of a count toward it is a new fact."""
+REMEMBERED_MAX = 4_096
+"""Descriptions are reused, since most histories begin as an earlier one did."""
 NUMBERS = (int, float, Decimal)
 ID_TYPES = (str, int, bytes, UUID)
 SCALARS = frozenset((*NUMBERS, *ID_TYPES, datetime, date, timedelta))
@@ -54,6 +56,13 @@ class Description:
     """How often each command has been sent to the actor, by the kind that it had then."""
     kind: Kind = frozenset()
     facts: tuple[str, ...] = ()
+    content: Hashable = None
+    """Equal for actors with the same fields, timers and effects."""
+
+    @property
+    def is_dated(self) -> bool:
+        """Whether its facts may change as time passes."""
+        return datetime in self.values or date in self.values
 
 
 ABSENT = Description({}, {}, {}, {}, {}, {}, {}, kind=frozenset(["absent"]), facts=("absent",))
@@ -63,6 +72,8 @@ class Surveyor:
     """Describes the actors of one App."""
 
     def __init__(self, code: Code) -> None:
+        self.code = code
+        self._known: dict[Hashable, Description] = {}
         self._words = frozenset(code.constants[str])
         self._durations = code.constants[timedelta]
         self._comparisons = code.comparisons()
@@ -73,6 +84,17 @@ class Surveyor:
 
     def describe(self, actor: object, pending: Sequence[str], now: datetime) -> Description:
         """`pending` names its timers and effects."""
+        content = type(actor), encode_body(actor), *pending
+        known = self._known.get(content) or self._known.get((content, now))
+        if known is None:
+            if len(self._known) == REMEMBERED_MAX:
+                self._known.clear()
+            known = self._describe(actor, pending, now)
+            self._known[(content, now) if known.is_dated else content] = known
+        shared = known.outline, known.details, known.values, known.roles, known.sizes
+        return Description(*shared, {}, {}, known.kind, known.facts, content)
+
+    def _describe(self, actor: object, pending: Sequence[str], now: datetime) -> Description:
         self._now, described = now, Description({}, {}, {}, {}, {}, {}, {})
         for name in dict.fromkeys(pending):
             count = min(pending.count(name), 2)
@@ -101,7 +123,10 @@ class Surveyor:
                 return
             into.values.setdefault(cls, {}).setdefault(path, []).append(value)
             into.roles.setdefault(value, {})[path] = None
-            outline[f"{path}: {self._class_of(value)}"] = None
+            if isinstance(value, date):
+                self._visit_moment(value, path, into, outline)
+            elif cls is not str or self._is_read(path):
+                outline[f"{path}: {self._class_of(value)}"] = None
         elif value is None or cls is bool or isinstance(value, Enum):
             outline[f"{path}: {value}"] = None
         elif not depth:
@@ -142,19 +167,25 @@ class Surveyor:
             if item.__class__ in ID_TYPES and item in into.roles:
                 into.roles[item].update(own)
 
+    def _visit_moment(
+        self, moment: date, path: str, into: Description, outline: dict[str, None]
+    ) -> None:
+        now: Any = self._now if isinstance(moment, datetime) else self._now.date()
+        distance = bisect(self._durations, abs(cast(timedelta, moment - now)))
+        outline[f"{path}: {'future' if moment > now else 'reached'}"] = None
+        into.details[f"{path}: {moment > now, moment < now, distance}"] = None
+
+    def _is_read(self, path: str) -> bool:
+        """A name or a street that the handlers only store makes no other kind of state."""
+        field = path.rpartition(".")[2].rstrip("[]")
+        return path.endswith("[].value") or field in self.code.attributes_read
+
     def _class_of(self, value: Any) -> object:
         """What a scalar has in common with others of its type."""
         if type(value) is str:
             return repr(value) if value in self._words else bool(value)
         if type(value) in NUMBERS:
             return (value > 0) - (value < 0)
-        if isinstance(value, date):
-            now: Any = self._now if isinstance(value, datetime) else self._now.date()
-            return (
-                value > now,
-                value < now,
-                bisect(self._durations, abs(cast(timedelta, value - now))),
-            )
         return bool(value)
 
     def _fields_of(self, cls: type) -> list[str]:

@@ -20,9 +20,11 @@ from ...actors.invariants import BrokenInvariant, Invariant, Invariants, invaria
 from ...actors.limits import Limits
 from ...actors.simulation import steps
 from ...actors.simulation.app_code import Code
+from ...actors.simulation.fixtures import starting_from
 from ...actors.simulation.scenario import Scenario
 from ...actors.simulation.source import Source
 from ...actors.simulation.steps import CALLERS, Ask, History, Setup
+from ...actors.testing import Folded
 from ..terminal.progress_bar import progress
 from .replay_worker import MARKER
 from .replayers import Nondeterminism, Replayers, name_of
@@ -30,12 +32,23 @@ from .replayers import Nondeterminism, Replayers, name_of
 if TYPE_CHECKING:
     from ...actors.simulation.generation import Generator
 
-HISTORIES_MAX = 200
+HISTORIES_MAX = 500
 """By default."""
 BATCH = 50
 """This many histories are replayed in the other processes while the next ones are generated."""
 COLLECT_OBJECTS = 50_000
 """What the search learns lives long, so frequent garbage collections would find little."""
+
+USE_A_FIXTURE = """Show it the way with a fixture in which they succeed:
+  fold = Folded(app)
+  fold.at(...)  # the app's set-up, and then these commands
+  simulate(app, start=fold)"""
+EXTEND_THE_FIXTURE = "Show it the way: make them succeed in the fixture that you pass as `start`."
+GIVEN_STATE = (
+    "simulate cannot check determinism, because `start` has used `ask_trusted` or a `given` method. "
+    "After `given` or `given_position`, it checks no invariants either. To have both checked, "
+    "prepare the fixture with ordinary commands."
+)
 
 
 @frozen
@@ -106,6 +119,7 @@ class SimulationFailed(ActorsError, AssertionError):
 def simulate(
     app: App,
     *,
+    start: Folded | None = None,
     histories: int | None = None,
     steps_max: int = 60,
     seed: int = 0,
@@ -126,7 +140,9 @@ def simulate(
     that never succeeds is named in a warning, and in the result's `never_succeeded`. The result
     also counts each command's successes, and lists the lines that never ran.
 
-    - `histories`: how many to run. Default: up to 200, within a budget of steps.
+    - `start`: a `Folded` or a `Scenario` that has been through the app's set-up, or its whole happy
+      path. Histories also begin at any point of it. It is not changed.
+    - `histories`: how many to run. Default: up to 500, within a budget of steps.
     - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
     - `keys`: the keys to use, by actor class.
     - `callers`: who sends the commands; "" is anonymous. Default: "", "a", "b", and names from the
@@ -152,6 +168,11 @@ def simulate(
         invariants = invariants_for(app, sys._getframe(1).f_globals)  # pyright: ignore[reportPrivateUsage]
     setup = Setup(app, previous, tuple(invariants), limits)
     _check_empty_state(setup)
+    if start is not None:
+        setup = starting_from(start, setup)
+    if setup.given:
+        _warn(GIVEN_STATE)
+        determinism = False
     if determinism:
         for version in filter(None, (app, previous)):
             name_of(version)
@@ -192,25 +213,33 @@ def simulate(
         collect()
     never_succeeded = generator.guide.never_succeeded()
     if never_succeeded:
-        _warn_of(never_succeeded)
+        _warn(_describe_untested(never_succeeded, has_start=start is not None))
+    return _summary(generator, count, commands, time.monotonic() - began_s)
+
+
+def _summary(generator: "Generator", histories: int, commands: int, seconds: float) -> Simulation:
     outcomes = generator.guide.outcomes.items()
     return Simulation(
-        count,
+        histories,
         commands,
-        time.monotonic() - began_s,
-        never_succeeded,
+        seconds,
+        generator.guide.never_succeeded(),
         {message.__qualname__: each.successes for message, each in outcomes},
         {message.__qualname__: each.tries - each.successes for message, each in outcomes},
-        Code.of(app).lines_outside(generator.lines.reached),
+        Code.of(generator.setup.app).lines_outside(generator.lines.reached),
     )
 
 
-def _warn_of(never_succeeded: dict[str, str]) -> None:
+def _describe_untested(never_succeeded: dict[str, str], *, has_start: bool) -> str:
     listed = "".join(f"\n  {name}: {outcome}" for name, outcome in never_succeeded.items())
-    text = (
+    return (
         f"simulate has not tested what these do, because they never succeeded:{listed}\n"
-        "Give it more histories, or the strategies, keys or callers that they need."
+        f"{EXTEND_THE_FIXTURE if has_start else USE_A_FIXTURE}\n"
+        "Or give it more histories, or the strategies, keys or callers that they need."
     )
+
+
+def _warn(text: str) -> None:
     try:
         warnings.warn(text, stacklevel=3)
     except UserWarning as warning:  # It is no bug, so it must not fail a suite under `-W error`.
@@ -255,7 +284,7 @@ def _report(
     name = cause.name if isinstance(cause, BrokenInvariant) else "simulated_history"
     test = source.function(f"test_{name.replace('.', '_').lower()}")
     try:
-        directory = _save(steps.replay(shrunk, setup)[0], parent, replayers)
+        directory = _save(shrunk, setup, parent, replayers)
         saved = f"Its log is in a data directory: leftfold console {directory}"
     except (ValueError, OSError, ActorsError) as save_error:
         directory, saved = None, f"Its log could not be saved: {save_error}"
@@ -284,9 +313,14 @@ def _expression_for(app: App, source: Source) -> str:
     return source.name(name.module, name.attribute)
 
 
-def _save(scenario: Scenario, parent: Path | str | None, running: Replayers | None) -> Path:
+def _save(
+    history: History, setup: Setup, parent: Path | str | None, running: Replayers | None
+) -> Path:
     if sys.platform != "linux":
         raise ValueError("data directories need Linux. The test above reproduces it anywhere.")
+    if setup.given:
+        raise ValueError("no log leads to the state of `start`.")
+    scenario, _ = steps.replay(history, setup)
     name_of(scenario.apps[-1])
     if parent is not None:
         os.makedirs(parent, exist_ok=True)

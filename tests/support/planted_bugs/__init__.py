@@ -5,7 +5,12 @@ source, each with a short history that shows it. The apps were written from the 
 
 - billing: subscriptions, coupons, invoices and declined cards
 - warehouse: reservations, shipping and returns
-- tickets: a box office; held out, so do not tune the search on it
+- tickets: a box office
+
+The others need four or more steps of set-up, and also have a happy path to start from:
+
+- market: sellers, checkouts, returns and payouts
+- clinic: appointments and insurance claims
 """
 
 import importlib
@@ -14,15 +19,21 @@ from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
 
-APPS = ("billing", "warehouse", "tickets")
+from leftfold.testing import Scenario
+
+DEEP_APPS = ("market", "clinic")
+APPS = ("billing", "warehouse", "tickets", *DEEP_APPS)
 
 
 class Call:
-    """A step that sends a command: `Call("Plan.publish", "basic", cents=500)`."""
+    """A step that sends a command: `Call("Plan.publish", "basic", cents=500)`. An argument may
+    be a function, which gets the app's module."""
 
-    def __init__(self, command, key, /, **arguments):
+    def __init__(self, command, key, /, caller="", **arguments):
         self.actor, self.method = command.split(".")
-        self.key, self.arguments = key, arguments
+        self.key = key
+        self.caller = caller
+        self.arguments = arguments
 
 
 @dataclass(frozen=True)
@@ -34,10 +45,17 @@ class Finish:
 
 
 @dataclass(frozen=True)
+class RunJobs:
+    """A step in which the jobs make this many visits."""
+
+    steps: int
+
+
+@dataclass(frozen=True)
 class Bug:
     old: str
     new: str
-    history: list[Call | Finish | timedelta]  # a timedelta lets that much time pass
+    history: list[Call | Finish | RunJobs | timedelta]  # a timedelta lets that much time pass
 
 
 def bugs(app):
@@ -64,13 +82,31 @@ def load(app, bug, directory):
     return importlib.import_module(name)
 
 
+def happy_path(app, module):
+    """The fixture that the app's author would have."""
+    scenario = Scenario(module.app)
+    for step in importlib.import_module(f"{__name__}.{app}_bugs").HAPPY_PATH:
+        play(scenario, module, step)
+        assert not scenario.refusal
+    return scenario
+
+
 def play(scenario, module, step):
     """Take one step of a history."""
+
+    def built(value):
+        return value(module) if callable(value) else value
+
     if isinstance(step, Call):
         command = getattr(getattr(module, step.actor), step.method)
-        scenario.attempt(step.key, command(**step.arguments))
+        arguments = {name: built(value) for name, value in step.arguments.items()}
+        scenario.attempt(step.key, command(**arguments), caller=step.caller)
     elif isinstance(step, Finish):
         kind = getattr(module, step.effect)
-        scenario.finish(next(e for e in scenario.effects if isinstance(e, kind)), step.result)
+        scenario.finish(
+            next(e for e in scenario.effects if isinstance(e, kind)), built(step.result)
+        )
+    elif isinstance(step, RunJobs):
+        scenario.run_jobs(step.steps)
     else:
         scenario.advance(step)

@@ -1,18 +1,23 @@
-"""With its default settings, `simulate` finds most of the bugs in three realistic apps, and none in
-the correct ones. `pytest -m long -s` shows the figures."""
+"""With its default settings, `simulate` finds most of the bugs in realistic apps, and none in the
+correct ones. `pytest -m long -s` shows the figures."""
 
 import sys
 from statistics import median
 
 import pytest
-from support.planted_bugs import APPS, bugs, load
+from support.planted_bugs import APPS, DEEP_APPS, bugs, happy_path, load
 
 from leftfold.testing import SimulationFailed, simulate
 
-pytestmark = pytest.mark.long
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(3_600),
+    pytest.mark.filterwarnings("ignore:simulate has not tested"),
+]
 
 SEEDS = range(5)
 FOUND_MIN = 8
+FOUND_BEHIND_A_SET_UP_MIN = 6
 
 
 @pytest.fixture(autouse=True)
@@ -20,28 +25,63 @@ def own_path(monkeypatch):
     monkeypatch.setattr(sys, "path", sys.path.copy())
 
 
-def is_found(app, seed, directory):
+@pytest.fixture
+def no_reports(monkeypatch):
+    """Shrinking and saving a history take longer than most searches, and have their own tests."""
+
+    def report(history, error, *_):
+        return SimulationFailed(str(error), history, "", None)
+
+    monkeypatch.setattr("leftfold.tools.simulation.simulate._report", report)
+
+
+def is_found(app, start, seed):
     try:  # The replays in other processes change no history.
-        simulate(app, seed=seed, determinism=False, directory=directory)
+        simulate(app, start=start, seed=seed, determinism=False)
     except SimulationFailed:
         return True
     return False
 
 
-@pytest.mark.timeout(1_800)
-@pytest.mark.filterwarnings("ignore:simulate has not tested")
+def median_found(name, directory, *, has_fixture):
+    searches = {}
+    for bug in bugs(name):
+        module = load(name, bug, directory)
+        searches[bug] = module.app, happy_path(name, module) if has_fixture else None
+    found = []
+    for seed in SEEDS:
+        missed = [bug for bug, search in searches.items() if not is_found(*search, seed)]
+        found.append(len(searches) - len(missed))
+        print(f"{name}, {has_fixture=}, {seed=}: found {found[-1]}, missed {missed}", flush=True)
+    return median(found)
+
+
 @pytest.mark.parametrize("name", APPS)
-def test_most_planted_bugs_are_found(name, tmp_path):
-    apps = {bug: load(name, bug, tmp_path).app for bug in bugs(name)}
+def test_most_planted_bugs_are_found(name, tmp_path, no_reports):
+    found_min = FOUND_BEHIND_A_SET_UP_MIN if name in DEEP_APPS else FOUND_MIN
 
-    missed = [[bug for bug in apps if not is_found(apps[bug], seed, tmp_path)] for seed in SEEDS]
-
-    found = [len(apps) - len(each) for each in missed]
-    print(f"{name}: found {found} of {len(apps)}; missed {missed}")
-    assert median(found) >= FOUND_MIN
+    assert median_found(name, tmp_path, has_fixture=False) >= found_min
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("name", DEEP_APPS)
+def test_most_are_found_from_the_happy_path(name, tmp_path, no_reports):
+    assert median_found(name, tmp_path, has_fixture=True) >= FOUND_MIN
+
+
 @pytest.mark.parametrize("name", APPS)
-def test_a_correct_app_passes(name, seed, tmp_path):
-    assert simulate(load(name, None, tmp_path).app, seed=seed).never_succeeded == {}
+def test_a_correct_app_passes_and_its_commands_succeed(name, tmp_path):
+    app = load(name, None, tmp_path).app
+
+    untested = [
+        [*simulate(app, seed=seed, determinism=seed == 0).never_succeeded] for seed in SEEDS
+    ]
+
+    print(f"{name}: never succeeded {untested}")
+    assert untested.count([]) >= (len(SEEDS) - 1 if name in DEEP_APPS else len(SEEDS))
+
+
+@pytest.mark.parametrize("name", DEEP_APPS)
+def test_a_correct_app_passes_from_the_happy_path(name, tmp_path):
+    module = load(name, None, tmp_path)
+
+    assert simulate(module.app, start=happy_path(name, module)).commands

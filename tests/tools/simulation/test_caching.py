@@ -11,6 +11,8 @@ from leftfold.testing import simulate
 class Desk(Actor[str]):
     @command
     def finish(self, task: int) -> None:
+        if abs(task) > 1_000:
+            raise Rejected("no such task")
         Task.at(task).is_done = True
 
     @command

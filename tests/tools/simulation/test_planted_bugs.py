@@ -3,7 +3,7 @@
 import sys
 
 import pytest
-from support.planted_bugs import APPS, bugs, load, play
+from support.planted_bugs import APPS, DEEP_APPS, bugs, happy_path, load, play
 
 from leftfold.testing import BrokenInvariant, CommandFailed, Scenario
 
@@ -29,3 +29,10 @@ def test_the_history_shows_the_bug(app, bug, tmp_path, monkeypatch):
     scenario = before_the_last_step(buggy)
     with pytest.raises((BrokenInvariant, CommandFailed)):
         play(scenario, buggy, last)
+
+
+@pytest.mark.parametrize(("app", "bug"), [(app, bug) for app in DEEP_APPS for bug in bugs(app)])
+def test_the_happy_path_does_not_show_it(app, bug, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+
+    assert happy_path(app, load(app, bug, tmp_path)).log

@@ -1,0 +1,207 @@
+"""The first steps of a history, which follow a known way (landmarks.py) or a fixture.
+
+Chance seldom gets through a long set-up, and most bugs lie close to a way that works. So a way is
+followed as it is, or with a few changes, or together with a second way whose actors meet its own.
+"""
+
+from collections.abc import Iterator, Sequence
+from datetime import date, timedelta
+from typing import Any
+
+from attrs import define, evolve
+
+from ..fields.text_keys import Key
+from ..limits import SECOND_NS
+from ..schema.routes import Route
+from .renaming import Renaming
+from .steps import Advance, Ask, Finish, History, RunJobs, Step, Upgrade, name_of
+from .walk import Choices, Walk
+
+DETOURS = 2.5
+"""On average, a varied way has so many commands inserted."""
+REDRAWN = 0.3
+"""The share of a varied way's commands that get other numbers."""
+OMITTED = 0.03
+REPEATED = 0.12
+"""The shares of the steps in its second half that are left out, and that are taken twice."""
+SHARING = 0.8
+"""The share of a common set-up that the second way does not repeat with actors of its own."""
+GOAL_TRIES = 3
+
+
+def follow(walk: Walk, way: History) -> Choices:
+    """The steps of a way, with the ids of this run."""
+    renaming = Renaming(walk.run, walk.values)
+    for step in way:
+        yield renaming.apply(step)
+        renaming.learn(step, walk.run.history[-1])
+
+
+def vary(walk: Walk, way: History) -> Choices:
+    """The steps of a way, with other numbers, and with a few steps inserted or left out."""
+    rng = walk.rng
+    follower = _Follower(walk)
+    for at, move in enumerate(follower.moves(way)):
+        step = move.step
+        # Early steps are common to many ways, so their detours have been tried more often.
+        detour_odds = DETOURS * 2 * at / len(way) ** 2
+        if rng.random() < detour_odds:
+            yield from walk.probe(("before", name_of(step)), is_detour=True)
+        is_late = at > len(way) / 2
+        if is_late and rng.random() < OMITTED and not isinstance(step, Upgrade):
+            continue
+        yield from follower.take(move, redraws=rng.random() < REDRAWN)
+        if is_late and isinstance(step, Ask) and rng.random() < REPEATED:
+            yield walk.run.history[-1]
+
+
+def combine(walk: Walk, first: History, second: History) -> Choices:
+    """The steps of two ways, side by side or one after the other. Up to a random point, the second
+    uses the actors that the first has set up."""
+    rng = walk.rng
+    moves = list(_Follower(walk).moves(first))
+    shared_count = rng.randrange(len(second))
+    lead = len(moves)
+    if rng.random() < 0.5 and Upgrade() not in first:
+        lead = shared_count
+    for move in moves[:lead]:
+        yield from move.follower.take(move)
+    others = list(_Follower(walk).moves(second, shared_count))
+    queues = [moves[lead:], others]
+    while queues := [queue for queue in queues if queue]:
+        rng.shuffle(queues)
+        move = min(queues, key=lambda queue: queue[0].time_ns).pop(0)
+        yield from move.follower.take(move)
+
+
+def gather(walk: Walk, goal: Route, ways: Sequence[History]) -> Choices:
+    """The steps of several ways on common actors, and then a command that may need them all."""
+    moves = list(_Follower(walk).moves(ways[0]))
+    for way in ways[1:]:
+        added = list(_Follower(walk, sharing=1).moves(way, len(way)))
+        # The goal may need a second buyer, or a second seat of the same show.
+        roll = walk.rng.random()
+        if roll < 0.4:
+            _unshare_last_actor(added)
+        elif roll < 0.8:
+            added[-1].is_shared = False
+        moves += added
+    for move in sorted(moves, key=lambda move: move.time_ns):
+        yield from move.follower.take(move, redraws=walk.rng.random() < REDRAWN)
+    keys = walk.arguments.existing_keys(goal.actor)
+    key = keys[-1] if keys and not goal.method.creates else None
+    for _ in range(GOAL_TRIES):
+        yield walk.arguments.candidate(goal, key)
+        yield from walk.insist()
+        if walk.run.scenario.refusal is None:
+            return
+
+
+def _unshare_last_actor(moves: "list[_Move]") -> None:
+    asks = [(move, move.step.key) for move in moves if isinstance(move.step, Ask)]
+    for move, key in asks:
+        if key == asks[-1][1]:
+            move.is_shared = False
+
+
+@define
+class _Move:
+    """A step of a way, and the time in this run at which it ends."""
+
+    follower: "_Follower"
+    step: Step
+    time_ns: int
+    is_shared: bool
+    """Whether the step is left out if the run has already taken its like."""
+
+
+class _Follower:
+    """Follows one way from now on, in a state that may differ from the one that it was found in."""
+
+    def __init__(self, walk: Walk, sharing: float = SHARING) -> None:
+        self._sharing = sharing
+        self._met: set[tuple[str, Key]] = set()
+        """The actors that have had a command, by their keys in the way."""
+        self._walk = walk
+        self._run = walk.run
+        self._renaming = Renaming(walk.run, walk.values)
+        self._delay = timedelta(seconds=(walk.run.scenario.time_ns - walk.run.began_ns) / SECOND_NS)
+
+    def moves(self, way: History, shared_count: int = 0) -> Iterator[_Move]:
+        time_ns = self._run.scenario.time_ns
+        for at, step in enumerate(way):
+            if isinstance(step, Advance):
+                time_ns += round(step.seconds * SECOND_NS)
+            yield _Move(self, step, time_ns, is_shared=at < shared_count)
+
+    def take(self, move: _Move, *, redraws: bool = False) -> Choices:
+        step = move.step
+        taken_before = len(self._run.history)
+        if isinstance(step, Ask):
+            shares = move.is_shared and self._walk.rng.random() < self._sharing
+            yield from self._ask(step, shares, redraws)
+        elif isinstance(step, Advance):
+            wait_ns = max(0, move.time_ns - self._run.scenario.time_ns)
+            yield from self._walk.pauses.legs(wait_ns / SECOND_NS)
+        elif isinstance(step, RunJobs):
+            yield self._walk.run_jobs(step.steps)
+        elif not isinstance(step, Finish) or self._run.owner_of(step):
+            yield self._renaming.apply(step)
+        if len(self._run.history) > taken_before:
+            self._renaming.learn(step, self._run.history[-1])
+
+    def _ask(self, original: Ask, shares: bool, redraws: bool) -> Choices:
+        route = self._run.setup.route_of(original)
+        self._choose_actor(route, original, shares)
+        step = self._adapted(original)
+        if shares and (alike := self._taken_like(step)):
+            self._renaming.learn(original, alike)
+            return
+        if redraws:
+            yield self._walk.arguments.with_other_amounts(step)
+            if self._run.scenario.refusal is None:
+                return
+        yield step
+        yield from self._walk.insist()
+
+    def _choose_actor(self, route: Route, step: Ask, shares: bool) -> None:
+        """At an actor's first command, decide whether it is one that the run already has."""
+        actor = route.actor
+        arguments = self._walk.arguments
+        if (actor.name, step.key) in self._met:
+            return
+        self._met.add((actor.name, step.key))
+        keys = arguments.existing_keys(actor)
+        exists = self._renaming.key(actor.name, step.key) in keys
+        if shares and not route.method.creates and (awaited := arguments.absent_keys(actor)):
+            self._renaming.add(step.key, awaited[-1], actor.name)
+        elif shares and keys and not exists:
+            self._renaming.add(step.key, keys[-1], actor.name)
+        elif not shares and exists and arguments.may_invent_keys(actor):
+            has_created = (actor.name, step.key) in step.ids
+            if route.method.creates or (has_created and self._walk.rng.random() < 0.7):
+                self._renaming.add(step.key, arguments.unused(actor.key), actor.name)
+
+    def _taken_like(self, step: Ask) -> Ask | None:
+        """An earlier command of the same name for the same actor."""
+        for change in self._run.changes:
+            ask = change.step
+            if isinstance(ask, Ask) and ask.key == step.key and name_of(ask) == name_of(step):
+                return ask
+        return None
+
+    def _adapted(self, original: Ask) -> Ask:
+        """The command with the current ids, and with its dates as far ahead as they were."""
+        step = self._renaming.apply(original)
+        assert isinstance(step, Ask)
+        if not self._delay:
+            return step
+
+        def delayed(value: Any, _name: str, _notes: object) -> Any:
+            try:
+                return value + self._delay if isinstance(value, date) else value
+            except OverflowError:
+                return value
+
+        message = self._walk.values.replace(step.message.__class__, step.message, delayed)
+        return evolve(step, message=message)

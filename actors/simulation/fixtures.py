@@ -1,0 +1,208 @@
+"""Reads the history of a `Folded` that a test has prepared, so that a search can start from it.
+
+The steps come from the fixture's log, and from what a `Scenario` notes beside it. Each is taken on a
+copy as it is read, and writes the same entries there. The fixture itself never changes.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+
+from attrs import evolve
+
+from ..effect import GaveUp
+from ..limits import SECOND_NS, Limits
+from ..machine.requests.system import DECODERS
+from ..machine_state.jobs import read_batch
+from ..protocol.slot_layout import COMMAND, EntryKind, SlotType
+from ..schema.routes import NO_KEY, decode_key, encode_body
+from ..system_messages.system_requests import SYSTEM, FinishEffect, GiveUpEffect
+from ..testing import SESSION, CommandFailed, Folded, LoggedEntry, slots_of
+from . import steps
+from .run import Trial, pending_effects
+from .scenario import Scenario
+from .steps import Advance, Ask, Call, Finish, ReturnPost, RunJobs, Setup, Step, Upgrade
+
+LOGGED_CALLS = ("connect", "ask_system")
+"""Any other `Call` leaves a state that the log does not explain."""
+
+
+def starting_from(fixture: object, setup: Setup) -> Setup:
+    """The setup with the fixture's settings and steps. Raises if they cannot be repeated."""
+    if not isinstance(fixture, Folded):
+        raise TypeError(f"`start` is a Folded or a Scenario, not {fixture!r}")
+    if fixture.apps not in ([setup.app], [setup.previous], [setup.previous, setup.app]):
+        raise ValueError(
+            "`start` runs another App: create it with the App that you simulate, or with "
+            "`previous`, and upgrade it at most once"
+        )
+    upgrades = fixture.apps[0] is not setup.app
+    setup = evolve(setup, seed=fixture.machine.seed, time_ns=fixture.log[0].time_ns)
+    if setup.limits is None and fixture.machine.limits != Limits():
+        setup = evolve(setup, limits=fixture.machine.limits)
+    if isinstance(fixture, Scenario):
+        setup = evolve(setup, time_ns=fixture.started_ns)
+        if fixture.apps[-1] is setup.app:
+            invariants = dict.fromkeys((*setup.invariants, *fixture.added_invariants))
+            setup = evolve(setup, invariants=tuple(invariants))
+
+    copy = steps.begin(setup, upgrades, Trial)
+    copy.checks_invariants = False
+    history = list(_Reader(fixture, copy, setup).read())
+    if _actors_of(copy) != _actors_of(fixture):
+        raise ValueError(
+            "repeating the steps of `start` leaves other actors than it has. If it assigns to an "
+            "actor's fields, send a command instead. Otherwise, look for nondeterminism with "
+            "`check_replay()`"
+        )
+    if upgrades and Upgrade() not in history:
+        history.append(Upgrade())
+
+    given_count = 0
+    for count, step in enumerate(history, 1):
+        if isinstance(step, Call) and step.method not in LOGGED_CALLS:
+            given_count = count
+    if given_count and setup.previous is not None:
+        raise ValueError("with `previous`, prepare `start` without `given` and `ask_trusted`")
+    return evolve(setup, given=tuple(history[:given_count]), fixture=tuple(history[given_count:]))
+
+
+def _actors_of(fold: Folded) -> dict[tuple[int, bytes], bytes]:
+    return {
+        (type_id, key): encode_body(instance)
+        for type_id, instances in fold.machine.state.actors.items()
+        for key, instance in instances.items()
+    }
+
+
+class _Reader:
+    """Turns a log into steps. The length of the copy's log is its position in the fixture's."""
+
+    def __init__(self, fixture: Folded, copy: Trial, setup: Setup) -> None:
+        self._fixture = fixture
+        self._copy = copy
+        self._setup = setup
+        self._noted = deque(fixture.noted_calls if isinstance(fixture, Scenario) else ())
+        self._callers = {SESSION: ""}
+        for entry in fixture.log:
+            if entry.kind == EntryKind.COMMANDS:
+                command = _Command(entry)
+                if command.opens_session:
+                    self._callers[command.session] = command.key.decode()
+
+    def read(self) -> Iterator[Step]:
+        log = self._fixture.log
+        while self._noted or len(self._copy.log) < len(log):
+            position = len(self._copy.log)
+            if self._noted and self._noted[0].position <= position:
+                yield self._take(self._noted_step())
+            elif log[position].kind == EntryKind.TIME and not read_batch(log[position].body):
+                yield self._advance()
+            else:
+                yield self._take(self._step_at(position))
+                if len(self._copy.log) == position:
+                    raise _unrepeatable(position)
+
+    def _take(self, step: Step) -> Step:
+        with suppress(CommandFailed):  # The search reports it, with a test.
+            steps.run(step, self._copy, self._setup)
+        return step
+
+    def _noted_step(self) -> Step:
+        call = self._noted.popleft()
+        if call.method == "attempt":
+            return Ask(*call.arguments)
+        if call.method == "return_post":
+            post, reason = call.arguments
+            return ReturnPost(self._copy.posts.index(post), reason)
+        return Call(call.method, call.arguments, call.keywords)
+
+    def _advance(self) -> Advance:
+        """One call of `advance` ends with an entry at which no timer is due."""
+        copy = self._copy
+        began_ns = copy.time_ns
+        for entry in self._fixture.log[len(copy.log) :]:
+            if entry.kind != EntryKind.TIME:
+                break
+            deadline_ns = copy.machine.next_deadline_ns
+            copy.time_ns = entry.time_ns
+            copy.apply(entry.kind, entry.body)
+            if not entry.body and (deadline_ns is None or deadline_ns > entry.time_ns):
+                break
+        return Advance((copy.time_ns - began_ns) / SECOND_NS)
+
+    def _step_at(self, position: int) -> Step:
+        entry = self._fixture.log[position]
+        if entry.kind == EntryKind.COMMANDS:
+            return self._command_at(position)
+        if entry.kind == EntryKind.UPGRADE and self._copy.apps != self._fixture.apps:
+            return Upgrade()
+        if entry.kind == EntryKind.TIME:
+            job_id, count = read_batch(entry.body)[0]
+            for number, job in enumerate(self._copy.jobs):
+                if job.id == job_id:
+                    return RunJobs(count, number)
+        raise _unrepeatable(position)
+
+    def _command_at(self, position: int) -> Step:
+        command = _Command(self._fixture.log[position])
+        caller = self._callers[command.session]
+        if command.opens_session:
+            if self._is_followed_by_command(position, command.session):
+                return self._command_at(position + 1)
+            return Call("connect", (caller,))  # For a query, which is not in the log.
+        if command.message_id == SYSTEM:
+            return self._request(DECODERS[command.version](command.body))
+        app = self._copy.app
+        try:
+            message = app.decode(command.message_id, command.body, command.version)
+        except ValueError:
+            raise _unrepeatable(position) from None
+        actor = app.route_for(message.__class__).actor
+        key = NO_KEY if actor.is_keyless else decode_key(actor.key, command.key)
+        return Ask(key, message, caller)
+
+    def _is_followed_by_command(self, position: int, session: bytes) -> bool:
+        """Such a command opens its session by itself."""
+        log = self._fixture.log
+        following = position + 1
+        if following == len(log) or (self._noted and self._noted[0].position == following):
+            return False
+        entry = log[following]
+        return entry.kind == EntryKind.COMMANDS and _Command(entry).session == session
+
+    def _request(self, request: object) -> Step:
+        """The step for a request of a worker or an operator."""
+        if isinstance(request, FinishEffect | GiveUpEffect):
+            for effect in pending_effects(self._copy):
+                if effect.key == request.key:
+                    return Finish(effect.cls, effect.number, self._result_in(request))
+        return Call("ask_system", (request,))
+
+    def _result_in(self, request: FinishEffect | GiveUpEffect) -> object:
+        if isinstance(request, GiveUpEffect):
+            return GaveUp()
+        outcome = request.outcome
+        return self._copy.app.decode(outcome.message_id, outcome.body, outcome.version)
+
+
+class _Command:
+    """The command in an entry of a `Folded`."""
+
+    def __init__(self, entry: LoggedEntry) -> None:
+        slot = slots_of(entry.body)[-1]
+        length, type_, message_id, session, _, _, key_length, version = COMMAND.unpack_from(slot)
+        key_end = COMMAND.size + key_length
+        self.opens_session: bool = type_ == SlotType.OPEN
+        self.session: bytes = session
+        self.message_id: int = message_id
+        self.version: int = version
+        self.key = slot[COMMAND.size : key_end]
+        self.body = slot[key_end:length]
+
+
+def _unrepeatable(position: int) -> ValueError:
+    return ValueError(
+        f"entry {position + 1} in the log of `start` cannot be repeated: prepare it without "
+        "invalid arguments, refused upgrades and calls of `apply`"
+    )

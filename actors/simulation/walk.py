@@ -1,0 +1,279 @@
+"""The new steps of a history: each is drawn from a few candidates, by their promise.
+
+The methods that yield steps choose each one once the run has taken the one before it.
+"""
+
+from collections.abc import Hashable, Iterator
+from random import Random
+from typing import cast
+
+from attrs import evolve
+
+from ..app import App
+from ..effect import GaveUp
+from ..fields.text_keys import Key
+from ..machine.jobs.waits import Waits
+from ..machine_state.pending_effects import EFFECT
+from ..machine_state.timers import Timer
+from ..schema.routes import Route, reply_types
+from .arguments import Arguments
+from .guidance import Candidate, Guide, is_external
+from .pauses import Pauses
+from .renaming import Renaming
+from .run import Run, ids_in, pending_effects
+from .source import fields_of
+from .steps import Advance, Ask, Finish, Restart, ReturnPost, RunJobs, Step, name_of
+from .values import KEYS, Values
+
+CANDIDATES = 2
+JOB_STEPS = (1, 1, 2, 100)
+REPEATS = (1, 1, 2, 3, 5, 12)
+COPIES_MAX = 6
+COPIED_STEPS_MAX = 6
+RETRIES_MAX = 6
+PROBES = 0.35
+"""The share of the steps that are chosen by what the history has done, not by one actor's state."""
+RETRIES_PER_SUCCESS = 3
+PAUSES_PER_SUCCESS = 2
+"""What it is worth to get past a refusal. A pause costs more, since it cannot be taken back."""
+
+Choices = Iterator[Step | Candidate]
+
+
+class Walk:
+    """Chooses steps for one run, based on its state."""
+
+    def __init__(
+        self,
+        run: Run,
+        guide: Guide,
+        values: Values,
+        arguments: Arguments,
+        pauses: Pauses,
+        rng: Random,
+    ) -> None:
+        self.run = run
+        self.guide = guide
+        self.values = values
+        self.arguments = arguments
+        self.pauses = pauses
+        self.rng = rng
+        apps = run.scenario.apps[0], run.setup.app
+        self._routes = {app: self._some_routes(app) for app in apps}
+
+    def steps(self) -> Choices:
+        """Steps of every kind, without end."""
+        rng = self.rng
+        posts = self.run.scenario.posts
+        while True:
+            roll = rng.random()
+            if roll < 0.005:
+                yield Restart()
+            elif roll < 0.02:
+                yield self.pauses.any_pause()
+            elif roll < 0.035:
+                yield self.pauses.short_pause()
+            elif roll < 0.3 and self._ready_jobs():
+                yield self.run_jobs(rng.choice(JOB_STEPS))
+            elif roll > 0.9 and posts:
+                yield ReturnPost(rng.randrange(len(posts)))
+            elif rng.random() < PROBES and self.run.changes:
+                yield from self.probe(("after", self.guide.milestone))
+            else:
+                yield from self._promising_step()
+
+    def probe(self, occasion: Hashable, *, is_detour: bool = False) -> Choices:
+        """A command for one of the latest actors that has seldom been sent on this occasion. Rare
+        commands come first, and above all those that have never succeeded."""
+        run = self.run
+        tallies = self.guide.tallies[occasion]
+        options: list[tuple[Route, Key]] = []
+        weights: list[float] = []
+        for route in self._routes[run.scenario.apps[-1]]:
+            if route.method.creates or run.scenario.app.is_query(route.message):
+                continue
+            for key in self.arguments.existing_keys(route.actor)[-1:]:
+                actor = run.described(route.actor.name, key)
+                worth = self.guide.worth(route.message.__qualname__, actor, is_detour=is_detour)
+                options.append((route, key))
+                weights.append(worth / (1 + tallies[route].successes))
+        if options:
+            ((route, key),) = self.rng.choices(options, weights)
+            yield self.arguments.candidate(route, key)
+            yield from self.insist()
+            tallies[route].successes += run.scenario.refusal is None
+            yield from self._variations()
+
+    def insist(self) -> Choices:
+        """If the last command was refused, try it with other arguments or at a later time, for as
+        long as that has helped against such a refusal before."""
+        run = self.run
+        best = run.history[-1]
+        if not isinstance(best, Ask) or not run.is_refused():
+            return
+        route = run.setup.route_of(best)
+        code = run.surveyor.code.of_route(route)
+        address = route.actor.name, best.key
+        has_arguments = bool(fields_of(route.message)) or "caller" in code.names
+        obstacle = self.guide.obstacle(run)
+        for _ in range(RETRIES_MAX):
+            if has_arguments and self.rng.random() < obstacle.other_arguments.odds(
+                RETRIES_PER_SUCCESS
+            ):
+                remedy = obstacle.other_arguments
+                yield self.arguments.retry(best)
+            elif (
+                code.reads_time
+                and self.rng.random() < obstacle.waiting.odds(PAUSES_PER_SUCCESS)
+                and (seconds := self.pauses.seconds_to_a_moment(address, code))
+            ):
+                remedy = obstacle.waiting
+                yield from self.pauses.legs(seconds)
+                yield best
+            else:
+                return
+            remedy.tries += 1
+            if not run.is_refused():
+                remedy.successes += 1
+                return
+            if len(run.lines.path) > obstacle.lines_count:
+                remedy.successes += 1
+                best = cast(Ask, run.history[-1])
+                obstacle = self.guide.obstacle(run)
+
+    def run_jobs(self, steps: int) -> RunJobs:
+        """On replicas each job has its own pace, so any of them may take the next steps."""
+        ready = self._ready_jobs()
+        if len(ready) <= 1:
+            return RunJobs(steps)
+        ids = [job.id for job in self.run.scenario.jobs]
+        return RunJobs(steps, ids.index(self.rng.choice(ready)))
+
+    def ending(self) -> Choices:
+        """A forgotten timer or a late result does its harm only when it arrives."""
+        considered: set[Hashable] = set()
+        while True:
+            if self._ready_jobs():
+                yield self.run_jobs(JOB_STEPS[-1])
+                continue
+            if self.rng.random() < 0.9 and (results := self._results(CANDIDATES)):
+                chosen = self._choose(results)
+                if chosen.actor.content not in considered:  # Or it only starts the effect again.
+                    considered.add(chosen.actor.content)
+                    yield chosen
+                    continue
+            if (timer := self._awaited_timer(considered)) is None:
+                return
+            yield from self.pauses.legs(self.pauses.seconds_until(timer))
+
+    def _awaited_timer(self, considered: set[Hashable]) -> Timer | None:
+        run = self.run
+        for timer in self.pauses.timers():
+            name = run.name_of(timer)
+            actor = run.described(*run.address_of(*timer.owner))
+            if (timer.owner, name, actor.kind) not in considered:
+                considered.add((timer.owner, name, actor.kind))
+                if self.guide.is_awaited(self.rng, name, actor):
+                    return timer
+        return None
+
+    def _promising_step(self) -> Choices:
+        run = self.run
+        is_old_client = self.rng.random() < 0.2
+        routes = self._routes[run.scenario.apps[0 if is_old_client else -1]]
+        candidates = [*self.arguments.candidates(routes, CANDIDATES), *self._waits()]
+        if self.rng.random() < 0.7:
+            candidates += self._results(1)
+        chosen = self._choose(candidates)
+        if isinstance(chosen.step, Advance):
+            legs = self.pauses.legs(chosen.step.seconds)
+            yield evolve(chosen, step=next(legs))
+            yield from legs
+            return
+        yield chosen
+        if self.guide.is_rare(self.rng, chosen):
+            yield from self.insist()
+        yield from self._variations()
+
+    def _choose(self, candidates: list[Candidate]) -> Candidate:
+        weights = [self.guide.promise(at.name, at.actor, at.situation) for at in candidates]
+        return self.rng.choices(candidates, weights)[0]
+
+    def _some_routes(self, app: App) -> dict[Route, float]:
+        """The routes with their weights. Each history neglects some commands, or long sequences of
+        the others would be rare."""
+        commands = [route for route in app.commands.values() if is_external(app, route)]
+        if not commands:
+            raise ValueError(f"App {app.name!r} has no command that a client may send")
+        chosen = [route for route in commands if route.method.creates or self.rng.random() < 0.8]
+        queries = [route for route in app.queries.values() if not route.method.internal]
+        return dict.fromkeys(commands, 0.1) | dict.fromkeys(queries, 0.2) | dict.fromkeys(chosen, 1)
+
+    def _variations(self) -> Choices:
+        """Sometimes more of what has just succeeded, since that is how limits are exceeded."""
+        rng = self.rng
+        run = self.run
+        step = run.history[-1]
+        if not (isinstance(step, Ask) and run.written and self.guide.varies(rng, name_of(step))):
+            return
+        count = rng.choice(REPEATS)
+        if rng.random() < 0.6:
+            for repeats in range(count + 1):
+                yield step
+                if repeats and run.scenario.refusal is not None:
+                    self.guide.limits_met[name_of(step)] += 1
+                if not run.written:
+                    return
+        elif ids := _ids_of(step):
+            # The steps that have led here, for another actor or item.
+            old = rng.choice(ids)
+            asks = [change.step for change in run.changes if isinstance(change.step, Ask)]
+            copied = [ask for ask in asks if old in _ids_of(ask)]
+            copied = [*copied[:-1][: rng.randrange(COPIED_STEPS_MAX)], step]
+            for _ in range(min(count + 1, COPIES_MAX)):
+                renaming = Renaming(run, self.values)
+                renaming.add(old, self.arguments.unused(type(old)))
+                for ask in copied:
+                    yield renaming.apply(ask)
+                    renaming.learn(ask, run.history[-1])
+                if run.scenario.refusal is not None:
+                    return
+
+    def _waits(self) -> Iterator[Candidate]:
+        """Sometimes a pause until a timer fires, and one until a moment that an actor holds."""
+        rng = self.rng
+        run = self.run
+        if rng.random() < 0.3 and (timers := self.pauses.timers()):
+            timer = rng.choice(timers)
+            if timer.message_id == EFFECT or rng.random() < 0.5:
+                timer = timers[0]
+            step = Advance(self.pauses.seconds_until(timer))
+            yield self.guide.candidate(run.name_of(timer), step, run, run.address_of(*timer.owner))
+        if rng.random() < 0.4 and (dated := run.dated_actors()):
+            address = rng.choice(dated)
+            if seconds := self.pauses.seconds_to_a_moment(address, run.surveyor.code):
+                step = self.pauses.at_most(seconds)
+                yield self.guide.candidate(name_of(step), step, run, address)
+
+    def _results(self, count: int) -> list[Candidate]:
+        """So many results for the pending effects, if there are any."""
+        run = self.run
+        effects = pending_effects(run.scenario)
+        candidates: list[Candidate] = []
+        for effect in effects and self.rng.choices(effects, k=count):
+            cls = self.rng.choice((GaveUp, *reply_types(effect.cls) * 3))
+            result = GaveUp() if cls is GaveUp else self.values.message(cls, self.rng)
+            step = Finish(effect.cls, effect.number, result)
+            owner = run.address_of(*effect.owner)
+            candidates.append(self.guide.candidate(name_of(step), step, run, owner))
+        return candidates
+
+    def _ready_jobs(self) -> list[int]:
+        machine = self.run.scenario.machine
+        waits = Waits(machine.state, machine.active_limits.timers_max)
+        return [job.id for job in waits.ready_jobs()]
+
+
+def _ids_of(step: Ask) -> list[Key]:
+    ids = [id for id in ids_in(step.message) if type(id) is not int]
+    return [id for id in (step.key, *ids, step.caller) if id and type(id) in KEYS]
