@@ -117,13 +117,13 @@ def names_changed_by(app: App, route: Route) -> set[str]:
     _, codes = _reach(app, route)
     names = set[str]()
     for code in codes:
-        for first, second in pairwise(_instructions(code)):
+        for first, second in pairwise(instructions_in(code)):
             is_chain = first.opname in LOADS and second.opname in LOADS
             is_mutation = is_chain and second.argval in (*WRITING_METHODS, *EXCHANGING_METHODS)
             if is_mutation or first.opname == "STORE_ATTR":
                 names.add(first.argval)
         # Such an instruction does not say which dict it changes.
-        if any(each.opname in ITEM_STORES for each in _instructions(code)):
+        if any(each.opname in ITEM_STORES for each in instructions_in(code)):
             names |= _dict_fields(app).intersection(_loaded(code))
     return names
 
@@ -139,7 +139,7 @@ def has_loop(app: App, migration: Route) -> bool:
     if REPEATING_CALLS & names_used_by(app, migration):
         return True
     _, codes = _reach(app, migration)
-    if any(each.opname == "FOR_ITER" for code in codes for each in _instructions(code)):
+    if any(each.opname == "FOR_ITER" for code in codes for each in instructions_in(code)):
         return True
     # No instruction marks a `while` on every version of Python.
     function = _parsed(mark_of(migration).source)
@@ -273,11 +273,12 @@ def _is_authors(function: FunctionType, packages: set[str]) -> bool:
 
 
 def _loaded(code: CodeType) -> Iterator[str]:
-    return (each.argval for each in _instructions(code) if each.opname in LOADS)
+    return (each.argval for each in instructions_in(code) if each.opname in LOADS)
 
 
-def _instructions(code: CodeType) -> Iterator[dis.Instruction]:
+def instructions_in(code: CodeType) -> Iterator[dis.Instruction]:
+    """Yield the instructions of nested code too, since only some Pythons inline a comprehension."""
     yield from (each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG")
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _instructions(constant)
+            yield from instructions_in(constant)

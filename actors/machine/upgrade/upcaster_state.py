@@ -5,6 +5,9 @@ the preparation. A counter, or a set of the values seen so far, would give each 
 
 This reads the code instead of watching it run, so that the verdict does not depend on the calls that
 a replica has made already. A variable that is only read, or only written, is harmless.
+
+A cache is allowed too: a variable or a dict that the code tests before filling it. Whether its values
+follow from their keys is left to the trial in upgrade_checks.py.
 """
 
 import dis
@@ -17,10 +20,19 @@ from random import Random
 from types import CodeType, FunctionType
 from typing import NamedTuple
 
-from .migration_code import EXCHANGING_METHODS, ITEM_STORES, LOADS, WRITING_METHODS, with_helpers
+from .migration_code import (
+    EXCHANGING_METHODS,
+    ITEM_STORES,
+    LOADS,
+    WRITING_METHODS,
+    instructions_in,
+    with_helpers,
+)
 
 CONTAINERS = (list, dict, set, deque)
 VARIABLE_STORES = ("STORE_GLOBAL", "STORE_DEREF")
+TESTS = ("POP_JUMP", "JUMP_IF", "TO_BOOL", "UNARY_NOT")
+"""How the instructions begin that test a value for truth or for None, on any version of Python."""
 
 
 class _Use(NamedTuple):
@@ -29,15 +41,22 @@ class _Use(NamedTuple):
     name: str
     reads: bool
     writes: bool
+    tests: bool = False
+    """Whether it could be asking if a cache has been filled."""
+    counts: bool = False
+    """Whether it is like `total += 1` or `len(seen)`, for which a cache has no need."""
 
 
 def state_of(upcaster: object) -> list[str]:
-    """The names of the variables that an upcaster and its helpers both write and read."""
+    """The names of the variables that an upcaster and its helpers write and read, except caches."""
     uses: list[_Use] = []
     for function in with_helpers([upcaster]):
         uses += _uses(function.__code__, function.__globals__, _closure_of(function))
     written = {use.name for use in uses if use.writes}
-    return sorted(written.intersection(use.name for use in uses if use.reads))
+    read = {use.name for use in uses if use.reads}
+    tested = {use.name for use in uses if use.tests}
+    caches = tested - {use.name for use in uses if use.counts}
+    return sorted((written & read) - caches)
 
 
 def _closure_of(function: FunctionType) -> dict[str, object]:
@@ -49,13 +68,16 @@ def _closure_of(function: FunctionType) -> dict[str, object]:
 
 
 def _uses(code: CodeType, module: dict[str, object], closure: dict[str, object]) -> Iterator[_Use]:
-    instructions = [each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG"]
+    instructions = [each for each in instructions_in(code) if each.opname != "COPY"]
     # In `seen[key] = 1` and `count += 1`, the store starts where the variable's name does.
     stores = {
         _start(each): each.opname
         for each in instructions
         if each.opname in (*VARIABLE_STORES, *ITEM_STORES)
     }
+    assigned = {each.argval for each in instructions if each.opname in VARIABLE_STORES}
+    increments = {_start(each) for each in instructions if each.argrepr in ("+=", "-=")}
+    measured = {_start(each) for called, each in pairwise(instructions) if called.argval == "len"}
     for instruction, following in pairwise(instructions):
         name = instruction.argval
         if instruction.opname.endswith("_GLOBAL"):
@@ -64,11 +86,18 @@ def _uses(code: CodeType, module: dict[str, object], closure: dict[str, object])
             kind = type(closure[name])
         else:
             continue
+        if name in assigned:
+            kind = object  # What it holds now depends on the calls that this replica has made.
         method = following.argval if following.opname in LOADS else ""
-        yield _use(name, kind, stores.get(_start(instruction), ""), method)
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _uses(constant, module, closure)
+        start = _start(instruction)
+        use = _use(name, kind, stores.get(start, ""), method)
+        is_tested = following.opname.startswith(TESTS)
+        if issubclass(kind, dict):
+            looks_up = following.opname == "CONTAINS_OP" or method == "get"
+            tests = is_tested or looks_up or "KeyError" in code.co_names
+        else:
+            tests = is_tested and name in assigned
+        yield use._replace(tests=tests, counts=start in increments or start in measured)
 
 
 def _use(name: str, kind: type, store: str, method: str) -> _Use:

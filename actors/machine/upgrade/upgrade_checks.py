@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from decimal import Decimal, localcontext
+from itertools import count
 from typing import Any, NoReturn, cast
 
 from ... import _native
@@ -46,6 +47,7 @@ SCALARS: dict[str, object] = {
 VARIANTS = 8
 """Samples of each class. They differ in their booleans, enums and unions, to reach more branches."""
 DEPTH_MAX = 6
+_TRIAL_NUMBERS = count()
 
 
 class _Compared(Exception):
@@ -111,18 +113,34 @@ def _kept_state(was: Schema, now: Versions) -> str:
 
 
 def _varying_result(old: Schema, was: Schema, now: Versions) -> str:
-    """Convert one sample twice. That shows the state which an object or a library hides."""
-    samples = [_record(old, was, 0, 0), _record(old, was, 0, 0)]
+    """Convert one sample twice. That shows the state which an object or a library hides.
+
+    The verdict must not depend on whether this process has made the trial before, although the
+    upcaster may remember what it has seen. So the texts of the sample are always new to it, and the
+    other values never are, because a first conversion shows them.
+    """
+    text = f"a{next(_TRIAL_NUMBERS)}"
+    sample = _record(old, was, 0, 0)
+    samples = [sample, _with_text(sample, text), _with_text(sample, text)]
     # An upcaster need not cope with a sample, or make anything of it that can be encoded.
     with suppress(UpcastFailed, TypeError, ValueError, OverflowError, RecursionError):
         for step in range(was["version"], now.current):
             for at, fields in enumerate(samples):
                 with localcontext():
                     samples[at] = now.lift_once(step, fields)
-            first, second = (_native.with_sorted_sets(encode, fields) for fields in samples)
+            first, second = (_native.with_sorted_sets(encode, fields) for fields in samples[1:])
             if first != second:
                 return f"{now.steps[step][0]} gives different results for the same fields"
     return ""
+
+
+def _with_text(value: Any, text: str) -> Any:
+    """A copy of a sample, with this in place of each made-up string."""
+    if value.__class__ is dict:
+        return {key: _with_text(item, text) for key, item in value.items()}
+    if value.__class__ is list:
+        return [_with_text(item, text) for item in value]
+    return text if value == SCALARS["str"] else value
 
 
 def invented_fields(old: Schema, new: App) -> Iterator[Incompatibility]:

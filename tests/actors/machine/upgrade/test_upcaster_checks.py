@@ -89,6 +89,19 @@ def successor(value):
 
 class Serial:
     last = 0
+    seen = set()
+
+def remembered(value, compute):
+    if value not in SEEN:
+        SEEN[value] = compute(value)
+    return SEEN[value]
+
+TABLE = None
+def table():
+    global TABLE
+    if TABLE is None:
+        TABLE = {5: 6}
+    return TABLE
 """
 
 
@@ -102,13 +115,16 @@ class Serial:
         "SEEN[fields['cents']] = 1; fields['cents'] = len(SEEN)",
         "CALLS.append(1); fields['cents'] = len(CALLS) // 100",
         "CALLS[:] = CALLS or [fields['cents']]; fields['cents'] = CALLS[0]",
+        "fields['cents'] = remembered(fields['cents'], lambda _: len(SEEN))",
+        "fields['cents'] = SEEN[0] = SEEN.get(0, 0) + 1",
+        "fields['cents'] = int(fields['x'] in Serial.seen); Serial.seen.add(fields['x'])",
         "Serial.last += 1; fields['cents'] = Serial.last",
         "fields['cents'] = uuid.uuid4().int",
     ],
 )
 def test_an_upcaster_with_hidden_state_is_refused_however_often_it_has_run(release, code):
-    old = release(account())
-    new = release(STATE + account("", upcaster(code), V1))
+    old = release(account("x: str = ''"))
+    new = release(STATE + account("x: str = ''", upcaster(code), V1))
     fold = started(old, a="self.cents = 5")
     for _ in range(2):
         with pytest.raises(UpgradeRefused, match=r"Account\.from_0 .* replicas would disagree"):
@@ -122,6 +138,8 @@ def test_an_upcaster_with_hidden_state_is_refused_however_often_it_has_run(relea
         "fields['cents'] = RATES[fields['cents']]",
         "fields['cents'] = RATES.copy().pop(5)",
         "fields['cents'] = successor(fields['cents'])",
+        "fields['cents'] = remembered(fields['cents'], successor)",
+        "fields['cents'] = table()[fields['cents']]",
         "CALLS.append(1); fields['cents'] += counter()()",
         "numbers = itertools.count(6); fields['cents'] = max(next(numbers) for _ in 'a')",
     ],
