@@ -33,7 +33,8 @@ ADDING_METHODS = ("add", "append", "appendleft", "extend", "insert", "update")
 WRITING_METHODS = (*ADDING_METHODS, "clear", "discard", "remove")
 EXCHANGING_METHODS = ("pop", "popitem", "popleft", "setdefault")
 """These methods both change a container and return something from it."""
-REPEATING_CALLS = frozenset(("all", "find", "for_each", "map", "schedule", "set_timer"))
+DEFERRING_CALLS = frozenset(("for_each", "schedule", "set_timer"))
+REPEATING_CALLS = DEFERRING_CALLS | {"all", "find", "map"}
 """With these, code can reach any number of actors without a loop of its own."""
 
 
@@ -98,9 +99,10 @@ def names_used_by(app: App, route: Route) -> set[str]:
 
 
 def names_used_at_once_by(app: App, migration: Route) -> set[str]:
-    """Like `names_used_by`. If a migration starts a job, only its own body is sure to run at once."""
+    """Like `names_used_by`. If a migration starts a job or sets a timer, only its own body is sure
+    to run at once."""
     names = names_used_by(app, migration)
-    if "for_each" not in names:
+    if DEFERRING_CALLS.isdisjoint(names):
         return names
     code = cast(FunctionType, migration.method.function).__code__
     return {*names_in(code), *strings_in(code)}

@@ -37,6 +37,10 @@ COPYING = account(
     @command(internal=True)
     def derive(self) -> None:
         self.limit = self.credit
+
+    @timer
+    def review(self) -> None:
+        self.derive()
 """,
 )
 BACKFILL = once("fill", "context.for_each(Account.copy())")
@@ -72,10 +76,15 @@ def test_a_migration_does_not_overtake_a_backfill(release, later):
     [
         (BACKFILL + migration("later", "each.limit = each.cents"), 9, 5),
         (BACKFILL + once("later", "context.for_each(Account.derive())"), 9, 5),
+        (
+            BACKFILL + migration("later", "each.context.schedule(Account.review(), '0 2 * * *')"),
+            9,
+            0,
+        ),
         (migration("first", "each.derive()") + BACKFILL, 9, 0),
         (BACKFILL + migration("later", "each.derive()"), 8, 0),
     ],
-    ids=["independent", "a job", "defined first", "version 8"],
+    ids=["independent", "a job", "a timer", "defined first", "version 8"],
 )
 def test_other_migrations_need_not_wait(release, migrations, rules, limit):
     new = release(COPYING + migrations)
