@@ -193,9 +193,10 @@ class Timers:
         """
         id = self.next_id
         if position is not None:
+            assert rules is not None, "the ids of a position depend on the rules"
             index, ordinal = position
             first = index << INDEX_SHIFT | ordinal << ORDINAL_SHIFT
-            if index >= LATE_INDEX and rules and rules.late_ids_packed:
+            if index >= LATE_INDEX and rules.late_ids_packed:
                 first = FIRST_LATE_ID + ((first - FIRST_LATE_ID) >> LATE_SHIFT)
             id = max(id, first)
         self.next_id = id + 1

@@ -86,7 +86,7 @@ class JobRequests:
         check_debts(state, executor.rules)
         call = StoredCall(target.actor.id, request.message_id, request.version, request.body)
         call = self._readable(call)
-        id = state.timers.reserve(executor.context.position)
+        id = state.timers.reserve(executor.context.position, executor.rules)
         keys = target.instances
         job = StoredJob(id, state.time_ns, call, None, b"", len(keys), runs_of(keys))
         if executor.rules.jobs_accounted:

@@ -8,6 +8,7 @@ from leftfold import Actor, App, Effect, Folded, command, effect, timer
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.timers import LATE_INDEX, position_in
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.system_messages.job_requests import StartJob
 from leftfold.actors.system_messages.system_requests import RetryParked
 from leftfold.testing import CommandFailed
 
@@ -100,3 +101,15 @@ def test_schedules_jobs_effects_and_snapshots_work(index):
     assert machine.state.timers.next_id < 2**63
     restored = Machine.restore(app, machine.limits, machine.seed, machine.snapshot())
     assert restored.state_digest() == machine.state_digest()
+
+
+@pytest.mark.parametrize("index", INDEXES)
+def test_an_operator_can_start_a_job(index):
+    fold = at_index(index)
+    message_id, body = fold.app.encode(Payer.repair())
+
+    fold.ask_system(StartJob(message_id, 0, body))
+
+    (job,) = fold.jobs
+    assert position_in(job.id) == (fold.machine.state.index, 0)
+    assert job.id < 2**63
