@@ -6,6 +6,7 @@ the state alone, and a batch that names such a job leaves it alone. So it holds 
 planned, and in `Folded` too.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterator
 from functools import cached_property
 from operator import attrgetter
@@ -48,11 +49,18 @@ class Waits:
         return bool(job.migration_id) and job.backfill_rank > self._first_backfill.backfill_rank
 
     @cached_property
-    def _has_job_room(self) -> bool:
-        # Only jobs that can end without this room count, so no jobs ever wait for each other.
+    def _active_jobs(self) -> list[StoredJob]:
         running = self.state.jobs.running.values()
-        count = sum(not job.starts_jobs and not self._awaits_backfill(job) for job in running)
-        return count < JOBS_SHARE
+        return [job for job in running if not self._awaits_backfill(job)]
+
+    @cached_property
+    def _starter_ids(self) -> list[int]:
+        return sorted(job.id for job in self._active_jobs if job.starts_jobs)
+
+    def _has_job_room(self, job: StoredJob) -> bool:
+        # Among the jobs that start others, only younger ones count, so no two wait for each other.
+        this_and_older = bisect_right(self._starter_ids, job.id)
+        return len(self._active_jobs) - this_and_older < JOBS_SHARE
 
     def reason(self, job: StoredJob) -> str:
         """Return the words that follow "it waits", or "" if this running job may take a step."""
@@ -61,7 +69,7 @@ class Waits:
         if self._awaits_backfill(job):
             earlier = self._first_backfill
             return f"until job {earlier.id}, an earlier backfill, is complete or discarded"
-        if job.starts_jobs and not self._has_job_room:
+        if job.starts_jobs and not self._has_job_room(job):
             return f"until fewer than {JOBS_SHARE:,} other jobs are running, since it starts more"
         if job.needs_timers and not self.has_timer_room:
             return (

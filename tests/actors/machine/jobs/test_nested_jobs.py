@@ -128,3 +128,29 @@ def test_a_job_that_starts_jobs_waits_for_them_and_leaves_room_for_clients(monke
     fold.advance(timedelta(days=10))
     assert [fold.actor(City, key).reminders for key in range(50)] == [1] * 50
     fold.check_replay()
+
+
+def test_a_job_waits_for_its_jobs_even_if_those_start_more(monkeypatch):
+    class Node(Actor[int]):
+        visits: int = 0
+
+        @command
+        def spread(self, depth: int) -> None:
+            if depth > 1:
+                self.context.for_each(Node.spread(depth - 1))
+            elif depth == 1:
+                self.context.for_each(Node.spread(0), key=self.key)
+            else:
+                self.visits += 1
+
+    monkeypatch.setattr(starting, "JOBS_MAX", 12)
+    monkeypatch.setattr(waits, "JOBS_SHARE", 3)
+    monkeypatch.setattr("leftfold.actors.testing.BATCH_STEPS_MAX", 2)
+    fold = Folded(App(actors=[Node]), strict=False)
+    for key in range(20):
+        fold.at(Node, key).spread(0)
+
+    fold.at(Node, 0).spread(3)
+    fold.run_jobs()
+
+    assert {fold.actor(Node, key).visits for key in range(20)} == {21}
