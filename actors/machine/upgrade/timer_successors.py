@@ -6,6 +6,8 @@ succeeds a taken one in two cases:
 
 - It was set with the very object that is the taken timer's `due`, `cron` or `every`.
 - It was only moved to another time: it has the same actor and the same message.
+
+If a timer has several successors and exactly one is still the same call, that one keeps the keys.
 """
 
 from collections.abc import Iterable, Iterator
@@ -65,25 +67,39 @@ class TimerSuccessors:
         for new_id, old_id in self._predecessors.items():
             if new_id in by_id and old_id in successors:
                 successors[old_id].append(by_id[new_id])
-        unmatched = [self._taken[old_id] for old_id, found in successors.items() if not found]
-        for old, new in self._moved(unmatched):
+        for old, new in self._moved(self._may_have_moved(successors)):
             successors[old.timer.id].append(new)
         for old_id, found in successors.items():
             self._pass_on(self._taken[old_id], found)
+
+    def _may_have_moved(self, successors: dict[int, list[Timer]]) -> Iterator[PendingTimer]:
+        """Yield the taken timers whose own call was not set at their time again. Among equal calls,
+        those that have no successor at all take precedence."""
+        unmatched = [self._taken[old_id] for old_id, found in successors.items() if not found]
+        yield from unmatched
+        unmatched_calls = set(map(_taken_call, unmatched))
+        for old_id, found in successors.items():
+            old = self._taken[old_id]
+            if _taken_call(old) not in unmatched_calls and not self._same_calls(old, found):
+                yield old
+
+    def _same_calls(self, old: PendingTimer, successors: list[Timer]) -> list[Timer]:
+        return [new for new in successors if self._new_call(new) == _taken_call(old)]
+
+    def _new_call(self, new: Timer) -> Call:
+        return _call_of(new, recurs=new.id in self._timers.schedules)
 
     def _moved(self, taken: Iterable[PendingTimer]) -> Iterator[tuple[PendingTimer, Timer]]:
         """Pair these timers with the new ones that differ only in their time."""
         before: dict[Call, list[PendingTimer]] = {}
         for old in sorted(taken, key=lambda old: (old.due_ns, old.timer.id)):
-            call = _call_of(old.timer, recurs=old.schedule is not None)
-            before.setdefault(call, []).append(old)
+            before.setdefault(_taken_call(old), []).append(old)
 
         after: dict[Call, list[Timer]] = {}
         for owner in {call[:2] for call in before}:
             for new in self._timers.of_actor(*owner):
                 if new.id >= self._first_new_id and new.id not in self._predecessors:
-                    call = _call_of(new, recurs=new.id in self._timers.schedules)
-                    after.setdefault(call, []).append(new)
+                    after.setdefault(self._new_call(new), []).append(new)
 
         for call, old_timers in before.items():
             new_timers = sorted(after.get(call, ()), key=lambda new: (new.deadline_ns, new.id))
@@ -93,10 +109,11 @@ class TimerSuccessors:
     def _pass_on(self, old: PendingTimer, successors: list[Timer]) -> None:
         original = cause_of(old.timer)
         original_due_ns = old.due_ns - original.delay_ns
+        same_calls = self._same_calls(old, successors)
         for number, new in enumerate(successors):
             cause = original._replace(delay_ns=self._delay_ns(new, original_due_ns))
-            if len(successors) > 1:
-                # The timer was split. Each part gets keys of its own, which are the same whenever
+            if len(successors) > 1 and same_calls != [new]:
+                # The timer was split. This part gets keys of its own, which are the same whenever
                 # this migration runs.
                 part = hash_of((original.body, number, new.key, new.body))
                 cause = cause._replace(body=part)
@@ -112,6 +129,10 @@ class TimerSuccessors:
         # The interval now counts from the migration. Each run stands for the last one that the
         # original would have had by then.
         return delay_ns % schedule.every_ns
+
+
+def _taken_call(old: PendingTimer) -> Call:
+    return _call_of(old.timer, recurs=old.schedule is not None)
 
 
 def _call_of(timer: Timer, *, recurs: bool) -> Call:

@@ -335,6 +335,17 @@ def test_the_parts_of_a_split_timer_have_keys_of_their_own():
     assert payments(migrate(later, replacement), days=1) == paid
 
 
+@pytest.mark.parametrize("due", ["old.due", "old.due + DAY"])
+def test_a_payment_keeps_its_key_when_a_fee_is_set_at_its_time(due):
+    fee = "user.context.set_timer(User.due(invoice + 10), at=old.due)"
+    payment = f"user.context.set_timer(User.due(invoice), at={due})"
+
+    paid = payments(migrate(with_invoices(ONCE), f"{fee}; {payment}"), days=2)
+
+    assert len(paid) == 8
+    assert paid.items() > payments(with_invoices(ONCE), days=2).items()
+
+
 UNDONE_CALL = """
 @migration
 def try_replacing() -> None:
