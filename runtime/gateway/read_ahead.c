@@ -25,6 +25,8 @@ int connection_waits_for_reader(struct connection *connection)
 /* It leaves `readable` set, so that sockets.c later takes these bytes, and then finds any error or end of the stream. */
 void connection_read_ahead(struct gateway *gateway, struct connection *connection)
 {
+    if (gateway->limits.tokens_count && !connection->token)
+        return; /* A client that has not authenticated must not use up the others' memory. */
     if (!connection->readable || gateway->read_ahead_bytes >= READ_AHEAD_BYTES_MAX)
         return;
     ssize_t got = recv(connection->fd, gateway->scratch, RECEIVE_BYTES_MAX, MSG_DONTWAIT);

@@ -137,6 +137,18 @@ def test_a_redis_client_with_unread_replies_is_closed_in_the_end(then: str) -> N
         assert lib.gateway_report(native).connections == 0
 
 
+@pytest.mark.parametrize("password", [b"right", b"wrong"])
+def test_only_an_authenticated_redis_client_is_read_ahead(password: bytes) -> None:
+    with SteppedGateway(frame_bytes_max=65536, resp_app=cache.app, tokens=("right",)) as gateway:
+        client = gateway.connect(encoded(b"AUTH", password) + encoded(b"ECHO", bytes(30)) * 80_000)
+        for _ in range(200):
+            client.send()
+            gateway.turn()
+
+        has_sent_all = not client.unsent
+        assert has_sent_all == (password == b"right")
+
+
 def test_a_full_read_after_an_incomplete_redis_request_fits_the_buffer() -> None:
     """Such a request can be longer than a frame, by which the buffer is sized."""
     with SteppedGateway(frame_bytes_max=1024, resp_app=cache.app) as gateway:

@@ -47,6 +47,14 @@ def test_sanitizers_find_nothing_in_the_code_for_client_connections(tmp_path: Pa
     assert min(totals.values()) > 0, f"the harness missed some cases: {totals}"
 
 
+def test_input_that_is_read_ahead_stays_in_order_and_within_its_limit(tmp_path: Path) -> None:
+    program = compile_harness(tmp_path, "read_ahead_harness", SOURCES)
+
+    totals = run_harness(program, random.randrange(2**32), 20_000)
+
+    assert totals["taken"] > 0
+
+
 def test_sanitizers_find_nothing_in_the_event_loop(
     tmp_path: Path,
 ) -> None:
