@@ -97,6 +97,25 @@ def test_a_cursor_that_repeats_is_an_error(run):
         assert.deepEqual((await open("latest", { cursor: () => 5 })).errors[0], "TypeError")""")
 
 
+def test_a_gap_is_filled_although_items_arrive_in_every_round_trip(run):
+    run("""await toggle(down(12, 1));
+        const list = await open("latest", { pageSize: 10, cursor });
+        const writer = connect("bob").Channel(key);
+        const [socket] = sockets;
+        const send = socket.send.bind(socket);
+        let top = 12;
+        const add = count => writer.ask("toggle", { numbers: down(top += count, top - count + 1) });
+        const bursts = [8];
+        let sent = Promise.resolve();
+        socket.send = data => {
+          const copy = data.slice();
+          sent = sent.then(() => top < 100 && add(bursts.pop() ?? 1)).then(() => send(copy));
+        };
+        await add(8);
+        await until(() => list.numbers[0] > 12);
+        assert.deepEqual(list.numbers, down(list.numbers[0], 3))""")
+
+
 def test_a_flood_ends_the_list_early_instead_of_holding_up_the_page(run):
     run("""await toggle(down(5, 1));
         const list = await open("latest", { pageSize: 2, cursor });

@@ -273,7 +273,9 @@ export class CursorList extends List {
     }
     // An overlap of half a page lets as many items arrive before the next gap. A wide gap is crossed in whole pages.
     const halfPage = Math.floor(Math.min(this.longest, this.pageSize, items.length) / 2);
-    const back = this.fills === 0 ? Math.max(halfPage, 1) : 1;
+    // New items move the first part while the answer travels, so the part after it always needs the overlap.
+    const needsOverlap = this.fills === 0 || parts.length === 1;
+    const back = needsOverlap ? Math.max(halfPage, 1) : 1;
     this.openAfter(this.cursor(items.at(-back)), this.pageSize);
     this.fills++;
     return true;
