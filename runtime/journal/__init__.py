@@ -14,6 +14,7 @@ dropped_batch.py      the record of an unreadable last batch, until the peers ha
 salvage.py            recovers term, vote and the intact part of a damaged log
 snapshot_writer.py    the thread that stores the snapshot that logic's child streams
 snapshot_receiver.py  stores a snapshot received from the leader
+snapshot_sender.py    reads the snapshots that are sent to peers
 snapshot_store.py     the directory of snapshots: which are valid, and which are kept
 disk_space.py         decides when the disk is too full for commands
 crc32.[ch]            the checksum of records

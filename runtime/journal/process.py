@@ -17,8 +17,6 @@ The journal writes a mark only after 5 ms without a batch (QUIET_NS), and prepar
 after 100 ms (IDLE_NS) or when it must, so that this work rarely delays a client's next command.
 """
 
-import contextlib
-import os
 import socket
 import struct
 from collections import deque
@@ -47,6 +45,7 @@ from .batch_writer import QUIET_NS, BatchWriter
 from .disk_space import DiskLimits, DiskSpace, DiskUse
 from .journal import Journal
 from .snapshot_receiver import SnapshotReceiver
+from .snapshot_sender import SnapshotSender
 from .snapshot_store import SnapshotStore
 from .snapshot_writer import CheckPacer, Outcome, SnapshotWriter
 
@@ -158,6 +157,7 @@ class JournalProcess:
     """What is still to be sent on `read`. Bytes are a further part of RECOVERED."""
     _restores: "deque[Restoring]" = field(factory=lambda: deque[Restoring](), init=False)
     snapshot_receiver: SnapshotReceiver = field(init=False)
+    snapshot_sender: SnapshotSender = field(init=False)
     _chunk: bytes | None = field(default=None, init=False)
     """A piece of a snapshot for which `restore` had no space yet."""
     _writing: int = field(default=0, init=False)
@@ -200,6 +200,7 @@ class JournalProcess:
         self.snapshot_writer = SnapshotWriter(
             self.store, self.packets, disk, self.clock, self.threaded
         )
+        self.snapshot_sender = SnapshotSender(self.store)
         self.snapshot_receiver = SnapshotReceiver(self.store, disk)
         self.disk_space = DiskSpace(
             self.journal.directory, self.disk_limits, self._use, disk.statvfs
@@ -279,6 +280,7 @@ class JournalProcess:
     def close(self) -> None:
         """Mark the end of the log and close it, so that the next start need not write it again."""
         self.snapshot_writer.close()
+        self.snapshot_sender.close()
         self.journal.close()
 
     def _take_batch(self) -> int:
@@ -410,6 +412,7 @@ class JournalProcess:
     def _restart(self, slot: memoryview) -> None:
         """Drop the log and continue it after a snapshot that was received and is valid."""
         index, term, keep_suffix = unpack_restart(slot)
+        self.snapshot_sender.release_before(index + 1)
         log = self.journal.log_index
         if keep_suffix and log.last >= index:
             return
@@ -444,6 +447,7 @@ class JournalProcess:
             self.snapshot_receiver.abandon_if_obsolete()
         else:
             self._discard = max(self._discard, slots.unpack_discard(slot))
+            self.snapshot_sender.release_before(self._discard)
             self._release()
 
     def _send_reports(self) -> int:
@@ -480,7 +484,7 @@ class JournalProcess:
             return request
         if isinstance(request, ReadChunk):
             self._requests.popleft()
-            return pack_chunk(request, self._snapshot_bytes(request))
+            return pack_chunk(request, self.snapshot_sender.read(request))
         piece = self._next_piece(request)
         if request.tag >= slots.SINGLE_BATCH_TAG_MIN:
             self._requests.popleft()
@@ -488,14 +492,6 @@ class JournalProcess:
         if not piece:
             self._requests.popleft()
         return piece
-
-    def _snapshot_bytes(self, request: ReadChunk) -> bytes:
-        """Return the requested bytes of a snapshot file, or none if it no longer exists."""
-        for snapshot in self.store.kept:
-            if snapshot.index == request.index:
-                with contextlib.suppress(OSError), snapshot.path.open("rb", buffering=0) as file:
-                    return os.pread(file.fileno(), request.bytes_max, request.offset)
-        return b""
 
     def _next_piece(self, request: Request) -> bytearray:
         """Return the next entries of a READ, with its tag, or none if it is complete."""

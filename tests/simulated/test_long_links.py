@@ -114,6 +114,31 @@ def test_a_catch_up_does_not_clog_a_narrow_link_with_copies(round_trip_ms, mbit)
         assert share_of_link(6, cluster.now_s - began_s, mbit) >= 2 / 3
 
 
+@pytest.mark.parametrize("receiver_dies", [False, long(True)])
+def test_a_replaced_snapshot_is_kept_while_it_travels(receiver_dies):
+    with linked(20, 1000) as cluster:
+        leader = cluster.leader()
+        absent = cluster.followers()[0]
+        cluster.stop(absent)
+        store(cluster, 6)
+        take_two_snapshots(cluster)
+        cluster.network.bytes_per_s[leader.id, absent.id] = 5 * MBIT
+        absent.start()
+        for _ in range(2):
+            cluster.ask(0, cluster.build.Blob.keep(b""))
+            cluster.run(1)
+            cluster.snapshot(leader)
+        (transfer,) = leader.generation.journal.process.snapshot_sender._transfers.values()
+        assert not transfer.snapshot.path.exists()
+
+        if receiver_dies:
+            absent.kill()
+        else:
+            cluster.wait_until_ready(absent)
+            assert absent.counter("snapshot_index") == transfer.snapshot.index
+        cluster.run_until(lambda: transfer.file.closed, "the file is closed")
+
+
 def test_queries_do_not_slow_a_snapshot_down():
     with linked(70, 20) as cluster:
         absent = cluster.followers()[0]

@@ -120,4 +120,5 @@ class JournalRings:
     def end(self):
         """Stop the process's thread. The test closes the journal itself."""
         self.process.snapshot_writer.close()
+        self.process.snapshot_sender.close()
         self.child.close()

@@ -247,6 +247,7 @@ class JournalProcess(Process):
         self.disk.on_sync = lambda file: None
         if self.process is not None:
             self.process.journal.abandon()
+            self.process.snapshot_sender.close()
             writer = self.process.snapshot_writer
             if writer._receiving is not None:
                 writer._receiving.close()
