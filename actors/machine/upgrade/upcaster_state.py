@@ -17,7 +17,7 @@ from contextlib import suppress
 from io import IOBase
 from itertools import pairwise
 from random import Random
-from types import CodeType, FunctionType
+from types import FunctionType
 from typing import NamedTuple
 
 from .migration_code import (
@@ -49,9 +49,10 @@ class _Use(NamedTuple):
 
 def state_of(upcaster: object) -> list[str]:
     """The names of the variables that an upcaster and its helpers write and read, except caches."""
-    uses: list[_Use] = []
-    for function in with_helpers([upcaster]):
-        uses += _uses(function.__code__, function.__globals__, _closure_of(function))
+    functions = with_helpers([upcaster])
+    instructions = (each for function in functions for each in instructions_in(function.__code__))
+    assigned = {each.argval for each in instructions if each.opname in VARIABLE_STORES}
+    uses = [use for function in functions for use in _uses(function, assigned)]
     written = {use.name for use in uses if use.writes}
     read = {use.name for use in uses if use.reads}
     tested = {use.name for use in uses if use.tests}
@@ -67,7 +68,10 @@ def _closure_of(function: FunctionType) -> dict[str, object]:
     return values
 
 
-def _uses(code: CodeType, module: dict[str, object], closure: dict[str, object]) -> Iterator[_Use]:
+def _uses(function: FunctionType, assigned: set[str]) -> Iterator[_Use]:
+    code = function.__code__
+    module: dict[str, object] = function.__globals__
+    closure = _closure_of(function)
     instructions = [each for each in instructions_in(code) if each.opname != "COPY"]
     # In `seen[key] = 1` and `count += 1`, the store starts where the variable's name does.
     stores = {
@@ -75,7 +79,6 @@ def _uses(code: CodeType, module: dict[str, object], closure: dict[str, object])
         for each in instructions
         if each.opname in (*VARIABLE_STORES, *ITEM_STORES)
     }
-    assigned = {each.argval for each in instructions if each.opname in VARIABLE_STORES}
     increments = {_start(each) for each in instructions if each.argrepr in ("+=", "-=")}
     measured = {_start(each) for called, each in pairwise(instructions) if called.argval == "len"}
     for instruction, following in pairwise(instructions):

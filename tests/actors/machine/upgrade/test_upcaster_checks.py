@@ -102,6 +102,15 @@ def table():
     if TABLE is None:
         TABLE = {5: 6}
     return TABLE
+
+def load():
+    global TABLE
+    TABLE = {5: 6}
+
+def looked_up(value):
+    if TABLE is None:
+        load()
+    return TABLE.get(value)
 """
 
 
@@ -140,6 +149,7 @@ def test_an_upcaster_with_hidden_state_is_refused_however_often_it_has_run(relea
         "fields['cents'] = successor(fields['cents'])",
         "fields['cents'] = remembered(fields['cents'], successor)",
         "fields['cents'] = table()[fields['cents']]",
+        "fields['cents'] = looked_up(fields['cents'])",
         "CALLS.append(1); fields['cents'] += counter()()",
         "numbers = itertools.count(6); fields['cents'] = max(next(numbers) for _ in 'a')",
     ],
