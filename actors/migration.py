@@ -64,7 +64,7 @@ def migration(
     `was`: its former name, after a rename. `again`: it is meant to run although a migration with
     the same code has run before. Without one of these, such a build is refused.
 
-    `repeatable`: it may run once more if a rollback or a revert has dropped what it wrote. Otherwise,
+    `repeatable`: it may run once more if a rollback has dropped what it wrote. Otherwise,
     a build that still has the migration is then refused.
     """
 

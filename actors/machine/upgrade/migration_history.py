@@ -201,10 +201,17 @@ class MigrationHistory:
         for name, migration in self.starting.items():
             if not self.is_undone(name):
                 yield repeated_migration(self.new, name, migration, self.applied)
-            elif not mark_of(self.new.migrations[name]).repeatable:
-                cause = "an earlier release" if self._is_reverted(name) else "a rollback"
+            elif self._is_reverted(name):
+                # `repeatable` is not enough: if it was the migration's source that was removed,
+                # another run would overwrite the copies with defaults.
                 yield (
-                    f"{cause} has dropped what the migration {name} wrote: if it is safe to run "
+                    f"an earlier release has removed the migration {name}, along with values that "
+                    "it used: to run it again, give it a new name and write "
+                    "@migration(again=True); otherwise remove it"
+                )
+            elif not mark_of(self.new.migrations[name]).repeatable:
+                yield (
+                    f"a rollback has dropped what the migration {name} wrote: if it is safe to run "
                     "it again, write @migration(repeatable=True); otherwise replace it with one "
                     "that restores only the dropped values"
                 )

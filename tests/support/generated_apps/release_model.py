@@ -379,9 +379,6 @@ class Installation:
         of that release, and the same for the values that it drops without consent."""
         old, after = self.release, evolve(deepcopy(self), release=new, unchanged=None)
         names = {each.name for each in self.applied} - self.undone
-        if not is_rollback:
-            returning_moves = self.reverted & _moves(new)
-            names -= {each.name for each in self.applied if each.subject in returning_moves}
         pending = [each for each in new.migrations if names.isdisjoint((each.name, *each.was))]
         steps = new.upcasters[len(old.upcasters) :]
         is_lowered = len(new.upcasters) < len(old.upcasters)
@@ -389,6 +386,8 @@ class Installation:
             return after, ["version", "tatus", "field_", "has the same code"], []
         faults = after._upcast(old, names) + after._misread_statuses(self, is_rollback)
         faults += [f"Region.{name}" for _, name in self.branches - {*enumerate(new.regions, 1)}]
+        if not is_rollback and self.reverted & _moves(new):
+            faults.append("has removed the migration")
         is_unchanged = steps and after.accounts == self.accounts
 
         returning = _merges(new.migrations) - _merges(old.migrations)

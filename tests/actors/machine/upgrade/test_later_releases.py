@@ -271,10 +271,10 @@ def test_a_quarantine_prevents_only_the_rollback_of_its_own_class(release, cls, 
 # Reverted and skipped releases
 
 
-def reverted(release, part, options=""):
+def reverted(release, part):
     """A feature was released with its migration, and then a new release took both out."""
     source, code = FILLED[part]
-    source += migration("fill", code, options)
+    source += migration("fill", code)
     fold = started(release(account()), a="self.cents = 5")
     fold.upgrade(release(source).app)
     with pytest.raises(UpgradeRefused):
@@ -287,16 +287,30 @@ def reverted(release, part, options=""):
 @pytest.mark.parametrize("part", ["Account.credit", "Account.bill"])
 def test_a_reverted_migration_is_not_skipped_and_blocks_no_rollback(release, part):
     fold, again = reverted(release, part)
-    with pytest.raises(UpgradeRefused, match="an earlier release has dropped what the migration"):
+    with pytest.raises(UpgradeRefused, match="an earlier release has removed the migration"):
         fold.upgrade(again.app)
     fold.roll_back()
     fold.upgrade(again.app)
     assert not fold.machine.migrated
 
-    fold, again = reverted(release, part, "(repeatable=True)")
-    fold.upgrade(again.app)
-    assert fold.machine.migrated == ["fill"]
+    fold, _ = reverted(release, part)
+    source, code = FILLED[part]
+    fold.upgrade(release(source + migration("refill", code, "(again=True)")).app)
+    assert fold.machine.migrated == ["refill"]
     fold.check_replay()
+
+
+def test_a_migration_does_not_run_again_after_its_source_was_removed(release):
+    source = account("parts: list[int] = []")
+    adding = release(source + migration("add", "each.cents = sum(each.parts)", "(repeatable=True)"))
+    fold = started(release(source), a="self.parts = [2, 3]")
+    fold.upgrade(adding.app)
+    fold.upgrade(release(account()).app)
+    with pytest.raises(UpgradeRefused, match="otherwise remove it"):
+        fold.upgrade(adding.app)
+    without = release(source)
+    fold.upgrade(without.app)
+    assert fold.actor(without.Account, "a").cents == 5
 
 
 @pytest.mark.parametrize("options", ["", "(repeatable=True)"])
