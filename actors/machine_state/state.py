@@ -64,6 +64,17 @@ class FormerEventClass:
         return self.message_id == message_id and self.version == version
 
 
+@frozen
+class FormerKeyType:
+    """The type that a class's keys had in an earlier build (machine/upgrade/event_keys.py)."""
+
+    actor_type: int
+    until_index: int
+    """The entry that replaced that build."""
+    schema: bytes
+    """The JSON of that type, and of the enums in it."""
+
+
 @define
 class State:
     """The replicated state of one machine."""
@@ -112,6 +123,8 @@ class State:
     fingerprints: dict[int, int] = field(factory=dict[int, int], repr=False, kw_only=True)
     # The classes of the retained events that the active build does not fully describe, oldest first.
     former_events: tuple[FormerEventClass, ...] = field(default=(), repr=False, kw_only=True)
+    # Likewise, the types of their keys.
+    former_keys: tuple[FormerKeyType, ...] = field(default=(), repr=False, kw_only=True)
     creations: Creations = field(factory=Creations, repr=False)
     # Up to cluster version 6: the minor version of the Python that writes the entries, if the log
     # names it. It is not in a snapshot's content (Machine.note_sole_writer).

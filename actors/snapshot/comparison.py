@@ -99,6 +99,7 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         forgetting=Forgetting(),
         fingerprints={},  # A difference in them is one in an actor.
         former_events=(),  # They follow from the events.
+        former_keys=(),
     )
     for record in Writer(app, bare, seed, False).records():
         hasher.add(record)

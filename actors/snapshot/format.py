@@ -6,8 +6,8 @@
                  (build_record.py), and the name of one that was rolled back; then, if there is one,
                  the name of the build whose calls are not checked, the table of assigned ids,
                  from cluster version 8 on each `AppliedMigration`, and from version 9 on the
-                 fingerprints, the former event classes and the note of a refusal. Missing
-                 if the log has named no build
+                 fingerprints, the former event classes, the note of a refusal and the former key
+                 types. Missing if the log has named no build
     HEADER       u32 format, then a msgpack map: `Header`
     ACTORS       many actors of one type: `ACTORS`, a msgpack array of keys, one of states
     PART         items of a large dict or list of an actor in the ACTORS record before: `PART`, the
@@ -53,7 +53,7 @@ from attrs import frozen
 from ..errors import SnapshotRefused
 from ..machine_state.forgetting import Forgetting
 from ..machine_state.receipts import Receipt
-from ..machine_state.state import AppliedMigration, FormerEventClass, Quarantine
+from ..machine_state.state import AppliedMigration, FormerEventClass, FormerKeyType, Quarantine
 from ..machine_state.streams import Streams
 from ..machine_state.timers import Dropped, Parked, Schedule, Timer
 from ..machine_state.wills import WillOwner
@@ -83,6 +83,7 @@ class Builds(NamedTuple):
     fingerprints: dict[int, int] | None = None
     former_events: tuple[FormerEventClass, ...] = ()
     refusal: str = ""
+    former_keys: tuple[FormerKeyType, ...] = ()
 
 
 class Kind(IntEnum):

@@ -200,6 +200,7 @@ class Reader:
         state.ids, state.migrations = builds.ids or {}, builds.migrations or {}
         state.fingerprints = builds.fingerprints or {}
         state.former_events = builds.former_events
+        state.former_keys = builds.former_keys
         state.build_refusal = builds.refusal
         build = BuildRecord.read(state.build)
         if build is not None:

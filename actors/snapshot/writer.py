@@ -145,6 +145,7 @@ class Writer:
                 state.fingerprints,
                 state.former_events,
                 state.build_refusal,
+                state.former_keys,
             ]
             while optional and not optional[-1]:  # Older releases know only the first items.
                 optional.pop()

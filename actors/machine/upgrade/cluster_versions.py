@@ -170,6 +170,7 @@ def _give_up_outdated_timers(switch: Switch) -> None:
 def _forget_notes_on_builds(switch: Switch) -> None:
     switch.state.fingerprints = {}
     switch.state.former_events = ()
+    switch.state.former_keys = ()
     switch.state.build_refusal = ""
 
 

@@ -33,7 +33,7 @@ from ...snapshot import reader, writer
 from .actor_check import ActorCheck, Check, Findings, Instances, converting
 from .build_change import Actors, as_written, guesses_renames
 from .dropped_values import Losses
-from .event_keys import events_with_harmed_keys
+from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .former_events import FormerEvents
 from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
 from .key_check import KEY, KEY_REMEDY, KeyCheck
@@ -163,6 +163,7 @@ class Handover:
                 state.creations.remove(name)
         state.fingerprints.update(self._fingerprints())
         state.former_events = self._former_events.after_switch()
+        state.former_keys = key_types_to_remember(self.old, self.new, self.state)
         if self.rules.values_kept:
             self.migrations.record(state)
             self.migrations.record_removals(state, set(self._dropped_parts()))

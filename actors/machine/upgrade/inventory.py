@@ -34,7 +34,8 @@ UNCHECKED = {
     "quarantined timers.parked streams": "they hold errors and positions as text",
     "timers.schedules timers.effects timers._dropped_for jobs.by_owner": "they refer to other parts",
     "build previous_build withdrawn_build unchecked_build build_parts": "they describe code",
-    "ids migrations fingerprints former_events build_refusal writer_python": "they describe code",
+    "ids migrations fingerprints build_refusal writer_python": "they describe code",
+    "former_events former_keys": "they describe code",
     "actors_count index time_ns jumps_ns digest timers.next_id": "they are leftfold's own numbers",
     "random_key forgetting creations": "they are leftfold's own numbers",
 }

@@ -38,7 +38,7 @@ def key_risks(old: Schema, new: Schema) -> set[Problem]:
     if "key_type" not in old or old["key"] != new["key"]:
         return set()
     plain: Schema = {"type": new["key"], "enums": {}}
-    return _meanings(old["name"], old["key_type"], new.get("key_type", plain)).risks
+    return key_meanings(old["name"], old["key_type"], new.get("key_type", plain)).risks
 
 
 @frozen
@@ -56,7 +56,7 @@ class KeyCheck:
             return None  # The conversion refuses the build.
         if not (old.has_text_keys or new.has_text_keys):
             return None
-        meanings = _meanings(old.name, key_schema(old), key_schema(new))
+        meanings = key_meanings(old.name, key_schema(old), key_schema(new))
         return KeyCheck(old, new, meanings) if meanings.risks else None
 
     def problems_of(self, stored: bytes) -> set[Problem]:
@@ -77,7 +77,8 @@ class KeyCheck:
         return {each for each in problems if each.harm is not Harm.UNREADABLE}
 
 
-def _meanings(name: str, old: Schema, new: Schema) -> Meanings:
+def key_meanings(name: str, old: Schema, new: Schema) -> Meanings:
+    """Compare two results of `key_schema` for the class of this name."""
     return Meanings(_as_class(name, old), _as_class(name, new), Intent(), may_rename=False)
 
 

@@ -5,12 +5,14 @@ from samples.accounts import errors, try_again, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded
+from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
 from leftfold.actors.machine.upgrade.way_back import full_schema, rollback_conditions
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.testing import UpgradeRefused
 
 # ruff: noqa: F811 (tests take that fixture)
+pytestmark = pytest.mark.filterwarnings("ignore:W206")
 
 
 def keyed(hint, members="EUR=1, USD=2", fields="a=int, b=int", version=0):
@@ -27,6 +29,11 @@ class Account(Actor[{hint}], version={version}):
         self.visits += 1
         return self.visits
 """
+
+
+def leaving(source):
+    source = source.replace("self.visits += 1", "self.context.emit(Left()); self.context.delete()")
+    return f"@event\nclass Left: ...\n{source}"
 
 
 WALLET = "tuple[str, Unit]"
@@ -114,16 +121,50 @@ def test_version_8_strands_a_key_and_a_later_build_can_bring_it_back(release):
     ids=["renumbered", "reordered", "number to text"],
 )
 def test_the_key_of_an_event_keeps_its_meaning_after_its_actor_is_gone(release, before, key, after):
-    def leaving(source):
-        source = source.replace(
-            "self.visits += 1", "self.context.emit(Left()); self.context.delete()"
-        )
-        return release(f"@event\nclass Left: ...\n{source}")
-
-    old = leaving(before)
+    old = release(leaving(before))
     fold = Folded(old.app)
     fold.at(old.Account, key).visit()
     with pytest.raises(UpgradeRefused, match=r"Account\.key .* 1 retained event"):
-        fold.upgrade(leaving(after).app)
+        fold.upgrade(release(leaving(after)).app)
     try_again(fold, drop_values=True)
     assert not fold.machine.refused_build and not fold.machine.state.events
+
+
+@pytest.mark.parametrize(
+    ("first", "withdrawn", "key", "reused"),
+    [
+        (keyed(WALLET, "USD=2"), keyed(WALLET), EUROS, keyed(WALLET, "GBP=1, USD=2")),
+        (
+            keyed("Unit", "USD='u'"),
+            keyed("Unit", "USD='u', EUR='e'"),
+            "e",
+            keyed("Unit", "USD='u', EGP='e'"),
+        ),
+        (None, keyed("int"), 65, keyed("str")),
+        (None, keyed("Pair"), (1, 2), keyed("Pair", fields="b=int, a=int")),
+    ],
+    ids=["in a tuple", "alone", "new class", "reordered"],
+)
+def test_the_key_of_an_event_keeps_its_meaning_after_a_rollback(
+    release, first, withdrawn, key, reused
+):
+    def build(source):
+        if source is None:
+            return release(keyed("str").replace("Account", "Lamp"), "Lamp")
+        return release(leaving(source))
+
+    new = build(withdrawn)
+    fold = Folded(build(first).app)
+    fold.upgrade(new.app)
+    fold.at(new.Account, key).visit()
+    fold.roll_back()
+    fold.upgrade(build(first).app)
+    old = fold.machine
+    fold.machine = Machine.restore(old.app, old.limits, old.seed, old.snapshot(), load=fold.app_of)
+
+    with pytest.raises(UpgradeRefused, match=r"Account\.key .* 1 retained event"):
+        fold.upgrade(build(reused).app)
+    fold.upgrade(new.app)
+    remembered = {former.actor_type for former in fold.machine.state.former_keys}
+    assert remembered.isdisjoint(fold.app.actor_types)
+    fold.check_replay()

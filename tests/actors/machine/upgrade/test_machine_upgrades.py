@@ -306,6 +306,7 @@ def test_an_upgrade_gives_the_same_state_as_a_restore_under_the_new_build(seed: 
         apply(machine, record("cents"), EntryKind.UPGRADE)
 
     other.state.former_events = old.state.former_events  # Only an upgrade sees the old classes.
+    other.state.former_keys = old.state.former_keys
     assert old.state_digest() == other.state_digest()
     for number in (1_000, 1_001):
         more = command(number, 1, {"payer": "z", "cents": 1}, version=2)
