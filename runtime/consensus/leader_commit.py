@@ -58,7 +58,12 @@ class LeaderCommit:
         if self._heard_ns is None:
             self._heard_ns = now_ns
         is_current = self._has_newest or now_ns - self._heard_ns >= quiet_ns
-        return self._revealed if is_current and raft.log.term_at(raft.commit) == raft.term else None
+        if not is_current or raft.log.term_at(raft.commit) != raft.term:
+            return None
+        if self._has_newest:
+            # The goal must stop here, or a member with a slower disk would never reach it.
+            self._answer = self._revealed
+        return self._revealed
 
     def heard(self, message: Message, now_ns: int) -> None:
         """Note what one of Raft's messages reveals."""
