@@ -115,7 +115,7 @@ def test_kill_9_at_each_step_of_a_snapshot(
             (child,) = processes_of(directory, "snapshot")
             os.kill(child, signal.SIGKILL)
             release()
-            wait_until(lambda: running.events("warning"), "the warning")
+            wait_until(lambda: "There is no snapshot" in running.output(), "the warning")
             assert running.events("died") == []
             take_snapshot(running)
             running.kill("supervisor")
