@@ -18,7 +18,7 @@ from ..fields.text_keys import Key
 from . import beginnings, edges, steps
 from .app_code import Code, Lines
 from .arguments import Arguments
-from .guidance import Candidate, Guide
+from .guidance import USUAL_LENGTH, Candidate, Guide
 from .pauses import Pauses
 from .renaming import Renaming
 from .run import Run, StrictTrial
@@ -98,7 +98,8 @@ class Generator:
             self.guide.record(run, is_kept=not has_edges)
             if isinstance(step, Ask) and run.scenario.refusal is None:
                 arguments.remember(step)
-        self.guide.spend(run)
+        if number > 0 or len(self._fixture) <= USUAL_LENGTH:  # A long fixture's first run is free.
+            self.guide.spend(run)
         try:
             self._repeat_strictly(history, upgrades, has_edges)
         except Exception as error:  # noqa: BLE001 - as above
@@ -191,7 +192,8 @@ class Generator:
         if roll < VARIED:
             self._known_steps = len(way) // 2  # Or fewer, if it is changed earlier.
             return beginnings.vary(walk, way)
-        if roll < VARIED + COMBINED:
+        # A second way has the commands of the new version, so it must come after the upgrade.
+        if roll < VARIED + COMBINED and (Upgrade() in way) == upgrades:
             second = way
             if upgrades or rng.random() >= TWINS:
                 second = self._way(rng, False, length_max)
@@ -202,7 +204,9 @@ class Generator:
 
     def _way(self, rng: Random, upgrades: bool, length_max: int) -> History:
         fixture = self._fixture
-        if fixture and (Upgrade() in fixture) == upgrades and rng.random() < FROM_FIXTURE:
+        # Repeating a long fixture as often would use up the budget.
+        share = FROM_FIXTURE * USUAL_LENGTH / max(USUAL_LENGTH, len(fixture))
+        if fixture and (Upgrade() in fixture) == upgrades and rng.random() < share:
             return rng.choice((fixture, fixture[: rng.randint(1, len(fixture))]))
         return self.guide.landmarks.choose(rng, upgrades, length_max)
 

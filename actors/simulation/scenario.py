@@ -4,7 +4,6 @@ The tests that `simulate` prints and that the console copies are written with it
 """
 
 from collections.abc import Callable, Iterable
-from copy import deepcopy
 from datetime import timedelta
 from functools import partial
 from typing import Any
@@ -99,7 +98,7 @@ class Scenario(Folded):
 
     def _note(self, method: str, *arguments: object, **keywords: object) -> None:
         given = {name: value for name, value in keywords.items() if value not in (None, "")}
-        self.noted_calls.append(NotedCall(len(self.log), method, deepcopy(arguments), given))
+        self.noted_calls.append(NotedCall(len(self.log), method, arguments, given))
 
     def connect(self, caller: str) -> None:
         """Open a caller's session, as their first request would. That takes a position in the log,

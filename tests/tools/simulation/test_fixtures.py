@@ -20,7 +20,7 @@ from leftfold import (
     timer,
 )
 from leftfold.actors.limits import Limits
-from leftfold.actors.simulation import steps
+from leftfold.actors.simulation import guidance, steps
 from leftfold.actors.simulation.fixtures import starting_from
 from leftfold.actors.simulation.steps import Setup, Upgrade
 from leftfold.testing import BrokenInvariant, Scenario, SimulationFailed, simulate
@@ -198,6 +198,25 @@ def test_a_fixture_of_the_previous_version_is_upgraded(is_upgraded):
     setup = starting_from(fold, Setup(cents.app, euros.app, (), None))
 
     assert setup.fixture == (steps.Ask("a", euros.Save(0)), Upgrade())
+
+
+@pytest.mark.campaign
+def test_a_fixture_of_the_previous_version_is_searched():
+    fold = Folded(euros.app)
+    fold.ask("a", euros.Save(0))
+
+    failure = failure_of(App(actors=[cents.Jar]), fold, previous=euros.app)
+
+    assert Upgrade() in failure.history
+
+
+def test_a_long_fixture_does_not_use_up_the_budget(app, monkeypatch):
+    monkeypatch.setattr(guidance, "BUDGET_STEPS_MAX", 50)
+    fold = Folded(app)
+    for _ in range(70):
+        fold.advance(seconds=1)
+
+    assert simulate(app, start=fold, steps_max=5, determinism=False).histories > 1
 
 
 def test_a_shallow_run_shows_how_to_start_from_a_fixture(app):

@@ -10,6 +10,7 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
+from support.planted_bugs import market
 
 from leftfold import Actor, App, Rejected, command, query
 from leftfold.actors.simulation.generation import Generator
@@ -141,6 +142,13 @@ def test_histories_continue_from_those_that_reached_new_code():
     failure = failure_of(safe, histories=3_000, steps_max=12)
 
     assert [step.message.digit for step in failure.history] == [3, 1, 2, 3, 2, 1]
+
+
+@pytest.mark.campaign
+@pytest.mark.filterwarnings("ignore:simulate has not tested")
+def test_the_search_gets_through_a_long_set_up():
+    """A return takes a seller, a product, a customer, an order, a payment and two results."""
+    assert simulate(market.app, histories=70, determinism=False).succeeded["Order.send_back"]
 
 
 @pytest.mark.campaign
