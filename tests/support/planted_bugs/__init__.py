@@ -1,7 +1,7 @@
 """Realistic apps with ten planted bugs each: the benchmark of `simulate`.
 
 Each app is a correct module, `NAME.py`. Its bugs are in `NAME_bugs.py`, as replacements in that
-source, each with a short history that shows it. The apps were written from the manual alone.
+source, each with a short history that shows it.
 
 - billing: subscriptions, coupons, invoices and declined cards
 - warehouse: reservations, shipping and returns
@@ -11,6 +11,7 @@ The others need four or more steps of set-up, and also have a happy path to star
 
 - market: sellers, checkouts, returns and payouts
 - clinic: appointments and insurance claims
+- rental: equipment rental; held out, so do not tune the search on it
 """
 
 import importlib
@@ -21,7 +22,7 @@ from pathlib import Path
 
 from leftfold.testing import Scenario
 
-DEEP_APPS = ("market", "clinic")
+DEEP_APPS = ("market", "clinic", "rental")
 APPS = ("billing", "warehouse", "tickets", *DEEP_APPS)
 
 
