@@ -36,6 +36,15 @@ def own_annotations(cls: type) -> dict[str, Any]:
     return vars(cls).get("__annotations__", {})
 
 
+def replace_annotation(cls: type, name: str, hint: Any) -> None:
+    """Change one annotation in the class's own body."""
+    annotations = {**own_annotations(cls), name: hint}
+    cls.__annotations__ = annotations
+    if sys.version_info >= (3, 14) and issubclass(cls, dict):
+        # The assignment has removed this function, from which a TypedDict's subclasses inherit.
+        cls.__annotate__ = lambda _format: dict(annotations)
+
+
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
     """The same for the parameters and the result of a function."""
     if sys.version_info >= (3, 14):
@@ -95,7 +104,8 @@ def _uncover_types(owner: Any) -> None:
     if not inspect.isfunction(annotate) or "__classdict__" not in annotate.__code__.co_freevars:
         return
     scope = (annotate.__closure__ or ())[annotate.__code__.co_freevars.index("__classdict__")]
-    members: dict[str, Any] = scope.cell_contents
+    # The scope may belong to a class that attrs has replaced, so a collection can empty it at any time.
+    members: dict[str, Any] = scope.cell_contents.copy()
     if hiding := hiding_members(members, annotate.__globals__):
         scope.cell_contents = {name: members[name] for name in members.keys() - hiding}
         owner.__annotate__ = annotate  # This discards what has been evaluated so far.

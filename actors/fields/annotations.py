@@ -32,7 +32,13 @@ from typing import (
 import msgspec
 from attrs import Factory, define, frozen
 
-from ..class_scope import evaluated, hiding_members, own_annotations, type_parameters
+from ..class_scope import (
+    evaluated,
+    hiding_members,
+    own_annotations,
+    replace_annotation,
+    type_parameters,
+)
 from ..codec import set_order
 from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_typed_dict
 from ..codec.former_names import Renamer, Was, former_names_of
@@ -147,7 +153,7 @@ def _prepare(cls: type) -> dict[str, Contents]:
         rewritten = _rewrite(_without_was(owner, name, hint), where, contents, (), sample)
         if rewritten is hint:
             continue
-        owner.__annotations__ = {**own_annotations(owner), name: rewritten}
+        replace_annotation(owner, name, rewritten)
         # For `_shows_set`, the first form is kept.
         cast(Any, owner).__written__ = {name: hint, **vars(owner).get("__written__", {})}
         if any(map(alias_in, (hint, *get_args(hint)))):  # For `state_fields` in message_codec.py.
@@ -239,7 +245,7 @@ def _evaluated(owner: type, name: str, written: Any) -> Any:
     if _mistakes_for_builtin(hint, owner.__name__):
         raise NameError(f"name {owner.__name__!r} is not defined")
     if hiding and hint != written and not hiding.isdisjoint(re.findall(r"\w+", str(written))):
-        owner.__annotations__ = {**own_annotations(owner), name: hint}
+        replace_annotation(owner, name, hint)
     return hint
 
 

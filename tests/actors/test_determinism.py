@@ -60,6 +60,9 @@ ALLOWED = {  # Random is seeded from the position.
     ("fields/text_keys.py", "datetime"),
     ("fields/required_fields.py", "datetime"),
     ("determinism/secure_random.py", "random"),  # Only the base class, with a replicated key.
+    # It recognizes these modules' objects among an upcaster's variables.
+    ("upgrade/upcaster_state.py", "io"),
+    ("upgrade/upcaster_state.py", "random"),
     # It intercepts these modules' functions in handlers.
     *(
         ("determinism/handler_calls.py", name)
@@ -68,11 +71,11 @@ ALLOWED = {  # Random is seeded from the position.
     # They generate and print values, from a seed.
     *(
         (f"simulation/{name}.py", "datetime")
-        for name in ("arguments", "edges", "generation", "source", "values")
+        for name in ("arguments", "beginnings", "edges", "generation", "pauses", "source", "values")
     ),
     *(
         (f"simulation/{name}.py", "random")
-        for name in ("arguments", "generation", "guidance", "values")
+        for name in ("arguments", "generation", "guidance", "landmarks", "pauses", "values", "walk")
     ),
     # They find times and durations in the state and in the app's code, and wait for them.
     *((f"simulation/{name}.py", "datetime") for name in ("app_code", "run", "steps", "survey")),

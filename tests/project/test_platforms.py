@@ -31,6 +31,7 @@ NEED_LINUX = {
     "schema/test_constraints.py": "needs pydantic, whose library Wine 8 cannot load",
     "test_app_warnings.py::test_the_reference_lists": "walks symbolic links",
     "test_everyday_types.py": "imports the web server",
+    "codec/test_former_names.py": "imports the web server",
     "determinism/test_handler_calls.py::test_tracers_signals": "needs POSIX signals",
     "determinism/test_handler_calls.py::test_intercepted_functions_are_still": "needs dir_fd",
     "test_cache.py": "starts Redis",
