@@ -74,4 +74,4 @@ def test_a_gateway_may_wait_for_a_client_that_does_not_read(watched):
     client = watched.gateway.connect(encoded(b"ECHO", bytes(100_000)) * 30)
 
     assert watched.run(60, client) == "ready"
-    assert client.unsent, "the gateway has stopped reading it"
+    assert len(client.sock.recv(3_000_000)) < 1_000_000, "most replies have had to wait"
