@@ -10,7 +10,6 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from paths import TESTS
 from support.planted_bugs import market
 
 from leftfold import Actor, App, Rejected, command, query
@@ -196,7 +195,7 @@ def test_the_hash_seed_does_not_change_the_histories():
         subprocess.run(
             [sys.executable, "-c", "from test_reach import *; print(histories(shop))"],
             cwd=Path(__file__).parent,
-            env=os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": str(TESTS)},
+            env=os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": os.pathsep.join(sys.path)},
             capture_output=True,
             check=True,
         ).stdout
