@@ -40,7 +40,7 @@ def replace_annotation(cls: type, name: str, hint: Any) -> None:
     """Change one annotation in the class's own body."""
     annotations = {**own_annotations(cls), name: hint}
     cls.__annotations__ = annotations
-    if sys.version_info >= (3, 14) and issubclass(cls, dict):
+    if sys.version_info >= (3, 14) and dict in cls.__mro__:
         # The assignment has removed this function, from which a TypedDict's subclasses inherit.
         cls.__annotate__ = lambda _format: dict(annotations)
 
