@@ -27,6 +27,8 @@ GREED = 1.5
 REFUSAL_WEIGHT = 0.3
 """What a refusal takes from the novelty of a situation, next to a success."""
 STEPS_PER_LANDMARK, BUDGET_STEPS_MIN, BUDGET_STEPS_MAX = 30, 5_000, 8_000
+OVERTIME_FACTOR = 1.5
+"""The largest budget grows by this factor for as long as some command has never succeeded."""
 ENTRIES_PER_STEP = 2
 """So many entries of a long pause take about as long as a step."""
 USUAL_LENGTH = 60
@@ -289,7 +291,10 @@ class Guide:
     def is_spent(self, steps_max: int) -> bool:
         """Whether the default budget is used up. An App with few landmarks is explored sooner."""
         landmarks = len(self.landmarks)
-        steps = min(max(STEPS_PER_LANDMARK * landmarks, BUDGET_STEPS_MIN), BUDGET_STEPS_MAX)
+        ceiling = BUDGET_STEPS_MAX
+        if not all(tally.successes for tally in self.outcomes.values()):
+            ceiling *= OVERTIME_FACTOR
+        steps = min(max(STEPS_PER_LANDMARK * landmarks, BUDGET_STEPS_MIN), ceiling)
         return self._steps >= steps * max(1, steps_max / USUAL_LENGTH)
 
     def never_succeeded(self) -> dict[str, str]:
