@@ -104,7 +104,8 @@ def _uncover_types(owner: Any) -> None:
     if not inspect.isfunction(annotate) or "__classdict__" not in annotate.__code__.co_freevars:
         return
     scope = (annotate.__closure__ or ())[annotate.__code__.co_freevars.index("__classdict__")]
-    # The scope may belong to a class that attrs has replaced, so a collection can empty it at any time.
+    # The scope may belong to a class that attrs has replaced, so the garbage collector can empty
+    # it at any time.
     members: dict[str, Any] = scope.cell_contents.copy()
     if hiding := hiding_members(members, annotate.__globals__):
         scope.cell_contents = {name: members[name] for name in members.keys() - hiding}
