@@ -6,6 +6,7 @@ import importlib
 import sys
 import warnings
 from functools import partial
+from itertools import count
 from pathlib import Path
 from random import Random
 
@@ -13,18 +14,18 @@ from attrs import frozen
 
 from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
 from leftfold.actors.machine.upgrade.way_back import full_schema, rollback_conditions
-from leftfold.actors.protocol.build_record import dropping_values
-from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.testing import Scenario, UpgradeRefused
+from leftfold.testing import Scenario
 
 from .findings import Finding, Wrong, expect, gist
 from .release_model import VALUES, Installation, draw_releases, source_of
+from .review_histories import EventKeyHistory, MigrationHistory, attempt, consent
 
 MODE = "releases"
 KEYS = ("ann", "bob", "cy")
 STEPS = 40
 UNFORESEEABLE = ("failed:", "a rollback", "retained event")
 """Refusals with these words may depend on a history that a saved schema does not have."""
+_numbers = count()
 
 
 @frozen
@@ -43,11 +44,21 @@ def run_releases(case):
         scenario = Scenario(history.module.app)
         history.run(scenario, STEPS)
         scenario.check_replay(every=5)
+        for short_history in MigrationHistory, EventKeyHistory:
+            history.told.clear()
+            short_history(history.rng, load_source, history.told).run()
     except Exception as error:  # noqa: BLE001 (every kind is a finding)
         what = error.what if isinstance(error, Wrong) else gist(repr(error))
         detail = getattr(error, "detail", repr(error))
         return [Finding(f"releases: {what}", "\n".join([*history.told, detail]))]
     return []
+
+
+def load_source(source):
+    name = f"release_{next(_numbers)}"
+    Path(f"{name}.py").write_text(source)
+    importlib.invalidate_caches()
+    return importlib.import_module(name)
 
 
 class History:
@@ -60,9 +71,7 @@ class History:
         self.frozen = to_freeze(None, self.module.app)
 
     def load(self, number, release):
-        Path(f"release_{number}.py").write_text(source_of(release))
-        importlib.invalidate_caches()
-        return importlib.import_module(f"release_{number}")
+        return load_source(source_of(release))
 
     @property
     def module(self):
@@ -171,12 +180,10 @@ class History:
             self.previous = None if self.active == number else number
 
     def upgrade(self, number, drop_values):
-        if not drop_values:
+        if drop_values:
+            consent(self.scenario)
+        else:
             self.scenario.upgrade(self.modules[number].app)
-            return
-        self.scenario.apply(EntryKind.UPGRADE, dropping_values(self.scenario.log[-1].body))
-        if reason := self.scenario.machine.refused_build:
-            raise UpgradeRefused(reason)
 
     def roll_back(self, number, drop_values):
         self.scenario.roll_back(drop_values=drop_values)
@@ -185,23 +192,12 @@ class History:
         """Try a release, and perhaps again with consent. Returns the first refusal."""
         after, faults, losses = self.model.switched(self.releases[number], is_rollback=is_rollback)
         self.told[-1] += f" from {self.active} to {number} ({self.releases[number].change})"
-        first = refusal = self.attempt(activate, False, faults + losses)
+        first = refusal = attempt(partial(activate, False), faults + losses)
         if refusal and self.rng.random() < 0.5:
             self.told[-1] += ", and again with consent"
-            refusal = self.attempt(activate, True, faults)
+            refusal = attempt(partial(activate, True), faults)
         if not refusal:
             self.model, self.active = after, number
             app = self.module.app.numbered(self.frozen["ids"])
             self.frozen = to_freeze(self.frozen, app)
         return first
-
-    def attempt(self, activate, drop_values, reasons):
-        try:
-            activate(drop_values)
-        except UpgradeRefused as refused:
-            if not any(reason in str(refused) for reason in reasons):
-                raise Wrong("a wrong refusal", f"{refused}; expected {reasons}") from None
-            return str(refused)
-        if reasons:
-            raise Wrong("a missing refusal", reasons)
-        return ""
