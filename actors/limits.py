@@ -39,10 +39,15 @@ HOLD_BYTES_MAX = 4 << 30
 ANSWER_BYTES_MAX = 8 << 20
 """The answer to a query. It is not in the log, so changing this needs no rule."""
 
+KEY_LENGTH_MAX = (1 << 16) - 1
+"""A key's length has 16 bits on the wire."""
+CHUNK_BYTES_MIN = 4_096
+"""A snapshot is written at least a page at a time."""
+
 
 @frozen(kw_only=True)
 class Limits:
-    """The limits. The constructor checks that they are consistent."""
+    """The limits. The constructor raises ValueError if they are inconsistent."""
 
     sessions_max: int = 200_000
     session_timeout_ns: int = 3_600 * SECOND_NS
@@ -71,15 +76,25 @@ class Limits:
     def __attrs_post_init__(self) -> None:
         for field in attrs.fields(type(self)):
             value: int = getattr(self, field.name)
-            assert value > 0, f"limit {field.name} must be positive"
+            if value <= 0:
+                raise ValueError(f"Limits: {field.name} must be positive, not {value}")
+        if self.key_bytes_max > KEY_LENGTH_MAX:
+            raise ValueError(f"Limits: key_bytes_max must be at most {KEY_LENGTH_MAX:,}")
+        if self.snapshot_chunk_bytes < CHUNK_BYTES_MIN:
+            raise ValueError(f"Limits: snapshot_chunk_bytes must be at least {CHUNK_BYTES_MIN:,}")
         # A session may always keep at least one reply of the largest size.
-        assert self.reply_bytes_max <= self.session_replies_bytes_max
-        assert self.reason_bytes_max <= self.reply_bytes_max
+        self._check_fits("reply_bytes_max", into="session_replies_bytes_max")
+        self._check_fits("reason_bytes_max", into="reply_bytes_max")
         # One event of the largest size fits among the kept ones.
-        assert self.message_bytes_max + self.key_bytes_max <= self.events_kept_bytes_max
-        assert self.key_bytes_max < 1 << 16, "key length is a u16 on the wire"
-        assert self.timers_per_entry <= self.timers_max
-        assert self.snapshot_chunk_bytes >= 4_096
+        self._check_fits("message_bytes_max", "key_bytes_max", into="events_kept_bytes_max")
+
+    def _check_fits(self, *parts: str, into: str) -> None:
+        needed: int = sum(getattr(self, part) for part in parts)
+        if needed > getattr(self, into):
+            raise ValueError(
+                f"Limits: {into} must be at least {' + '.join(parts)}, which is {needed:,}: "
+                f"raise {into}, or lower {parts[0]}"
+            )
 
     def raised(self, limits: dict[str, int]) -> "Limits":
         """With those of these values that are higher."""

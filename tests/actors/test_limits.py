@@ -322,3 +322,29 @@ def test_timers_beyond_the_bits_of_their_command_get_distinct_ids():
 def test_a_limit_must_be_a_sensible_integer(value):
     with pytest.raises(DefinitionError, match="give an integer from 1 to"):
         App(actors=[Customer], timers_max=value)
+
+
+@pytest.mark.filterwarnings("ignore:W501")
+def test_the_limit_on_timers_can_be_lowered_by_itself():
+    fold = Folded(app, limits=Limits(timers_max=100))
+    fold.at(Customer, 1).renew_in(1, timers=100)
+    with pytest.raises(Rejected, match="timers_max"):
+        fold.at(Customer, 2).renew_in(1)
+    fold.advance(timedelta(days=1))
+    assert not fold.machine.state.timers.by_id
+
+
+@pytest.mark.parametrize(
+    ("limits", "text"),
+    [
+        ({"actors_max": 0}, "actors_max must be positive"),
+        ({"key_bytes_max": 65_536}, "at most 65,535"),
+        ({"snapshot_chunk_bytes": 100}, "at least 4,096"),
+        ({"reply_bytes_max": 100}, "is 512: raise reply_bytes_max, or lower reason_bytes_max"),
+        ({"session_replies_bytes_max": 100}, "or lower reply_bytes_max"),
+        ({"events_kept_bytes_max": 100}, "or lower message_bytes_max"),
+    ],
+)
+def test_inconsistent_limits_say_what_to_change(limits, text):
+    with pytest.raises(ValueError, match=text):
+        Limits(**limits)
