@@ -20,6 +20,7 @@ from uuid import UUID
 
 import attrs
 from attrs import define, setters
+from msgspec import UNSET, UnsetType
 
 from . import _native
 from .access.private_events import AUDIENCE_BYTES_MAX, encode_audience
@@ -43,7 +44,7 @@ from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
-from .machine_state.timer_causes import cause_of
+from .machine_state.timer_causes import cause_of, inherited_cause
 from .machine_state.timers import Schedule, Timer
 from .machine_state.wills import OnBehalf
 from .message import Command, as_inherited, message_id
@@ -107,6 +108,7 @@ class SetTimer:
     schedule: Schedule | None = attrs.field(default=None, repr=False)
     effect: PendingEffect | None = attrs.field(default=None, repr=False)
     """What the body holds, if it is an effect."""
+    cause: bytes | UnsetType = attrs.field(default=UNSET, repr=False)
 
 
 @define(on_setattr=setters.NO_OP)
@@ -453,9 +455,22 @@ class Context:
             raise ContextMisuse(WRONG_TIME)
         deadline_ns = min(max(deadline_ns, 0), NEVER_NS)  # Log time ends in the year 2262.
         id = self._put_timer(deadline_ns, route, route.message_id, message)
+        if after_ns is None and self._is_repeated_by_restore() and self._rules.timer_causes_kept:
+            self._pass_on_cause(cast(SetTimer, self._outputs[-1]))
         if self._on_timer_set is not None:
             self._on_timer_set(id, at)
         return id
+
+    def _is_repeated_by_restore(self) -> bool:
+        """Whether a timer, a job, a result or an imported message is running, and not a command."""
+        return self._cause is not None and not isinstance(self._cause, str | OnBehalf)
+
+    def _pass_on_cause(self, timer: SetTimer) -> None:
+        """Identify a new timer by what is setting it (machine_state/timer_causes.py)."""
+        # Only identical timers are numbered, so leaving one out never gives its keys to another.
+        call = hash_of((timer.key, timer.deadline_ns, timer.body))
+        identity = self._identify_start((timer.actor_type, call, timer.message_id))
+        timer.cause = inherited_cause(timer.actor_type, timer.key, hash_of(identity))
 
     def _timer_route(self, message: object) -> Route:
         self._check_handler("set_timer")
@@ -562,7 +577,7 @@ class Context:
         self._put(Post(cluster, by_name(encoded, route.message), route.actor.id, self._key))
 
     def _identify_start(self, origin: Origin) -> object:
-        """Return what tells the effect or the job that is being started from all others."""
+        """Return what tells the effect, job or timer that is being started from all others."""
         position = self._index, self._position[1]
         starts = self._starts
         if self._starts_position != position:

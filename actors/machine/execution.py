@@ -625,6 +625,7 @@ class Executor(ABC):
                         output.key,
                         output.message_id,
                         output.body,
+                        output.cause,
                     ),
                     output.effect,
                 )

@@ -3,11 +3,18 @@
 A restored cluster fires a timer again, and must give its effects the keys that they had in the lost
 history. The keys depend on the timer as it was first set. An upcaster, a retry or a migration may have
 changed it in only one of the two histories, so from cluster version 9 on, whatever changes a timer
-records the original in `Timer.cause`. All other timers are their own cause, and store nothing.
+records the original in `Timer.cause`.
 
 The cause has the whole message, and not its hash, so that a timer's keys are the same under every
 cluster version. It cannot do without the message: a restored cluster gives the ids of lost timers to
 new ones.
+
+A restored cluster also sets some timers again, under other ids: those that a timer, a job, a result or
+an imported message has set. If such a timer is set for a point in time, it inherits its cause from what
+has set it. One that is set with a delay does not. After a restore it is due at a time that the lost
+history never reached, so its payment may be a new one.
+
+All other timers are their own cause, and store nothing.
 """
 
 from typing import TYPE_CHECKING, NamedTuple
@@ -45,3 +52,9 @@ def with_cause(timer: "Timer", cause: TimerCause) -> "Timer":
     if cause == cause_of(timer):
         return timer
     return evolve(timer, cause=encode(tuple(cause)))
+
+
+def inherited_cause(actor_type: int, key: bytes, identity: bytes) -> bytes:
+    """Return the `Timer.cause` of a timer whose id and body are replaced by this hash. No timer has
+    the id 0, so it differs from every other kind of cause."""
+    return encode(tuple(TimerCause(0, actor_type, key, identity)))

@@ -121,19 +121,23 @@ PyObject *load_timers(PyObject *object, PyObject *arguments)
 
 /* Writing */
 
-/* Besides its key and its body, a timer takes at most 47 bytes for its map and names, and 9 for the head of each value. */
-enum { STORED_TIMER_BYTES_MAX = 47 + 6 * 9, ARRAY_HEAD_BYTES_MAX = 3 };
+/* Besides its key, body and cause, a timer takes at most 53 bytes for its map and names, and 9 for the head of each value. */
+enum { STORED_TIMER_BYTES_MAX = 53 + TIMER_FIELDS * 9, ARRAY_HEAD_BYTES_MAX = 3 };
 
 static inline int write_field_name(uint8_t **at, const uint8_t *end, const char *name) { return write_str(at, end, name, strlen(name)); }
 
 /* 0: it is one of the rare timers that are left to msgspec. */
 static int write_timer(uint8_t **at, const uint8_t *end, const struct timer *timer)
 {
-    if (timer->has_cause || timer->id.high)
+    if (timer->id.high)
         return 0;
-    return write_number(at, end, 0x80 + TIMER_FIELDS - 1, 0, 0) &&
+    uint32_t cause_bytes;
+    const uint8_t *cause = timer_cause(timer, &cause_bytes);
+    uint8_t map_head = cause ? 0x80 + TIMER_FIELDS : 0x80 + TIMER_FIELDS - 1;
+    return write_number(at, end, map_head, 0, 0) &&
            write_field_name(at, end, "actor_type") && write_positive(at, end, timer->actor_type) &&
            write_field_name(at, end, "body") && write_bytes(at, end, timer->bytes + timer->key_bytes, timer->body_bytes) &&
+           (!cause || (write_field_name(at, end, "cause") && write_bytes(at, end, cause, cause_bytes))) &&
            write_field_name(at, end, "deadline_ns") && write_positive(at, end, timer->deadline_ns) &&
            write_field_name(at, end, "id") && write_positive(at, end, timer->id.low) &&
            write_field_name(at, end, "key") && write_bytes(at, end, timer->bytes, timer->key_bytes) &&
@@ -179,7 +183,9 @@ PyObject *encode_timers(PyObject *self, PyObject *arguments)
         const struct timer *timer = next_timer(by_id, &position);
         if (!timer)
             return PyErr_Format(PyExc_IndexError, "there are too few timers after this position");
-        bytes_max += (size_t)STORED_TIMER_BYTES_MAX + timer->key_bytes + timer->body_bytes;
+        uint32_t cause_bytes;
+        timer_cause(timer, &cause_bytes);
+        bytes_max += (size_t)STORED_TIMER_BYTES_MAX + timer->key_bytes + timer->body_bytes + cause_bytes;
     }
     uint8_t *buffer = PyMem_Malloc(bytes_max);
     if (!buffer)

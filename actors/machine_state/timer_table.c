@@ -180,14 +180,21 @@ struct timer *append_cause(struct timer *timer, const uint8_t *cause, size_t cau
     return longer;
 }
 
+const uint8_t *timer_cause(const struct timer *timer, uint32_t *length)
+{
+    *length = 0;
+    if (!timer->has_cause)
+        return NULL;
+    const uint8_t *stored = timer->bytes + timer->key_bytes + timer->body_bytes;
+    memcpy(length, stored, sizeof *length);
+    return stored + sizeof *length;
+}
+
 static PyObject *cause_object(const struct timer_table *self, const struct timer *timer)
 {
-    if (!timer->has_cause)
-        return Py_NewRef(self->no_cause);
-    const uint8_t *stored = timer->bytes + timer->key_bytes + timer->body_bytes;
     uint32_t length;
-    memcpy(&length, stored, sizeof length);
-    return bytes_from(stored + sizeof length, length);
+    const uint8_t *cause = timer_cause(timer, &length);
+    return cause ? bytes_from(cause, length) : Py_NewRef(self->no_cause);
 }
 
 static struct timer *read_timer(const struct timer_table *self, PyObject *object)

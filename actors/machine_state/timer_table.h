@@ -25,7 +25,7 @@ struct timer {
     uint16_t key_bytes, message_id;
     uint8_t is_held, has_cause;
     uint16_t actor_type; /* with the key that follows it, the name of its actor */
-    uint8_t bytes[];     /* the key and the body; then, in the few timers that have a cause, its length as a u32 and its bytes */
+    uint8_t bytes[];     /* the key and the body; then, if the timer has a cause, its length as a u32 and its bytes */
 };
 
 enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_CAUSE, TIMER_FIELDS };
@@ -72,6 +72,8 @@ void remove_timer(struct timer_table *self, struct timer *timer);
 struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_bytes, const uint8_t *body, size_t body_bytes);
 /* Give a cause to a timer that is in no table yet, and return its new address. A failure frees it. */
 struct timer *append_cause(struct timer *timer, const uint8_t *cause, size_t cause_bytes);
+/* Return the bytes of a timer's cause and store their length. Without a cause, these are NULL and 0. */
+const uint8_t *timer_cause(const struct timer *timer, uint32_t *length);
 /* As `put_timer`. The table owns the timer from here on, also after a failure. */
 int add_timer(struct timer_table *self, struct timer *timer);
 /* A new `Timer`. */

@@ -69,7 +69,7 @@ class Timer:
     message_id: int
     body: bytes
     cause: bytes | msgspec.UnsetType = field(default=msgspec.UNSET, repr=False)
-    """The encoded `TimerCause`, if the timer is no longer as it was set (timer_causes.py)."""
+    """The encoded `TimerCause`, unless the timer is its own cause (timer_causes.py)."""
 
     @property
     def owner(self) -> tuple[int, bytes]:

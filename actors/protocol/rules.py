@@ -209,8 +209,9 @@ class Rules:
     """A build is refused if a migration overtakes a backfill, or overlooks values or a schedule
     (machine/upgrade/migration_review.py). Before, that went unnoticed."""
     timer_causes_kept = Rule(9)
-    """A timer's effects keep their keys when it is upcast, retried, or replaced by a migration
-    (machine_state/timer_causes.py). Before, they got new ones, so a restore could repeat them."""
+    """A timer's effects keep their keys when it is upcast, retried, or replaced by a migration, and
+    when a restored cluster sets it again for the same time (machine_state/timer_causes.py). Before,
+    they got new ones, so a restore could repeat them."""
     refusals_remembered = Rule(9)
     """The state names a refused build, which then waits for an operator (machine/upgrade/activation.py).
     Before, a restart or a new leader could try it again."""

@@ -28,6 +28,7 @@ PAYOUT_FINDINGS = {
     "ended_jobs_not_checked": "meaning of a stored call",
     "effect_keys_depend_on_the_job": "paid twice",
     "timers_forget_their_causes": "paid twice",
+    "timers_inherit_no_causes": "paid twice",
 }
 """These bugs need the marketplace and its operator. The tallies find the others sooner."""
 

@@ -142,6 +142,8 @@ def test_c_writes_the_same_records_as_msgspec() -> None:
         bits = id % 65
         small = (1 << bits % 17) - 1
         table.put(Timer(id << bits % 53, (1 << bits) - 1, small, bytes(id % 300), small, bytes(id)))
+    for length in range(0, 600, 50):
+        table.put(Timer(2**63 + length, 5, 1, b"k", 1, b"body", b"c" * length))
     for id in list(table)[::3]:
         table.take(id)
     assert table.encode(0, len(table)) == encode_body(list(table.values()))
@@ -151,7 +153,7 @@ def test_c_writes_the_same_records_as_msgspec() -> None:
 
     for rare in (
         Timer(0, 5, 1, b"k", 1, bytes(2 << 20)),
-        Timer(0, 5, 1, b"k", 1, b"", b"a cause"),
+        Timer(0, 5, 1, b"k", 1, b"", bytes(70_000)),
         timer(2**70, 5),
     ):
         table.put(rare)

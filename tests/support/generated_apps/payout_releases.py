@@ -139,10 +139,20 @@ class Seller(Actor[int], version={version}):
     @timer
     def due(self, region: str, {parameters}) -> None:
         self._begin("timer")
-        if region:
-            Market.at("").pay_out(order, kind.name, {amount}, region)
+        if order % 2:
+            self.context.set_timer(Seller.go(region, order, kind.name, {amount}), at=self.context.due)
         else:
-            self.pay(order, kind, {amount})
+            self._go(region, order, kind.name, {amount})
+
+    @timer
+    def go(self, region: str, order: int, kind: str, cents: int) -> None:
+        self._go(region, order, kind, cents)
+
+    def _go(self, region, order, kind, cents):
+        if region:
+            Market.at("").pay_out(order, kind, cents, region)
+        else:
+            self.pay(order, Kind[kind], cents)
 
     @command(internal=True)
     def pay(self, {parameters}) -> None:

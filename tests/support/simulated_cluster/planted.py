@@ -2,7 +2,7 @@
 
 from unittest import mock
 
-from leftfold.actors.context import JobSteps
+from leftfold.actors.context import Context, JobSteps
 from leftfold.actors.machine.jobs import pacing
 from leftfold.actors.machine.upgrade import inventory
 from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX
@@ -112,6 +112,11 @@ def timers_forget_their_causes():
     return mock.patch.object(Rules, "timer_causes_kept", False)
 
 
+def timers_inherit_no_causes():
+    """A timer that another one sets again after a restore gives its effects new keys."""
+    return mock.patch.object(Context, "_is_repeated_by_restore", lambda _: False)
+
+
 PLANTED = {
     bug.__name__: bug
     for bug in (
@@ -128,5 +133,6 @@ PLANTED = {
         ended_jobs_not_checked,
         effect_keys_depend_on_the_job,
         timers_forget_their_causes,
+        timers_inherit_no_causes,
     )
 }
