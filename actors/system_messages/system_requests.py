@@ -340,6 +340,31 @@ class ReadEvents(Command[Events]):
 
 
 @system_message()
+class FormerClass:
+    id: int
+    until_index: int
+    """The entry that replaced the last build with this class."""
+    name: str
+    version: int = 0
+    """The version of an event class."""
+    key_type: str = ""
+    """The name of the type as which an actor class's keys are stored."""
+
+
+@system_message()
+class FormerClasses:
+    """Each list has the oldest class first."""
+
+    events: list[FormerClass]
+    actors: list[FormerClass]
+
+
+@system_message(113, since=9)
+class ReadFormerClasses(Command[FormerClasses]):
+    """A query: the classes of earlier builds whose events can be exported without their code."""
+
+
+@system_message()
 class HoldPosition:
     position: Position | None
     """None if there is a gap, and nothing has changed."""

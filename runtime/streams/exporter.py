@@ -21,8 +21,14 @@ from attrs import define, field
 
 from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES
 from ...actors.machine_state.streams import Hold, SinkEnd
-from ...actors.system_messages.system_requests import Events, KeepHold, ReadEvents, ReadOverview
-from ..client.service_client import Outage, Poll, ServiceClient
+from ...actors.system_messages.system_requests import (
+    Events,
+    KeepHold,
+    ReadEvents,
+    ReadFormerClasses,
+    ReadOverview,
+)
+from ..client.service_client import NotUnderstood, Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .records import EventRecords, RawEvent, Record, events_of, position_text
@@ -106,7 +112,7 @@ class Exporter:
             try:
                 record = self.record_of(event)
             except OperatorError:
-                if not records:
+                if not records and not await self._learn_former_classes():
                     raise
                 break  # Write all earlier events first, so that --after skips only this one.
             position = event.position
@@ -147,6 +153,15 @@ class Exporter:
         if events.run and isinstance(self.record_of, EventRecords):
             await self.record_of.ids.refresh(self.cluster)
         return events
+
+    async def _learn_former_classes(self) -> bool:
+        """Ask for the classes that only earlier builds had, and return whether they have changed."""
+        if not isinstance(self.record_of, EventRecords):
+            return False
+        known = self.record_of.former
+        with suppress(NotUnderstood):  # Before cluster version 9, the state does not keep them.
+            self.record_of.former = await self.cluster.query(ReadFormerClasses())
+        return self.record_of.former != known
 
     async def _append(self, records: list[Record]) -> None:
         """If the sink rejects one of the records permanently, write all those before it."""
@@ -224,6 +239,7 @@ class Exporter:
         """
         if hold.sink_end is None or self.after > hold.position:
             return None
+        await self._learn_former_classes()
         left, position = end.sequence - hold.sink_end.sequence, hold.position
         while left > 0:
             events = await self._read(position)

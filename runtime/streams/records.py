@@ -12,6 +12,7 @@ out none. A post carries its command as msgpack, which keeps every value as it i
 import codecs
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import cache
 from typing import Any, NamedTuple, cast
 
@@ -30,12 +31,12 @@ from ...actors.fields.text_keys import Key
 from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.streams import SinkEnd
-from ...actors.message import message_names
-from ...actors.post import POST, EncodedCommand, Post, by_name, decode_post
+from ...actors.message import message_names, message_versions
+from ...actors.post import KEY_TYPES, POST, EncodedCommand, Post, by_name, decode_post
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.protocol.slot_layout import HEADER, RawEvent, parse_event
-from ...actors.schema.routes import Route, encode_body, encode_key
-from ...actors.system_messages.system_requests import NO_KEY
+from ...actors.schema.routes import Route, decode_key, encode_body, encode_key
+from ...actors.system_messages.system_requests import NO_KEY, FormerClasses
 from ..client.codec import Event
 from ..client.log_ids import LogIds
 from ..client.positions import position_in
@@ -43,6 +44,9 @@ from ..errors import OperatorError
 
 Format = Callable[[Event[Any]], object]
 """A user's own format: bytes, a string, or any JSON value. None skips the event."""
+
+NEEDS_CLASS = (TypeError, msgspec.DecodeError)
+"""What reading an event without its class raises if it has an object as a dict's key."""
 
 _encode_line = msgspec.json.Encoder().encode
 
@@ -90,28 +94,39 @@ class Record(NamedTuple):
         return SinkEnd(self.position, self.time_ns, sequence)
 
 
-@frozen
+class _ClassMissing(Exception):
+    """Neither the App nor the cluster has what it takes to write an event."""
+
+
+@define(eq=False)
 class EventRecords:
-    """Makes records of the application's events."""
+    """Makes records of the application's events.
+
+    If a release or a rollback has removed an event's class or version, the event is written as it
+    is stored. That is the record which the build that emitted it would have made.
+    """
 
     app: App
     format: Format | None = None
     ids: LogIds = field(default=Factory(lambda self: LogIds(self.app), takes_self=True), init=False)
     """The caller refreshes these after reading events and before making the records."""
+    former: FormerClasses = field(factory=lambda: FormerClasses([], []), init=False)
+    """The caller refreshes these if an event cannot be exported."""
 
     def __call__(self, event: RawEvent) -> Record | None:
         if event.message_id == POST:
             return None
-        app, ids = self.app, self.ids
-        if not (ids.has_message(event.message_id) and ids.has_actor_type(event.actor_type)):
-            raise OperatorError(
-                f"Event {position_text(event.position)} is message {event.message_id} of actor type "
-                f"{event.actor_type}, which App {app.name!r} lacks here: start the exporter with the "
-                "cluster's code. If a release or a rollback has removed that class, first export "
-                "its events with the code that emitted them."
-            )
         try:
             return self._record(event)
+        except _ClassMissing:
+            position = position_text(event.position)
+            raise OperatorError(
+                f"Event {position} is message {event.message_id} (version "
+                f"{event.version}) of actor type {event.actor_type}, which App {self.app.name!r} "
+                "lacks here: start the exporter with the cluster's code. If a release or a rollback "
+                "has removed that class or version, first export its events with the code that "
+                f"emitted them, or leave this one out with --after {position}."
+            ) from None
         except Exception as error:
             position = position_text(event.position)
             raise OperatorError(
@@ -119,21 +134,57 @@ class EventRecords:
                 f"leave the event out with --after {position}."
             ) from error
 
+    def _emitter_of(self, event: RawEvent) -> tuple[str, Key]:
+        """The class name and the key of an event's actor."""
+        if self.ids.has_actor_type(event.actor_type):
+            actor = self.ids.app.actor_types[event.actor_type]
+            return actor.cls.__name__, decode_key(actor.key, event.key)
+        for former in self.former.actors:
+            if former.id == event.actor_type and event.position[0] < former.until_index:
+                return former.name, decode_key(KEY_TYPES[former.key_type], event.key)
+        raise _ClassMissing
+
+    def _can_read(self, id: int, version: int) -> bool:
+        app = self.ids.app
+        if not self.ids.has_message(id):
+            return False
+        is_current = version == app.versions.get(id, 0)
+        return is_current or not message_versions(app.messages[id]).refusal(version)
+
+    def _as_stored(self, event: RawEvent) -> tuple[str, bytes]:
+        """The name and the JSON of an event that the App cannot read."""
+        if self.format is None:  # A format needs an instance of the class.
+            for former in self.former.events:
+                is_same = former.id == event.message_id and former.version == event.version
+                if is_same and event.position[0] < former.until_index:
+                    with suppress(*NEEDS_CLASS):
+                        return former.name, encode_json(decode_untyped(event.body), is_untyped=True)
+        raise _ClassMissing
+
+    def _fields_json(self, id: int, version: int, body: bytes) -> bytes:
+        app = self.ids.app
+        if version != app.versions.get(id, 0):
+            body = app.lift(id, version, body)
+        try:
+            plain = decode_untyped(body)
+            if renamer := renamer_for(app.messages[id]):
+                plain = renamer.renamed(plain, all_names)
+            return encode_json(plain, is_untyped=True)
+        except NEEDS_CLASS:
+            return encode_for_clients(app.decode(id, body), app.messages[id])
+
     def _record(self, event: RawEvent) -> Record | None:
-        position, time_ns, actor_type, encoded_key, id, version, body, audience = event
-        app, payload = self.ids.app, None
-        key = app.decode_key(actor_type, encoded_key)
-        if self.format is None:
-            if version != app.versions.get(id, 0):
-                body = app.lift(id, version, body)
-            try:
-                plain = decode_untyped(body)
-                if renamer := renamer_for(app.messages[id]):
-                    plain = renamer.renamed(plain, all_names)
-                value = encode_json(plain, is_untyped=True)
-            except (TypeError, msgspec.DecodeError):  # An object as a dict's key needs its class.
-                value = encode_for_clients(app.decode(id, body), app.messages[id])
+        position, time_ns, actor_type, _, id, version, body, audience = event
+        app = self.ids.app
+        payload = None
+        actor, key = self._emitter_of(event)
+        if not self._can_read(id, version):
+            name, value = self._as_stored(event)
+        elif self.format is None:
+            name = app.messages[id].__name__
+            value = self._fields_json(id, version, body)
         else:
+            name = app.messages[id].__name__
             message = app.decode(id, body, version)
             located = position_in(self.ids.cluster_id, position)
             formatted = self.format(
@@ -144,7 +195,6 @@ class EventRecords:
             payload = value = encode_json(formatted)
             if isinstance(formatted, bytes | str):
                 payload = formatted if isinstance(formatted, bytes) else formatted.encode()
-        actor, name = app.actor_types[actor_type].cls.__name__, app.messages[id].__name__
         callers = decode_audience(audience)
         line = _encode_line(
             {

@@ -82,7 +82,8 @@ def _remembered(state: State) -> list[FormerKeyType]:
 def _schema_of(actor: ActorType) -> Schema:
     text_key = text_key_of(actor.cls)
     is_tuple = text_key is not None and not isinstance(text_key.hint, EnumType)
-    return key_schema(actor) | {"stored_as": actor.key.__name__, "is_tuple": is_tuple}
+    details = {"name": actor.cls.__name__, "stored_as": actor.key.__name__, "is_tuple": is_tuple}
+    return key_schema(actor) | details
 
 
 def _is_described(former: FormerKeyType, new: App) -> bool:

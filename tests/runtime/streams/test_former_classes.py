@@ -1,0 +1,85 @@
+"""An exporter gets past the events whose class a release or a rollback has removed."""
+
+import asyncio
+import json
+
+import pytest
+from samples.accounts import account, upcaster
+from samples.releases import release  # noqa: F401 (a fixture)
+from services.external_services import FoldedCluster
+
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.streams.exporter import Exporter
+from leftfold.runtime.streams.json_lines import JsonLines
+from leftfold.runtime.streams.records import EventRecords
+
+# ruff: noqa: F811 (tests take that fixture)
+pytestmark = pytest.mark.filterwarnings("ignore:W206")
+
+TILL = """
+@event({options})
+class Sold:
+    price: {price}
+{upcaster}
+class Till(Actor[int]):
+    @command
+    def sell(self) -> None:
+        {emit}
+        self.context.delete()
+"""
+EMIT = "self.context.emit(Sold(Decimal('1.50')))"
+
+
+def shop(release, actors="Account, Till", **changes):
+    parts = {"options": "", "price": "Decimal", "upcaster": "", "emit": EMIT} | changes
+    return release(account() + TILL.format(**parts), actors)
+
+
+def exported(cluster, module, path, format=None):
+    records = EventRecords(module.app, format)
+    asyncio.run(Exporter(cluster, JsonLines(str(path), ""), records, path.name, once=True).run())
+    return [json.loads(line) for line in path.read_text().splitlines()]
+
+
+@pytest.mark.parametrize(
+    ("emitting", "later", "is_rollback"),
+    [
+        ({}, {"emit": ""}, False),
+        ({}, {"actors": "Account"}, False),
+        ({}, {"options": "version=1, oldest=1"}, False),
+        ({}, {"actors": "Account"}, True),
+        ({"options": "version=1", "upcaster": upcaster("pass")}, {}, True),
+    ],
+    ids=["event", "actor", "old version", "new classes", "new version"],
+)
+def test_it_writes_what_the_emitting_build_would(release, tmp_path, emitting, later, is_rollback):
+    emitting = shop(release, **emitting)
+    later = shop(release, **later)
+    cluster = FoldedCluster(later.app if is_rollback else emitting.app)
+    fold = cluster.fold
+    fold.upgrade(emitting.app)
+    fold.at(emitting.Till, 65).sell()
+    expected = exported(cluster, emitting, tmp_path / "early")
+    assert [(line["key"], line["fields"]) for line in expected] == [(65, {"price": "1.50"})]
+    if is_rollback:
+        with pytest.raises(OperatorError, match="the cluster's code"):
+            exported(cluster, later, tmp_path / "late")
+        fold.roll_back()
+    else:
+        fold.upgrade(later.app)
+    assert exported(cluster, later, tmp_path / "late") == expected
+
+
+@pytest.mark.parametrize(
+    ("price", "format"), [("Decimal", str), ("Annotated[Decimal, Was('cost')]", None)]
+)
+def test_a_record_that_needs_the_class_waits_for_its_code(release, tmp_path, price, format):
+    old = shop(release, price=price)
+    new = shop(release, emit="")
+    cluster = FoldedCluster(old.app)
+    cluster.fold.at(old.Till, 65).sell()
+    cluster.fold.upgrade(new.app)
+    with pytest.raises(OperatorError, match="the code that emitted them"):
+        exported(cluster, new, tmp_path / "events", format)
+    assert len(exported(cluster, old, tmp_path / "events", format)) == 1
+    assert len(exported(cluster, new, tmp_path / "events", format)) == 1
