@@ -16,12 +16,14 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
+from heapq import nsmallest
 from typing import Any
 
 import msgspec
 from attrs import Factory, define, evolve, frozen
 
 from ...app import App
+from ...codec.integers import decode_any, encode
 from ...context import CancelTimer, Lifetime, Output
 from ...errors import BuildRefused
 from ...machine_state.pending_effects import EFFECT, decode_effect
@@ -30,6 +32,7 @@ from ...machine_state.timers import Parked, Schedule, Timer
 from ...protocol.rules import NEWEST, Rules
 from ...schema.field_compatibility import FieldComparison, Schema
 from ...snapshot import reader, writer
+from ...versions import Fields
 from .actor_check import ActorCheck, Check, Findings, Instances, converting
 from .build_change import Actors, as_written, guesses_renames
 from .dropped_values import Losses
@@ -47,6 +50,8 @@ from .stored_classes import StoredClasses, changed_classes
 from .upgrade_checks import impure_upcasters, invented_fields
 
 ABORTED = "an operator has aborted its activation"
+SAMPLE_BYTES_MAX = 1 << 14
+"""A larger actor is not used as a sample, since a trial converts it about a hundred times."""
 
 
 @frozen
@@ -294,11 +299,23 @@ class Handover:
         if not self.compares_types:
             yield from map(self._why_class_cannot_return, sorted(self.old.actor_types))
         if self.rules.stored_values_checked:
-            impure = impure_upcasters(self.old_classes.schema, self.new)
+            impure = impure_upcasters(self.old_classes.schema, self.new, self._some_actors)
             yield from (each.sentence for each in impure)
         yield from (each.sentence for each in invented_fields(self.old_classes.schema, self.new))
         yield from self._unawaited_effects()
         yield from self.migrations.faults()
+
+    def _some_actors(self, actor_type: int) -> list[Fields]:
+        """The plain values of up to two actors, which are the same on every replica."""
+        instances = self.state.actors.get(actor_type, Instances())
+        keys = [
+            key
+            for key in nsmallest(2, instances)
+            if (actor_type, key) not in self.state.quarantined
+        ]
+        with self.converting():
+            bodies = [encode(instances[key]) for key in keys]
+        return [decode_any(body) for body in bodies if len(body) <= SAMPLE_BYTES_MAX]
 
     def _why_class_cannot_return(self, id: int) -> str:
         actor = self.old.actor_types[id]

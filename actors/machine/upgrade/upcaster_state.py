@@ -7,18 +7,22 @@ This reads the code instead of watching it run, so that the verdict does not dep
 a replica has made already. A variable that is only read, or only written, is harmless.
 
 A cache is allowed too: a variable or a dict that the code tests before filling it. Whether its values
-follow from their keys is left to the trial in upgrade_checks.py.
+follow from their keys is left to the trial in upcaster_caches.py.
 """
 
 import dis
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
+from inspect import getattr_static
 from io import IOBase
 from itertools import pairwise
 from random import Random
 from types import FunctionType
-from typing import NamedTuple
+from typing import Any, NamedTuple, cast
+
+from attrs import frozen
 
 from .migration_code import (
     EXCHANGING_METHODS,
@@ -47,17 +51,80 @@ class _Use(NamedTuple):
     """Whether it is like `total += 1` or `len(seen)`, for which a cache has no need."""
 
 
+@frozen
+class Variable:
+    """A variable of a module or a closure that the code assigns."""
+
+    get: Callable[[], object]
+    set: Callable[[object], None]
+
+
+Cache = Variable | dict[Any, Any]
+
+
 def state_of(upcaster: object) -> list[str]:
     """The names of the variables that an upcaster and its helpers write and read, except caches."""
-    functions = with_helpers([upcaster])
+    state, caches = _state_and_caches(with_helpers([upcaster]))
+    return sorted(state - caches)
+
+
+def caches_of(upcasters: list[Any]) -> list[tuple[str, Cache]]:
+    """What these upcasters and their helpers use like a cache, by name. One may be listed twice."""
+    functions = with_helpers(upcasters)
+    _, names = _state_and_caches(functions)
+    assigned = _assigned_by(functions)
+    found: list[tuple[str, object]] = []
+    for function in functions:
+        for name, variable in _variables_of(function, names):
+            found.append((name, variable if name in assigned else variable.get()))
+        found += _cached_attributes(function)
+        defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+        found += ((f"a default of {function.__name__}", value) for value in defaults)
+    return [(name, cast(Cache, each)) for name, each in found if isinstance(each, Variable | dict)]
+
+
+def _variables_of(function: FunctionType, names: set[str]) -> Iterator[tuple[str, Variable]]:
+    code = function.__code__
+    module = function.__globals__
+    used = {each.argval for each in instructions_in(code) if each.opname.endswith("_GLOBAL")}
+    for name in names & used & module.keys():
+        yield name, Variable(partial(module.get, name), partial(module.__setitem__, name))
+    for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+        if name in names and name in _closure_of(function):
+            place = cell, "cell_contents"
+            yield name, Variable(partial(getattr, *place), partial(setattr, *place))
+
+
+def _cached_attributes(function: FunctionType) -> Iterator[tuple[str, object]]:
+    """Yield each attribute like `Names.known` in which a function both stores and looks up items."""
+    instructions = list(instructions_in(function.__code__))
+    stores = {_start(each) for each in instructions if each.opname in ITEM_STORES}
+    written = set[tuple[str, str]]()
+    read = set[tuple[str, str]]()
+    for owner, attribute in pairwise(instructions):
+        if owner.opname == "LOAD_GLOBAL" and attribute.opname in LOADS:
+            uses = written if _start(owner) in stores else read
+            uses.add((owner.argval, attribute.argval))
+    for owner, attribute in written & read:
+        value = getattr_static(function.__globals__.get(owner), attribute, None)
+        yield f"{owner}.{attribute}", value
+
+
+def _assigned_by(functions: list[FunctionType]) -> set[str]:
     instructions = (each for function in functions for each in instructions_in(function.__code__))
-    assigned = {each.argval for each in instructions if each.opname in VARIABLE_STORES}
+    return {each.argval for each in instructions if each.opname in VARIABLE_STORES}
+
+
+def _state_and_caches(functions: list[FunctionType]) -> tuple[set[str], set[str]]:
+    """The variables that are both written and read, and those of them that look like caches."""
+    assigned = _assigned_by(functions)
     uses = [use for function in functions for use in _uses(function, assigned)]
     written = {use.name for use in uses if use.writes}
     read = {use.name for use in uses if use.reads}
     tested = {use.name for use in uses if use.tests}
-    caches = tested - {use.name for use in uses if use.counts}
-    return sorted((written & read) - caches)
+    counters = {use.name for use in uses if use.counts}
+    state = written & read
+    return state, (state & tested) - counters
 
 
 def _closure_of(function: FunctionType) -> dict[str, object]:

@@ -2,10 +2,10 @@
 longer call, upcasters that compute with or compare the text of a Decimal, those that write a field
 which their class lacks, and those whose results depend on more than their input.
 
-The results depend on the code of the two builds alone, so all replicas agree on them.
+The results depend only on the code of the two builds and on replicated state, so all replicas agree.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from decimal import Decimal, localcontext
@@ -24,10 +24,11 @@ from ...protocol.rules import Rules
 from ...schema.compatibility import Incompatibility, compare
 from ...schema.field_compatibility import Schema, alternatives, names_of
 from ...schema.schema import split_type
-from ...versions import Versions
+from ...versions import Fields, Versions
 from .migration_code import strings_in
 from .stored_classes import changed_classes
-from .upcaster_state import state_of
+from .upcaster_caches import CacheTrial
+from .upcaster_state import caches_of, state_of
 
 DECIMAL = "7531"
 """Every Decimal in a sample. Multiplying it, or adding two, repeats this text."""
@@ -44,6 +45,19 @@ SCALARS: dict[str, object] = {
     "time": "12:00:00",
     "timedelta": "PT1S",
 }
+OTHER_SCALARS: dict[object, object] = {
+    SCALARS["int"]: 3,
+    SCALARS["float"]: 3.5,
+    SCALARS["str"]: "b",
+    SCALARS["bytes"]: b"b",
+    SCALARS["Decimal"]: "8642",
+    SCALARS["UUID"]: "00000000-0000-4000-8000-000000000001",
+    SCALARS["datetime"]: datetime(2021, 2, 3, tzinfo=UTC),
+    SCALARS["date"]: "2021-02-03",
+    SCALARS["time"]: "13:00:00",
+    SCALARS["timedelta"]: "PT2S",
+}
+"""For each of those values, another one of its type."""
 VARIANTS = 8
 """Samples of each class. They differ in their booleans, enums and unions, to reach more branches."""
 DEPTH_MAX = 6
@@ -93,10 +107,23 @@ def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool =
             warn("W205", problem, remedy, at=step[1])
 
 
-def impure_upcasters(old: Schema, new: App) -> Iterator[Incompatibility]:
-    """The upcasters that could give replicas different results for the same fields."""
+def impure_upcasters(
+    old: Schema, new: App, stored_actors: Callable[[int], list[Fields]] | None = None
+) -> Iterator[Incompatibility]:
+    """The upcasters that could give replicas different results for the same fields.
+
+    `stored_actors` returns a few actors of a type, for an upcaster that rejects made-up values.
+    """
     for table, id, was, now in _versioned(old, new):
-        if problem := _kept_state(was, now) or _varying_result(old, was, now):
+        problem = _kept_state(was, now) or _varying_result(old, was, now)
+        if not problem and (trial := _cache_trial(was, now)):
+            trial.compare(
+                _record(old, was, 0, 0), _replaced(_record(old, was, 1, 0), OTHER_SCALARS)
+            )
+            if table == "actors" and stored_actors and (actors := stored_actors(int(id))):
+                trial.compare(actors[0], actors[-1])
+            problem = trial.problem()
+        if problem:
             sentence = (
                 f"{problem}, so replicas would disagree: compute its result from the fields alone, "
                 "and number or compare actors in a @migration"
@@ -112,6 +139,12 @@ def _kept_state(was: Schema, now: Versions) -> str:
     return ""
 
 
+def _cache_trial(was: Schema, now: Versions) -> CacheTrial | None:
+    upcasters = [now.steps[step][1] for step in range(was["version"], now.current)]
+    caches = caches_of(upcasters)
+    return CacheTrial(now, was["version"], caches) if caches else None
+
+
 def _varying_result(old: Schema, was: Schema, now: Versions) -> str:
     """Convert one sample twice. That shows the state which an object or a library hides.
 
@@ -119,9 +152,9 @@ def _varying_result(old: Schema, was: Schema, now: Versions) -> str:
     upcaster may remember what it has seen. So the texts of the sample are always new to it, and the
     other values never are, because a first conversion shows them.
     """
-    text = f"a{next(_TRIAL_NUMBERS)}"
+    new_text: dict[object, object] = {SCALARS["str"]: f"a{next(_TRIAL_NUMBERS)}"}
     sample = _record(old, was, 0, 0)
-    samples = [sample, _with_text(sample, text), _with_text(sample, text)]
+    samples = [sample, _replaced(sample, new_text), _replaced(sample, new_text)]
     # An upcaster need not cope with a sample, or make anything of it that can be encoded.
     with suppress(UpcastFailed, TypeError, ValueError, OverflowError, RecursionError):
         for step in range(was["version"], now.current):
@@ -134,13 +167,13 @@ def _varying_result(old: Schema, was: Schema, now: Versions) -> str:
     return ""
 
 
-def _with_text(value: Any, text: str) -> Any:
-    """A copy of a sample, with this in place of each made-up string."""
+def _replaced(value: Any, scalars: dict[object, object]) -> Any:
+    """A copy of a sample, with other values in place of these made-up ones."""
     if value.__class__ is dict:
-        return {key: _with_text(item, text) for key, item in value.items()}
+        return {key: _replaced(item, scalars) for key, item in value.items()}
     if value.__class__ is list:
-        return [_with_text(item, text) for item in value]
-    return text if value == SCALARS["str"] else value
+        return [_replaced(item, scalars) for item in value]
+    return scalars.get(value, value)
 
 
 def invented_fields(old: Schema, new: App) -> Iterator[Incompatibility]:

@@ -90,6 +90,33 @@ def successor(value):
 class Serial:
     last = 0
     seen = set()
+    names = {}
+    is_loaded = False
+
+def named(number, name):
+    if number not in Serial.names:
+        Serial.names[number] = name
+    return Serial.names[number]
+
+def by_default(number, name, known={}):
+    return known.setdefault(number, name)
+
+def in_two_levels(name, value):
+    if name not in SEEN:
+        SEEN[name] = {}
+    return SEEN[name].setdefault(value, value + 1)
+
+def behind_a_flag(value):
+    if value == 5 and not Serial.is_loaded:
+        SEEN[5] = 6
+        Serial.is_loaded = True
+    return SEEN.get(value)
+
+def first_of(value):
+    global TABLE
+    if TABLE is None:
+        TABLE = value
+    return TABLE
 
 def remembered(value, compute):
     if value not in SEEN:
@@ -129,6 +156,12 @@ def looked_up(value):
         "fields['cents'] = int(fields['x'] in Serial.seen); Serial.seen.add(fields['x'])",
         "Serial.last += 1; fields['cents'] = Serial.last",
         "fields['cents'] = uuid.uuid4().int",
+        "fields['x'] = str(fields['cents'] in SEEN); SEEN[fields['cents']] = 1",
+        "fields['x'] = remembered(fields['cents'], lambda _: fields['x'].upper())",
+        "fields['cents'] = remembered(fields['x'], lambda _: fields['cents']); RATES[fields['cents']]",
+        "fields['x'] = named(fields['cents'], fields['x'])",
+        "fields['x'] = by_default(fields['cents'], fields['x'])",
+        "fields['cents'] = first_of(fields['cents'])",
     ],
 )
 def test_an_upcaster_with_hidden_state_is_refused_however_often_it_has_run(release, code):
@@ -150,6 +183,9 @@ def test_an_upcaster_with_hidden_state_is_refused_however_often_it_has_run(relea
         "fields['cents'] = remembered(fields['cents'], successor)",
         "fields['cents'] = table()[fields['cents']]",
         "fields['cents'] = looked_up(fields['cents'])",
+        "fields['cents'] = in_two_levels('a', fields['cents'])",
+        "fields['cents'] = behind_a_flag(fields['cents'])",
+        "fields['cents'] = named(fields['cents'], fields['cents'] + 1)",
         "CALLS.append(1); fields['cents'] += counter()()",
         "numbers = itertools.count(6); fields['cents'] = max(next(numbers) for _ in 'a')",
     ],
@@ -159,3 +195,20 @@ def test_constants_caches_and_local_state_are_allowed(release, code):
     fold = started(release(account()), a="self.cents = 5")
     fold.upgrade(new.app)
     assert fold.actor(new.Account, "a").cents == 6
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "fields['cents'] = int(domain in SEEN); SEEN[domain] = 1",
+        "fields['cents'] = remembered(domain, lambda _: fields['cents'])",
+    ],
+)
+def test_a_cache_is_tried_on_stored_actors_if_no_sample_reaches_it(release, code):
+    code = f"_, domain = fields['x'].split('@'); {code}"
+    new = release(STATE + account("x: str = ''", upcaster(code), V1))
+    old = release(account("x: str = ''"))
+    fold = started(old, a="self.x = 'a@one'", b="self.x = 'b@two'; self.cents = 5")
+    with pytest.raises(UpgradeRefused, match="earlier calls have left in SEEN"):
+        fold.upgrade(new.app)
+    fold.check_replay()
