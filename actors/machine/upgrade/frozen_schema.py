@@ -19,7 +19,14 @@ from ...versions import Versions
 from .inventory import TIMERS, effect_classes
 from .key_check import KEY_REMEDY, key_risks
 from .meanings import Harm, Meanings, Problem
-from .migration_code import described, intent_of, is_read, repeated_migration, unmet_dependency
+from .migration_code import (
+    dependencies,
+    described,
+    intent_of,
+    is_read,
+    repeated_migration,
+    unmet_dependency,
+)
 from .obstacles import remedy_for
 from .stored_classes import StoredClass, StoredClasses
 from .upgrade_checks import impure_upcasters, invented_fields, upcast_samples
@@ -126,8 +133,25 @@ def _harms(
             if problem.is_removal and kind == "actor" and is_read(id, problem.name, migrations):
                 continue
             breaks = not problem.is_removal or kind == "actor" or id in must_not_lose
+            if problem.is_removal and kind == "actor" and _follows_a_backfill(old, id, versions):
+                breaks = False  # Only the cluster knows which fields the backfill has read.
             remedy = remedy_for(problem, now.name, was.body["version"], versions.current)
             yield Incompatibility(kind, id, breaks, f"{was.name}: {problem}; {remedy}.")
+
+
+def _follows_a_backfill(old: Schema, actor_type: int, versions: Versions) -> bool:
+    """Whether a new upcaster's `after=` names a migration that has run a command of its class."""
+    receivers = (message["taken"] for message in old["messages"].values() if "taken" in message)
+    commands = {
+        each["method"].rpartition(".")[2]
+        for each in receivers
+        if each["kind"] == "handler" and each["actor"] == actor_type
+    }
+    applied = applied_migrations(old)
+    return any(
+        name in applied and not commands.isdisjoint(applied[name].attributes)
+        for _, name in dependencies(versions, old["actors"][str(actor_type)]["version"])
+    )
 
 
 def _problems_of(was: StoredClass, now: StoredClass, versions: Versions) -> set[Problem]:

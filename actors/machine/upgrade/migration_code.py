@@ -98,6 +98,13 @@ def names_used_by(app: App, route: Route) -> set[str]:
     return {name for code in codes for name in (*names_in(code), *strings_in(code))}
 
 
+def names_used_by_callees(app: App, migration: Route) -> set[str]:
+    """The attributes and global names in the functions and commands that a migration uses."""
+    _, codes = _reach(app, migration)
+    codes.discard(cast(FunctionType, migration.method.function).__code__)
+    return {name for code in codes for name in names_in(code)}
+
+
 def names_used_at_once_by(app: App, migration: Route) -> set[str]:
     """Like `names_used_by`. If a migration starts a job or sets a timer, only its own body is sure
     to run at once."""
@@ -130,6 +137,36 @@ def names_changed_by(app: App, route: Route) -> set[str]:
     return names
 
 
+def only_adds_to(app: App, route: Route, field: str) -> bool:
+    """Whether each use of this attribute in a handler's code is the target of `+=` or `-=`."""
+    _, codes = _reach(app, route)
+    for code in codes:
+        if field in strings_in(code):
+            return False
+        # On every Python, `a.x += 1` is COPY, LOAD_ATTR, the operand, BINARY_OP, SWAP, STORE_ATTR.
+        instructions = list(instructions_in(code))
+        for at, each in enumerate(instructions):
+            if each.opname in LOADS and each.argval == field:
+                if instructions[at - 1].opname != "COPY":
+                    return False
+            elif each.opname == "STORE_ATTR" and each.argval == field:
+                operation, swap = instructions[at - 2 : at]
+                if operation.argrepr not in ("+=", "-=") or swap.opname != "SWAP":
+                    return False
+    return True
+
+
+def with_commands(app: App, migration: AppliedMigration) -> AppliedMigration:
+    """An applied migration, as if it read what the commands that it names read in this App."""
+    attributes = set(migration.attributes)
+    for route in app.commands.values():
+        methods = {name.rpartition(".")[2] for name in message_names(route.message)}
+        if route.actor.id in migration.actor_types and not methods.isdisjoint(migration.attributes):
+            _, codes = _reach(app, route)
+            attributes.update(name for code in codes for name in _loaded(code))
+    return AppliedMigration(migration.code, migration.actor_types, tuple(sorted(attributes)))
+
+
 def _dict_fields(app: App) -> set[str]:
     actors = app.shared_schema()["actors"].values()
     fields = (field for actor in actors for field in actor["fields"])
@@ -144,7 +181,7 @@ def has_loop(app: App, migration: Route) -> bool:
     if any(each.opname == "FOR_ITER" for code in codes for each in instructions_in(code)):
         return True
     # No instruction marks a `while` on every version of Python.
-    function = _parsed(mark_of(migration).source)
+    function = parsed(mark_of(migration).source)
     return function is not None and any(isinstance(node, ast.While) for node in ast.walk(function))
 
 
@@ -200,7 +237,8 @@ def mark_of(route: Route) -> MigrationMark:
     return vars(route.message)["__migration__"]
 
 
-def _parsed(source: str) -> ast.FunctionDef | None:
+def parsed(source: str) -> ast.FunctionDef | None:
+    """The syntax tree of a migration's source; None if it has none."""
     try:
         tree = ast.parse(f"if 1:\n{source}" if source[:1].isspace() else source)
     except SyntaxError:
@@ -210,7 +248,7 @@ def _parsed(source: str) -> ast.FunctionDef | None:
 
 def _identity(source: str) -> str:
     """A hash of a function's body; empty if that is unknown, or does nothing."""
-    function = _parsed(source)
+    function = parsed(source)
     body = significant(function.body, function) if function else []
     # A module's name is not part of a build, so the same code may import from another one.
     text = "\n".join(words(body, imported=lambda _: ()))

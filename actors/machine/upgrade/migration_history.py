@@ -23,6 +23,7 @@ from ...app import App
 from ...machine_state.state import AppliedMigration, State
 from ...message import message_names, message_versions
 from ...versions import Versions
+from .copied_fields import is_only_copied
 from .migration_code import (
     applied_by,
     dependencies,
@@ -35,6 +36,7 @@ from .migration_code import (
     strings_used_by,
     types_used_by,
     unmet_dependency,
+    with_commands,
 )
 from .obstacles import Obstacle
 from .stored_classes import StoredClasses
@@ -129,7 +131,7 @@ class MigrationHistory:
         return _undone_key(self._id_of(name)) in self.state.migrations or self._is_reverted(name)
 
     def _is_reverted(self, name: str) -> bool:
-        # Removing an old field along with its migration looks the same as a revert. So the mark
+        # Removing an old field along with its migration can look the same as a revert. So the mark
         # counts only if the migration returns, and never stands in the way of a rollback.
         if self.is_rollback or name not in self.new.migrations:
             return False
@@ -163,11 +165,26 @@ class MigrationHistory:
     def completed(self, holders: int) -> list[AppliedMigration]:
         """The migrations that count as having run, and can have seen this many actors."""
         return [
-            migration
+            self._relied_on.get(name, migration)
             for name, migration in self.applied.items()
             if not (self._has_missed_writes(name) or self.unfinished_job(name))
             and (holders <= NAMED_ACTORS_MAX or not self._is_narrow(name))
         ]
+
+    @cached_property
+    def _relied_on(self) -> dict[str, AppliedMigration]:
+        """The migrations that a new upcaster names in `after=`. That makes them vouch for what
+        their commands read too, such as the field that a backfill has copied."""
+        needed = {
+            self._id_of(name)
+            for versions, version in self._stored_versions()
+            for _, name in dependencies(versions, version)
+        }
+        return {
+            name: with_commands(self.old, migration)
+            for name, migration in self.applied.items()
+            if self._id_of(name) in needed
+        }
 
     def _is_narrow(self, name: str) -> bool:
         return _narrow_key(self._id_of(name)) in self.state.migrations
@@ -263,7 +280,9 @@ class MigrationHistory:
                 state.migrations[_outdated_key(route.message_id)] = _mark()
                 if parts:
                     state.migrations[_undone_key(route.message_id)] = _mark(parts)
-            elif parts:
+            elif not all(
+                is_only_copied(self.old, route, part.actor_type, part.name) for part in parts
+            ):
                 state.migrations[_reverted_key(route.message_id)] = _mark()
 
     def _left_empty(self, name: str, old: StoredClasses, new: StoredClasses) -> list[str]:

@@ -19,6 +19,7 @@ from ...errors import BuildRefused
 from ...machine_state.jobs import StoredJob
 from ...machine_state.state import State
 from ...schema.routes import Route
+from ...schema.schema import split_type
 from .actor_check import Instances
 from .former_state import FormerState
 from .handover import Handover
@@ -29,12 +30,14 @@ from .migration_code import (
     names_changed_by,
     names_used_at_once_by,
     names_used_by,
+    only_adds_to,
     strings_used_by,
     types_used_by,
 )
 from .obstacles import Obstacle, counted, holding, some_keys
 from .timer_successors import TimerSuccessors
 
+NUMBERS = frozenset(("int", "float", "Decimal"))
 TIMER_CALLS = frozenset(("set_timer", "schedule"))
 RECURRENCE = frozenset(("cron", "every", "schedule"))
 """A migration that uses one of these names knows that a timer may recur."""
@@ -92,7 +95,21 @@ class MigrationReview:
         return sorted(
             f"{new.actor_types[id].name}.{name}"
             for id, name in self._fields_written_by(command, among=names)
-            if id in types
+            if id in types and not self._is_counter(id, name, (migration, command))
+        )
+
+    def _is_counter(self, actor_type: int, name: str, routes: Iterable[Route]) -> bool:
+        """Whether these handlers only add to a number, so that their order does not matter."""
+        actor = self.handover.new_classes.find("actors", actor_type)
+        assert actor is not None
+        kinds = {
+            split_type(field["type"])[0]
+            for body in (actor.body, *actor.excerpt()["classes"].values())
+            for field in body["fields"]
+            if field["name"] == name
+        }
+        return kinds <= NUMBERS and all(
+            only_adds_to(self.handover.new, route, name) for route in routes
         )
 
     def _fields_written_by(self, command: Route, among: set[str]) -> Iterator[tuple[int, str]]:

@@ -94,7 +94,7 @@ MIGRATIONS = {
 WAITS_FOR = {
     "derive_at_once": {"grant_by_job", "derive_by_job"},
     "double": {"reward_by_job"},
-    "top_up": {"reward_by_job"},
+    "top_up": set(),  # The order of two additions does not matter.
 }
 """The backfills that each migration must not overtake."""
 

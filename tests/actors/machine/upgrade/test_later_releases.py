@@ -306,11 +306,8 @@ def test_a_migration_does_not_run_again_after_its_source_was_removed(release):
     fold = started(release(source), a="self.parts = [2, 3]")
     fold.upgrade(adding.app)
     fold.upgrade(release(account()).app)
-    with pytest.raises(UpgradeRefused, match="otherwise remove it"):
-        fold.upgrade(adding.app)
-    without = release(source)
-    fold.upgrade(without.app)
-    assert fold.actor(without.Account, "a").cents == 5
+    fold.upgrade(adding.app)
+    assert fold.actor(adding.Account, "a").cents == 5
 
 
 @pytest.mark.parametrize("options", ["", "(repeatable=True)"])

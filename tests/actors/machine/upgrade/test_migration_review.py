@@ -3,7 +3,7 @@
 from unittest.mock import patch
 
 import pytest
-from samples.accounts import account, migration, started, try_again
+from samples.accounts import account, errors, migration, started, try_again, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold.testing import UpgradeRefused
@@ -92,6 +92,53 @@ def test_other_migrations_need_not_wait(release, migrations, rules, limit):
     upgrade(fold, new)
     fold.advance()
     assert fold.actor(new.Account, "a").limit == limit
+
+
+def visiting(fields, code):
+    return account(fields, f"    @command(internal=True)\n    def copy(self) -> None: {code}")
+
+
+@pytest.mark.parametrize(
+    ("visit", "later", "cents"),
+    [
+        ("self.cents += 10", "each.cents += 1", 16),
+        ("self.cents += 10 if self.key else 0", "each.cents -= len(each.key)", 14),
+        ("self.cents += self.cents", "each.cents += 1", None),
+        ("self.cents = 10", "each.cents += 1", None),
+        ("self.cents += 10", "each.cents *= 2", None),
+        ("self.cents += 10", "if each.cents > 9: each.cents += 1", None),
+        ("self.text += 'a'", "each.text += 'b'", None),
+    ],
+)
+def test_a_migration_and_a_backfill_may_both_add_to_a_number(release, visit, later, cents):
+    new = release(visiting("text: str = ''", visit) + BACKFILL + migration("later", later))
+    fold = started(release(account()), a="self.cents = 5")
+    if cents is None:
+        with pytest.raises(UpgradeRefused, match="later uses Account"):
+            fold.upgrade(new.app)
+    else:
+        fold.upgrade(new.app)
+        fold.advance()
+        assert fold.actor(new.Account, "a").cents == cents
+
+
+@pytest.mark.parametrize("rules", [8, 9])
+def test_after_is_consent_for_the_fields_that_its_backfill_has_read(release, rules):
+    fields = "x: int = 0; y: int = 0"
+    fold = started(release(account(fields)), rules=rules, a="self.x = self.y = 5")
+    copying = release(visiting(fields, "self.cents = self.x") + BACKFILL)
+    upgrade(fold, copying)
+    hands_on = upcaster("pass", options=", after='fill'")
+    new = release(account("y: int = 0", hands_on, ", version=1"))
+    with pytest.raises(UpgradeRefused, match="is not complete"):
+        fold.upgrade(new.app)
+    fold.advance()
+    with pytest.raises(UpgradeRefused, match=r'drops=\["y"\]'):
+        fold.upgrade(release(account("", hands_on, ", version=1")).app)
+    assert "x is gone" not in errors(copying, new)
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").cents == 5
+    fold.check_replay()
 
 
 def with_values(release, keys, rules=9):

@@ -1,7 +1,7 @@
 """A backfill is not skipped at its release's return, even if the rollback found nothing to drop."""
 
 import pytest
-from samples.accounts import account, act, started
+from samples.accounts import account, act, migration, started
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold.testing import UpgradeRefused
@@ -59,3 +59,29 @@ def test_it_runs_again_or_is_refused(release, part, is_discarded, repeatable):
         assert fold.actor(new.Card, "a").limit == 5
     else:
         assert fold.actor(new.Account, "a").credit == 5
+
+
+@pytest.mark.parametrize("removed", ["source", "target"])
+@pytest.mark.parametrize(
+    "copy",
+    [
+        "Card.at(each.key).tags = each.tags[:]",
+        "if each.tags: card = Card.at(each.key); card.tags = list(each.tags)",
+    ],
+)
+def test_a_copying_migration_may_return_if_only_its_source_was_removed(release, copy, removed):
+    def app_with(code="", source="tags: list[int] = []", target="tags: list[int] = []"):
+        return release(
+            f"{account(source)}class Card(Actor[str]): {target}\n{code}", "Account, Card"
+        )
+
+    fold = started(release(account("tags: list[int] = []")), a="self.tags = [5]")
+    copying = app_with(migration("copy", copy))
+    fold.upgrade(copying.app)
+    fold.upgrade(app_with(**{removed: "pass"}).app)
+    if removed == "target":
+        with pytest.raises(UpgradeRefused, match="has removed the migration copy"):
+            fold.upgrade(copying.app)
+    else:
+        fold.upgrade(copying.app)
+        assert fold.actor(copying.Card, "a").tags == [5]
