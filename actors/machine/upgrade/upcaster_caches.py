@@ -44,10 +44,12 @@ class CacheTrial:
 
     def compare(self, first: Fields, second: Fields) -> None:
         """Convert two samples, and mixtures of them, which share a cache's key but not the rest."""
-        if self._try(first) == self._try(second):
-            return  # It is a table that is loaded once, which may be slow.
-        for mixture in islice(_mixtures(first, second), MIXTURES_MAX):
-            self._try(mixture)
+        differences = self._try(first, self.caches) ^ self._try(second, self.caches)
+        # What both samples fill alike is a table, and loading it for each mixture may be slow.
+        names = {path[0] for path in differences}
+        if keyed := [(name, cache) for name, cache in self.caches if name in names]:
+            for mixture in islice(_mixtures(first, second), MIXTURES_MAX):
+                self._try(mixture, keyed)
 
     def problem(self) -> str:
         """What the comparisons have shown to be wrong; empty if nothing is."""
@@ -58,18 +60,18 @@ class CacheTrial:
         names = ", ".join(sorted(self._suspects))
         return f"{upcasters} depends on what its earlier calls have left in {names}"
 
-    def _try(self, sample: Fields) -> set[Path]:
-        """Convert a sample with empty caches, and return what it has put into them."""
+    def _try(self, sample: Fields, caches: list[tuple[str, Cache]]) -> set[Path]:
+        """Convert a sample with these caches empty, and return what it has put into them."""
         # Whatever the upcasters load only once must reach the real caches.
         self._converted(sample)
         with ExitStack() as stack:
-            for _, cache in self.caches:
+            for _, cache in caches:
                 stack.enter_context(_emptied(cache))
             on_miss = self._converted(sample)
-            values = dict(self._contents())
+            values = dict(_contents(caches))
             on_hit = self._converted(sample)
         if on_miss and on_hit and on_miss != on_hit:
-            self._suspects.update(name for name, _ in self.caches)
+            self._suspects.update(name for name, _ in caches)
         for path, value in values.items():
             if self._values.setdefault(path, value) != value:
                 self._suspects.add(path[0])
@@ -84,11 +86,12 @@ class CacheTrial:
             return _encoded(fields)
         return b""
 
-    def _contents(self) -> Iterator[tuple[Path, bytes]]:
-        for name, cache in self.caches:
-            content = cache.get() if isinstance(cache, Variable) else cache
-            if content is not None:
-                yield from _leaves((name, id(cache)), content, LEVELS_MAX)
+
+def _contents(caches: list[tuple[str, Cache]]) -> Iterator[tuple[Path, bytes]]:
+    for name, cache in caches:
+        content = cache.get() if isinstance(cache, Variable) else cache
+        if content is not None:
+            yield from _leaves((name, id(cache)), content, LEVELS_MAX)
 
 
 @contextmanager
