@@ -34,6 +34,11 @@ processes keep two cores awake, and spinning would take time from the others. Wi
 command takes 0.84 times as long, and its p99 is half. With `spread` they spin only briefly then. The
 same holds for both profiles under a CPU quota, which spinning would use up.
 
+While such replicas run a job and little else, they divide the cores by role. Each batch of the job
+is replicated, and applied by the leader, before the next one is proposed. These steps cannot overlap,
+so they share the first core. The followers' logic, for which no batch waits, gets the other cores. If
+it falls behind there, it may use all of them.
+
 All four processes get the shortest time slices. With the default ones, another CPU-bound program
 keeps its core until the scheduler's next tick, and each process that a command passes has to wait
 for that. Next to a program that uses both cores fully, the median of one command is 0.2 ms with
@@ -99,6 +104,8 @@ SETTLED_POLLS = 100
 """A stay on the shared core that lasts this long was no mistake."""
 LIGHTER_SHARE = 2 / 3
 """They may return at once if the load falls to this share of what made them leave."""
+LAG_ENTRIES_MAX = 16
+"""A follower's logic that has more entries to apply counts as behind. These are some 30 ms of a job."""
 
 
 def profile_for(name: str, cores: int) -> str:
@@ -137,16 +144,21 @@ def is_local(config: ReplicaConfig) -> bool:
     return not config.peer_address and is_loopback(config.host)
 
 
+def has_local_peers(peer_address: str) -> bool:
+    """Return whether the other replicas of the cluster run on this machine."""
+    return bool(peer_address) and is_loopback(peer_address)
+
+
 def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool = False) -> int:
     """Return how long a process spins before it sleeps, by the rules in the module docstring."""
-    has_local_peers = bool(peer_address) and is_loopback(peer_address)
+    shares_machine = has_local_peers(peer_address)
     has_quota = quota_cores(CGROUPS) < len(os.sched_getaffinity(0))
     if profile == DEDICATED:
         return SPIN_NS[DEDICATED]
     if profile == SPREAD:
         brief_ns = 0 if process == GATEWAY else BRIEF_SPIN_NS
-        return brief_ns if has_local_peers or has_quota else SPIN_NS[SPREAD]
-    if has_local_peers or process not in ((GATEWAY,) if local else (GATEWAY, CONSENSUS)):
+        return brief_ns if shares_machine or has_quota else SPIN_NS[SPREAD]
+    if shares_machine or process not in ((GATEWAY,) if local else (GATEWAY, CONSENSUS)):
         return 0
     return BRIEF_SPIN_NS if has_quota else LOCAL_SPIN_NS if local else SPIN_NS[SHARED]
 
@@ -237,6 +249,8 @@ class Placement:
     replica_id: int
     local: bool = False
     """See `is_local`."""
+    local_peers: bool = False
+    """See `has_local_peers`."""
     pids: dict[str, int] = field(factory=dict[str, int], init=False)
     metrics: dict[str, Counters] = field(factory=dict[str, Counters], init=False)
     together: bool = field(default=False, init=False)
@@ -248,13 +262,17 @@ class Placement:
     _quiet: int = field(default=0, init=False)
     _loaded: int = field(default=0, init=False)
     _backoff: Backoff = field(factory=Backoff, init=False)
+    _job_cores: tuple[int, ...] = field(default=(), init=False)
+    """Logic's cores while the cores are divided by role; otherwise empty."""
 
     @classmethod
-    def of(cls, name: str, replica_id: int, *, local: bool = False) -> "Placement":
+    def of(
+        cls, name: str, replica_id: int, *, local: bool = False, local_peers: bool = False
+    ) -> "Placement":
         """Create the placement for a profile; see `profile_for`. Raises OperatorError."""
         cores = tuple(sorted(os.sched_getaffinity(0)))
         usable = min(len(cores), quota_cores(CGROUPS))
-        return cls(profile_for(name, usable), cores, replica_id, local)
+        return cls(profile_for(name, usable), cores, replica_id, local, local_peers)
 
     def begin(self, pids: Mapping[str, int], metrics_file: Path) -> None:
         """Place the processes, once the replica is ready."""
@@ -263,6 +281,7 @@ class Placement:
         self._times_ns = ()
         self._quiet = self._loaded = 0
         self._backoff = Backoff()
+        self._job_cores = ()
         self._seen = (0, 0, 0, 0)
         for pid in pids.values():
             request_slice(pid, SLICE_NS)
@@ -270,9 +289,7 @@ class Placement:
             for process, core in zip(PROCESSES, self.cores, strict=False):
                 self._move(process, {core})
         elif self.profile == SHARED and len(self.cores) > 1:
-            self.metrics = {
-                role: Counters.attach(metrics_file, role) for role in (GATEWAY, JOURNAL)
-            }
+            self.metrics = {role: Counters.attach(metrics_file, role) for role in PROCESSES}
 
     def poll(self) -> None:
         """Check the size of the batches, and move the processes if it has changed.
@@ -284,6 +301,7 @@ class Placement:
         cores = tuple(sorted(os.sched_getaffinity(0)))
         if cores != self.cores:  # A container can get different cores while it runs.
             self.cores = cores
+            self._job_cores = ()
             self._bring_together() if self.together else self._spread_out()
         before = self._last
         traffic = self._last = self._traffic()
@@ -306,8 +324,10 @@ class Placement:
             return
         if together != self.together:
             self._backoff.shared() if together else self._backoff.left(traffic, before)
-        if (together, alone) != (self.together, self.logic_alone):
+        job_cores = self._logic_cores_in_job(traffic) if together else ()
+        if (together, alone, job_cores) != (self.together, self.logic_alone, self._job_cores):
             self.together, self.logic_alone = together, alone
+            self._job_cores = job_cores
             self._bring_together() if together else self._spread_out()
 
     def end(self) -> None:
@@ -335,7 +355,23 @@ class Placement:
         elapsed, gateway, logic, spare = map(sub, self._times_ns, before)
         return gateway / elapsed, logic / elapsed, spare / elapsed
 
+    def _logic_cores_in_job(self, traffic: Traffic) -> tuple[int, ...]:
+        """Return logic's cores if the cores should be divided by role, and otherwise none."""
+        consensus = self.metrics[CONSENSUS].counters
+        logic = self.metrics[LOGIC].counters
+        if not self.local_peers or traffic.is_concurrent or not logic["jobs_running"].value:
+            return ()
+        if consensus["leader"].value == self.replica_id:
+            return self.cores[:1]
+        lag_entries = consensus["commit_index"].value - logic["applied_index"].value
+        return self.cores if lag_entries > LAG_ENTRIES_MAX else self.cores[1:]
+
     def _bring_together(self) -> None:
+        if self._job_cores:
+            for process in (GATEWAY, CONSENSUS, JOURNAL):
+                self._move(process, {self.cores[0]})
+            self._move(LOGIC, set(self._job_cores))
+            return
         core = self.cores[self.replica_id % len(self.cores)]
         for process in (CONSENSUS, JOURNAL, LOGIC):
             self._move(process, {core})

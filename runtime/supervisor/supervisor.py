@@ -46,7 +46,7 @@ from ..replica.config import ReplicaConfig
 from ..replica.environment import clean_environment, environment_warnings
 from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
 from ..replica.member_key_file import save_member_keys
-from ..replica.placement import Placement, is_local
+from ..replica.placement import Placement, has_local_peers, is_local
 from ..replica.reporting import reporting
 from ..replica.running_command import RunningCommand
 from ..replica.shared_memory import SharedMemory, remove_leftovers
@@ -204,7 +204,10 @@ class Supervisor:
                 "name its own app, or another directory with --dir."
             )
         self.placement = Placement.of(
-            self.config.placement, identity.replica_id, local=is_local(self.config)
+            self.config.placement,
+            identity.replica_id,
+            local=is_local(self.config),
+            local_peers=has_local_peers(self.config.peer_address),
         )
         self.config = attrs.evolve(self.config, placement=self.placement.profile)
         self.lock = lock_directory(directory)

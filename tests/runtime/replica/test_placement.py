@@ -294,3 +294,37 @@ def test_a_steady_load_near_a_threshold_rarely_moves_the_processes(
     assert 2 < sum(a != b for a, b in pairwise(ten_minutes)) < 30
     assert not poll(*above)
     assert [poll(5, 2_000) for _ in range(5)][-1], "a lighter load need not wait"
+
+
+def poll_during_job(placed, counters_path, *, leader=1, lag_entries=1, jobs=1, batch_bytes=128):
+    """Return the cores of each process after two polls."""
+    with Counters.attach(counters_path, CONSENSUS) as consensus:
+        consensus.counters["leader"].set(leader)
+        consensus.counters["commit_index"].set(1_000 + lag_entries)
+    with Counters.attach(counters_path, LOGIC) as logic:
+        logic.counters["jobs_running"].set(jobs)
+        logic.counters["applied_index"].set(1_000)
+    for _ in range(2):
+        record_load(counters_path, turns=200, turn_bytes=1, batches=70, batch_bytes=batch_bytes)
+        placed.poll()
+    return {name: tuple(sorted(os.sched_getaffinity(pid))) for name, pid in placed.pids.items()}
+
+
+@several_cores
+def test_replicas_on_one_machine_divide_the_cores_by_role_during_a_job(placed, counters_path):
+    placed.local_peers = True
+    on_first_core = dict.fromkeys(PROCESSES, CORES[:1])
+    assert poll_during_job(placed, counters_path) == on_first_core
+    assert poll_during_job(placed, counters_path, leader=2) == on_first_core | {LOGIC: CORES[1:]}
+    behind = poll_during_job(placed, counters_path, leader=2, lag_entries=100)
+    assert behind == on_first_core | {LOGIC: CORES}
+
+
+@several_cores
+@pytest.mark.parametrize("change", [{"jobs": 0}, {"batch_bytes": 2_000}], ids=["ended", "clients"])
+def test_the_usual_cores_return_when_a_job_no_longer_runs_alone(placed, counters_path, change):
+    usual = poll_during_job(placed, counters_path, jobs=0)
+    assert poll_during_job(placed, counters_path) == usual, "the peers are on other machines"
+    placed.local_peers = True
+    assert poll_during_job(placed, counters_path) != usual
+    assert poll_during_job(placed, counters_path, **change) == usual
