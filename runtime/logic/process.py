@@ -163,6 +163,9 @@ class Logic:
     watched: Ends = field(init=False)
     watched_restoring: Ends = field(init=False)
 
+    _progress: bytearray = field(factory=bytearray, init=False)
+    """The slots that tell consensus about this run. They go in one write, because each write wakes
+    consensus, which may take logic's core."""
     _entry_io: EntryIO = field(init=False)
     _preparer: Preparer = field(init=False)
 
@@ -196,9 +199,11 @@ class Logic:
     def work(self) -> int:
         """Apply one run of the ring, offer the next batch of jobs, and do a slice of an upgrade."""
         done = self._apply_run()
-        is_current = not self.replaying and not self.verdict.is_wrong
-        if is_current and (offer := self.jobs.poll(self.machine)):
-            self._write(self.applied, offer)
+        if not self.replaying and not self.verdict.is_wrong:
+            self._progress += self.jobs.poll(self.machine)
+        if self._progress:
+            self._write(self.applied, bytes(self._progress))
+            self._progress.clear()
         return done + self._preparer.work(self.machine)
 
     def _apply_run(self) -> int:
@@ -255,7 +260,7 @@ class Logic:
         done = len(run)
         self.apply.release(done)
         if self.digests:
-            self._send_digests()
+            self._progress += self._take_digests()
         if last_index:
             self.counters.histograms["apply_ns"].record(monotonic_ns() - started_ns)
             self.counters.counters["applied_index"].set(last_index)
@@ -265,11 +270,9 @@ class Logic:
             if (forgetting := machine.state.forgetting).swept.index != self.swept:
                 self.swept = forgetting.swept.index
                 self.failure_reports.expire(forgetting.expired.index)
-                self._write(self.applied, pack_forgetting(forgetting, self.applied.capacity // 8))
-            self._write(
-                self.applied,
-                slots.pack_applied(last_index, machine.digest, machine.next_deadline_ns),
-            )
+                self._progress += pack_forgetting(forgetting, self.applied.capacity // 8)
+            deadline_ns = machine.next_deadline_ns
+            self._progress += slots.pack_applied(last_index, machine.digest, deadline_ns)
         return 1
 
     def _apply_fast_path(self) -> None:
@@ -453,12 +456,13 @@ class Logic:
         self.running_command.words[MAY_ARCHIVE] = may_archive(self.machine.app)
         return evolve(active_build_of(self.machine), since=self.build_since)
 
-    def _send_digests(self) -> None:
-        """Send the digest after each entry, by which consensus finds replicas that differ."""
+    def _take_digests(self) -> bytes:
+        """Return slots with each new entry's digest, by which consensus finds replicas that differ."""
+        run = b""
         for at in range(0, len(self.digests), PART):
-            part = self.digests[at : at + PART]
-            self._write(self.applied, pack_digests(self.digests_first + at, part))
+            run += pack_digests(self.digests_first + at, self.digests[at : at + PART])
         del self.digests[:]
+        return run
 
     def _send_ordinals(self, index: int) -> None:
         """A replica differs at this entry: send the digests by which consensus finds the
@@ -489,8 +493,7 @@ class Logic:
             fired = ((entry.index, timer) for timer in self.machine.fired)
             self.recent.fired.extend(fired)
         elif entry.kind == EntryKind.QUARANTINE and QuarantineRecord.read(bytes(body)).is_first:
-            self._send_digests()
-            self._write(self.applied, pack_settled(entry.index))
+            self._write(self.applied, self._take_digests() + pack_settled(entry.index))
         if tag & (slots.REPLAY | slots.SILENT):
             return
         if entry.kind in (EntryKind.QUARANTINE, EntryKind.TERM_START):
