@@ -11,6 +11,7 @@ struct visits_of_job {
     const struct route *route;
     unsigned short message_id;
     PyObject *body, *decode, *keys;
+    PyObject *shared_message; /* owned; NULL if each visit decodes its own */
     PyObject *waiting; /* a list, which a cancellation empties */
     Py_ssize_t timers_ceiling; /* no visit begins while there are more timers */
 };
@@ -44,8 +45,7 @@ static void prefetch_visits(const struct visits_of_job *job, Py_ssize_t first)
             __builtin_prefetch(object_in(records[at]->value), 1);
 }
 
-/* Each visit gets a message of its own, since a handler may keep its arguments. NULL, perhaps without an exception: it is
- * left to Python. */
+/* NULL, perhaps without an exception: the message is left to Python. */
 static PyObject *decode_message(const struct visits_of_job *job)
 {
     const uint8_t *body = (const uint8_t *)PyBytes_AsString(job->body);
@@ -54,6 +54,32 @@ static PyObject *decode_message(const struct visits_of_job *job)
         new_message = PyObject_CallFunctionObjArgs(job->decode, job->body, NULL);
     if (!new_message && PyErr_ExceptionMatches(PyExc_Exception) && !PyErr_ExceptionMatches(PyExc_MemoryError))
         PyErr_Clear();
+    return new_message;
+}
+
+/* A handler may keep or change its arguments, so visits share a message only if they get nothing but immutable values from
+ * it. Floats do not count, since a list finds a NaN by its identity. */
+static int is_shareable(const struct route *route, PyObject *message)
+{
+    const struct message_codec *codec = route->codec;
+    if (Py_TYPE(route->call) != unpacking_type || !codec || Py_TYPE(message) != codec->type)
+        return 0;
+    for (size_t at = 0; at < codec->count; at++) {
+        PyObject *value = *field_address(message, &codec->fields[at]);
+        if (!value || !kind_of(value) || kind_of(value) == HOLDS_FLOAT)
+            return 0;
+    }
+    return 1;
+}
+
+/* Returns the message for the next visit, or what `decode_message` does if there is none. */
+static PyObject *next_message(struct visits_of_job *job)
+{
+    if (job->shared_message)
+        return Py_NewRef(job->shared_message);
+    PyObject *new_message = decode_message(job);
+    if (new_message && is_shareable(job->route, new_message))
+        job->shared_message = Py_NewRef(new_message);
     return new_message;
 }
 
@@ -84,7 +110,7 @@ static int may_visit(const struct command_loop *self, const struct visits_of_job
 }
 
 /* Advances `at` to the first actor that has not been visited successfully. Returns what `visit` does. */
-static PyObject *visit_from(struct command_loop *self, struct execution *execution, const struct visits_of_job *job, Py_ssize_t *at)
+static PyObject *visit_from(struct command_loop *self, struct execution *execution, struct visits_of_job *job, Py_ssize_t *at)
 {
     uint64_t *position = self->position.buf;
     for (; *at < Py_SIZE(job->keys) && may_visit(self, job); ++*at, execution->ordinal++) {
@@ -95,7 +121,7 @@ static PyObject *visit_from(struct command_loop *self, struct execution *executi
         uint32_t length;
         const uint8_t *key = key_at(job, *at, &length);
         PyObject *instance = table_object(job->route->actors->instances, key, length);
-        PyObject *new_message = instance ? decode_message(job) : NULL;
+        PyObject *new_message = instance ? next_message(job) : NULL;
         if (!new_message)
             break;
         PyObject *new_error = visit(self, execution, job->route, PyList_GetItem(job->keys, *at), instance, new_message);
@@ -110,7 +136,7 @@ PyObject *visit_actors(PyObject *object, PyObject *arguments)
 {
     struct command_loop *self = (struct command_loop *)object;
     struct transaction *transaction = (struct transaction *)self->transaction;
-    struct visits_of_job job;
+    struct visits_of_job job = {0};
     Py_ssize_t route, at;
     unsigned long long index;
     unsigned int ordinal;
@@ -128,6 +154,7 @@ PyObject *visit_actors(PyObject *object, PyObject *arguments)
     handlers->thread = begin_handlers();
     struct stack_limits limits = allow_stack(handlers->calls_max);
     PyObject *new_error = visit_from(self, &execution, &job, &at);
+    Py_XDECREF(job.shared_message);
     end_allowance(limits);
     end_handlers(&handlers->thread);
     return new_error ? Py_BuildValue("nN", at, new_error) : NULL;

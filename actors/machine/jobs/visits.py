@@ -15,7 +15,7 @@ from ...app_warnings import warn
 from ...context import JobSteps
 from ...errors import NoTimersLeft, Rejected
 from ...limits import NOTE_BYTES_MAX
-from ...machine_state.jobs import Batch, Miss, StoredCall, StoredJob
+from ...machine_state.jobs import Batch, Miss, StoredCall, StoredJob, decode_keys, encode_keys
 from ...machine_state.state import State
 from ...protocol.failure import encoded_text, reason_of, shortened
 from ...protocol.rules import Rules
@@ -40,18 +40,22 @@ POSTPONED: Outcome = Status.REJECTED, "the table of timers is full, so this visi
 class RecentSteps:
     """Remembers which actors the last batches have reached, to blame one if replicas diverge."""
 
-    _all: deque[tuple[int, JobSteps, Route]] = field(factory=lambda: deque(maxlen=RECENT_MAX))
+    _all: deque[tuple[int, int, bytes, Route]] = field(factory=lambda: deque(maxlen=RECENT_MAX))
+    """The keys are kept encoded. As objects, the garbage collector would scan them, and they would
+    be freed only after they have left the CPU's cache."""
 
     def add(self, index: int, steps: JobSteps, route: Route) -> None:
         """Note steps that are about to run in the entry with this index."""
-        self._all.append((index, steps, route))
+        self._all.append((index, steps.first_ordinal, encode_keys(steps.keys), route))
 
     def actor_at(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
         """Return the route and the key of the step at this position, if it was a recent one."""
-        for steps_index, steps, route in reversed(self._all):
-            offset = ordinal - steps.first_ordinal
-            if steps_index == index and 0 <= offset < len(steps.keys):
-                return route, steps.keys[offset]
+        for steps_index, first_ordinal, encoded_keys, route in reversed(self._all):
+            if steps_index != index:
+                continue
+            keys = decode_keys(encoded_keys)
+            if 0 <= ordinal - first_ordinal < len(keys):
+                return route, keys[ordinal - first_ordinal]
         return None
 
 
