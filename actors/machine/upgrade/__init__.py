@@ -32,7 +32,7 @@ obstacles.py          the wording of a refusal
 migration_history.py  which migrations count as having run
 migration_review.py   judges what they have done, before it is committed
 migration_code.py     what the code of a migration or an upcaster reads
-copied_fields.py      which fields a migration only copies from
+copied_fields.py      tells the source of a migration's copy from its target
 upgrade_checks.py     tries upcasters on samples, and warns of broken clients
 upcaster_state.py     finds what an upcaster keeps between its calls
 upcaster_caches.py    tries whether that is only a cache

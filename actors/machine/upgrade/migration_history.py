@@ -9,6 +9,7 @@ A migration can get these marks, which hold whether or not a later build still h
     undone     the rollback has also dropped what it wrote
     reverted   a new release has removed both the migration and what it wrote
     narrow     it has no loop, and so has seen only the few actors that it names
+    targets    its code is gone, and had only assigned these fields
 
 They are ordinary entries of `State.migrations`, so that they survive a rollback to cluster version 8.
 They name no actor type, and so vouch for nothing there.
@@ -23,7 +24,7 @@ from ...app import App
 from ...machine_state.state import AppliedMigration, State
 from ...message import message_names, message_versions
 from ...versions import Versions
-from .copied_fields import is_only_copied
+from .copied_fields import is_only_copied, targets_of
 from .migration_code import (
     applied_by,
     dependencies,
@@ -101,6 +102,10 @@ def _narrow_key(migration_id: int) -> str:
     return f"narrow {migration_id}"
 
 
+def _targets_key(migration_id: int) -> str:
+    return f"targets {migration_id}"
+
+
 @define(eq=False, slots=False)
 class MigrationHistory:
     """The migrations of a state whose build changes from `old` to `new`."""
@@ -165,11 +170,33 @@ class MigrationHistory:
     def completed(self, holders: int) -> list[AppliedMigration]:
         """The migrations that count as having run, and can have seen this many actors."""
         return [
-            self._relied_on.get(name, migration)
+            reading
             for name, migration in self.applied.items()
             if not (self._has_missed_writes(name) or self.unfinished_job(name))
             and (holders <= NAMED_ACTORS_MAX or not self._is_narrow(name))
+            for reading in self._without_targets(name, self._relied_on.get(name, migration))
         ]
+
+    def _without_targets(
+        self, name: str, migration: AppliedMigration
+    ) -> Iterator[AppliedMigration]:
+        """Split a migration by actor type, so that reading `User.city` is no consent to the loss of
+        `Address.city`."""
+        id = self._id_of(name)
+        mark = self._target_marks.get(id) or self.state.migrations.get(_targets_key(id), _mark())
+        for actor_type in migration.actor_types:
+            targets = {part.name for part in _parts_in(mark) if part.actor_type == actor_type}
+            read = tuple(each for each in migration.attributes if each not in targets)
+            yield AppliedMigration(migration.code, (actor_type,), read)
+
+    @cached_property
+    def _target_marks(self) -> dict[int, AppliedMigration]:
+        """By id, the marks of the old build's migrations that have targets."""
+        return {
+            route.message_id: _mark([DroppedPart(*field) for field in targets])
+            for route in self.old.migrations.values()
+            if (targets := targets_of(self.old, route))
+        }
 
     @cached_property
     def _relied_on(self) -> dict[str, AppliedMigration]:
@@ -261,6 +288,7 @@ class MigrationHistory:
             state.migrations.pop(_undone_key(id), None)
             state.migrations.pop(_outdated_key(id), None)
             state.migrations.pop(_narrow_key(id), None)
+            state.migrations.pop(_targets_key(id), None)
             if not has_loop(self.new, self.new.migrations[name]):
                 state.migrations[_narrow_key(id)] = _mark()
             # If it has run before, only the code that has run now can vouch for a field.
@@ -275,6 +303,8 @@ class MigrationHistory:
         for name, route in self.old.migrations.items():
             if route.message_id in self.new.messages:
                 continue
+            if targets := self._target_marks.get(route.message_id):
+                state.migrations[_targets_key(route.message_id)] = targets
             parts = _written_by(self.old, name, dropped)
             if self.is_rollback:
                 state.migrations[_outdated_key(route.message_id)] = _mark()

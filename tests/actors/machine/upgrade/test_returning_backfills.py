@@ -1,7 +1,7 @@
 """A backfill is not skipped at its release's return, even if the rollback found nothing to drop."""
 
 import pytest
-from samples.accounts import account, act, migration, started
+from samples.accounts import account, act, migration, started, try_again
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold.testing import UpgradeRefused
@@ -78,10 +78,31 @@ def test_a_copying_migration_may_return_if_only_its_source_was_removed(release, 
     fold = started(release(account("tags: list[int] = []")), a="self.tags = [5]")
     copying = app_with(migration("copy", copy))
     fold.upgrade(copying.app)
-    fold.upgrade(app_with(**{removed: "pass"}).app)
     if removed == "target":
+        with pytest.raises(UpgradeRefused, match=r"Card\.tags is gone"):
+            fold.upgrade(app_with(target="pass").app)
+        try_again(fold, drop_values=True)
         with pytest.raises(UpgradeRefused, match="has removed the migration copy"):
             fold.upgrade(copying.app)
     else:
+        fold.upgrade(app_with(source="pass").app)
         fold.upgrade(copying.app)
         assert fold.actor(copying.Card, "a").tags == [5]
+
+
+@pytest.mark.parametrize("rules", [8, 9])
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_split_is_no_consent_to_lose_the_copies(release, monkeypatch, rules, is_deleted):
+    def app_with(field, code=""):
+        return release(f"{account()}class Card(Actor[str]): {field}\n{code}", "Account, Card").app
+
+    split = migration("split", "card = Card.at(each.key); card.city = former(each).city")
+    fold = started(release(account("city: str = ''")), rules=rules, a="self.city = 'Rome'")
+    with monkeypatch.context() as patch:
+        patch.setattr("leftfold.actors.testing.NEWEST", rules)
+        fold.upgrade(app_with("city: str = ''", split))
+    if is_deleted:
+        fold.upgrade(app_with("city: str = ''"))
+    with pytest.raises(UpgradeRefused, match=r'Was\("city"\)'):
+        fold.upgrade(app_with("town: str = ''"))
+    fold.check_replay()
