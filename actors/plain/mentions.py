@@ -7,7 +7,7 @@ else a process has imported, so all replicas agree on it.
 
 import builtins
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import Any, cast
@@ -32,18 +32,24 @@ def classes_named_by(roots: Iterable[object]) -> list[type]:
     return [value for value in reached_from(roots) if isinstance(value, type)]
 
 
-def reached_from(roots: Iterable[object]) -> list[object]:
-    """These classes and functions, and everything that they lead to."""
+def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> list[object]:
+    """These classes and functions, and everything that they lead to. The search does not enter a
+    command whose function is `skipped`."""
     reached: dict[int, object] = {id(root): root for root in roots}
     waiting = list(reached.values())
     packages = packages_of(waiting)
     while waiting:
         for named in _named_by(waiting.pop(), packages):
             is_other_actor = _native.ActorBase in getattr(named, "__mro__", ())
-            if id(named) not in reached and not is_other_actor:
+            if id(named) not in reached and not is_other_actor and not wraps_any(named, skipped):
                 reached[id(named)] = named
                 waiting.append(named)
     return [*reached.values()]
+
+
+def wraps_any(thing: object, functions: Container[object]) -> bool:
+    """Whether this is the command or the timer method that was made from one of these functions."""
+    return isinstance(thing, _native.Method) and cast(Any, thing).__wrapped__ in functions
 
 
 def packages_of(roots: Iterable[object]) -> set[str]:

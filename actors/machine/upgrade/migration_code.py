@@ -7,7 +7,7 @@ and the second from the names of the attributes that the code loads.
 
 import ast
 import dis
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from hashlib import blake2b
 from itertools import pairwise
 from types import CodeType, FunctionType, ModuleType
@@ -20,7 +20,7 @@ from ...machine_state.state import AppliedMigration, State
 from ...message import message_names
 from ...migration import MigrationMark
 from ...plain.actor_class import Actor
-from ...plain.mentions import is_library, packages_of, reached_from, values_named_by
+from ...plain.mentions import is_library, packages_of, reached_from, values_named_by, wraps_any
 from ...protocol.syntax import significant, words
 from ...schema.routes import Route
 from ...schema.schema import split_type
@@ -105,14 +105,15 @@ def names_used_by_callees(app: App, migration: Route) -> set[str]:
     return {name for code in codes for name in names_in(code)}
 
 
-def names_used_at_once_by(app: App, migration: Route) -> set[str]:
-    """Like `names_used_by`. If a migration starts a job or sets a timer, only its own body is sure
-    to run at once."""
+def names_used_at_once_by(app: App, migration: Route, job_routes: Iterable[Route]) -> set[str]:
+    """Like `names_used_by`. If a migration starts a job or sets a timer, this leaves out what runs
+    later: all timer methods, and the handlers of the jobs that were started."""
     names = names_used_by(app, migration)
     if DEFERRING_CALLS.isdisjoint(names):
         return names
-    code = cast(FunctionType, migration.method.function).__code__
-    return {*names_in(code), *strings_in(code)}
+    later = {route.method.function for route in (*app.timers.values(), *job_routes)}
+    _, _, codes = _reads(app, migration.method.function, enters_commands=True, skipped=later)
+    return {name for code in codes for name in (*names_in(code), *strings_in(code))}
 
 
 def strings_used_by(app: App, route: Route) -> set[str]:
@@ -263,11 +264,16 @@ def _reach(app: App, route: Route) -> tuple[set[type], set[CodeType]]:
 
 
 def _reads(
-    app: App, migration: Any, known: Iterable[type] = (), *, enters_commands: bool = False
+    app: App,
+    migration: Any,
+    known: Iterable[type] = (),
+    *,
+    enters_commands: bool = False,
+    skipped: Container[object] = (),
 ) -> tuple[set[type], set[str], set[CodeType]]:
     """The actor classes that a migration names, and the attributes that it loads: itself, in the
     functions that it names, and in the methods that it calls on those classes. Last comes the code of
-    all these."""
+    all these. A handler whose function is `skipped` is not entered."""
     actors = {base for actor in app.actor_types.values() for base in actor.cls.__mro__}
     packages = packages_of([migration, *(actor.cls for actor in app.actor_types.values())])
     packages -= packages_of([Actor])  # leftfold's own code differs between releases.
@@ -277,7 +283,7 @@ def _reads(
     codes = set[CodeType]()
     waiting: list[object] = [migration]
     while waiting:
-        reached = reached_from(waiting)
+        reached = reached_from(waiting, skipped)
         for function in reached:
             if not isinstance(function, FunctionType) or not _is_authors(function, packages):
                 continue
@@ -294,12 +300,14 @@ def _reads(
         )
         kinds = _native.Method, FunctionType, property, staticmethod, classmethod
         waiting = [*{method for method in methods if isinstance(method, kinds)} - seen]
+        waiting = [method for method in waiting if not wraps_any(method, skipped)]
         seen.update(waiting)
         if enters_commands:  # Such as that of a job, which may never get to run.
             waiting += [each.function for each in waiting if isinstance(each, _native.Method)]
             messages = {each for each in reached if isinstance(each, type)} - seen
             seen.update(messages)
             routes = [route for route in app.commands.values() if route.message in messages]
+            routes = [route for route in routes if route.method.function not in skipped]
             classes.update(route.actor.cls for route in routes)
             waiting += [route.method.function for route in routes]
     return classes, attributes, codes

@@ -66,7 +66,8 @@ class MigrationReview:
 
     def _check_order(self, outputs: list[Output]) -> None:
         new = self.handover.new
-        started = [job for job in outputs if isinstance(job, StoredJob) and job.total]
+        new_jobs = [job for job in outputs if isinstance(job, StoredJob)]
+        started = [job for job in new_jobs if job.total]
         positions = {route.message_id: at for at, route in enumerate(new.migrations.values())}
         # A backfill may have thousands of nested jobs with the same command.
         calls = {
@@ -76,10 +77,13 @@ class MigrationReview:
         }
         for name in self.handover.pending:
             migration = new.migrations[name]
+            job_routes = self._job_routes(migration, new_jobs)
             for migration_id, message_id in sorted(calls):
                 command = new.commands.get(message_id) or new.timers.get(message_id)
                 is_earlier = positions.get(migration_id, -1) < positions[migration.message_id]
-                if command and is_earlier and (fields := self._contested(migration, command)):
+                if command is None or not is_earlier:
+                    continue
+                if fields := self._contested(migration, command, job_routes):
                     raise BuildRefused(
                         f"the migration {name} uses {', '.join(fields)} before the job of an earlier "
                         f"migration has run {command.method.name} everywhere: release {name} once "
@@ -87,10 +91,16 @@ class MigrationReview:
                         "define it above the other migration"
                     )
 
-    def _contested(self, migration: Route, command: Route) -> list[str]:
+    def _job_routes(self, migration: Route, new_jobs: list[StoredJob]) -> list[Route]:
+        """Return the commands that a migration has left to its jobs."""
+        own_jobs = (job for job in new_jobs if job.migration_id == migration.message_id)
+        ids = {call.message_id for job in own_jobs for call in (*job.commands, job.then) if call}
+        return [route for id, route in self.handover.new.commands.items() if id in ids]
+
+    def _contested(self, migration: Route, command: Route, job_routes: list[Route]) -> list[str]:
         """Name the fields that a job's command writes, and that a migration uses."""
         new = self.handover.new
-        names = names_used_at_once_by(new, migration)
+        names = names_used_at_once_by(new, migration, job_routes)
         types = types_used_by(new, migration)
         return sorted(
             f"{new.actor_types[id].name}.{name}"

@@ -61,6 +61,10 @@ class Member(Actor[str]):
     def {timer}(self) -> None:
         self.bills += 1
 
+    @timer
+    def remind(self) -> None:
+        assert self.points
+
     @command(internal=True)
     def grant(self) -> None:
         self.credit = 10 * self.points
@@ -83,6 +87,7 @@ MIGRATIONS = {
     "reward_by_job": "context.for_each(Member.reward())",
     "derive_by_job": "context.for_each(Member.derive())",
     "derive_at_once": f"{EACH}each.derive()",
+    "derive_and_remind": f"{EACH}each.derive(); each.context.set_timer(Member.remind(), after_ns=1)",
     "double": f"{EACH}each.points *= 2",
     "top_up": f"{EACH}each.points += 3",
     "redeem_all": f"{EACH}each.bills -= former(each).bonus",
@@ -93,6 +98,7 @@ MIGRATIONS = {
 }
 WAITS_FOR = {
     "derive_at_once": {"grant_by_job", "derive_by_job"},
+    "derive_and_remind": {"grant_by_job", "derive_by_job"},
     "double": {"reward_by_job"},
     "top_up": set(),  # The order of two additions does not matter.
 }
@@ -114,7 +120,7 @@ class Member:
                 self.credit = 10 * self.points
             case "reward_by_job":
                 self.points += 100
-            case "derive_by_job" | "derive_at_once":
+            case "derive_by_job" | "derive_at_once" | "derive_and_remind":
                 self.limit = self.credit + 1
             case "double":
                 self.points *= 2

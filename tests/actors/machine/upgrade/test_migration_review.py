@@ -53,8 +53,10 @@ BACKFILL = once("fill", "context.for_each(Account.copy())")
         migration("later", "each.limit = sum(each.past)"),
         migration("later", "each.limit = each.by_year.get(0, 0)"),
         once("later", "context.for_each(Account.derive(), credit=5)"),
+        migration("later", "each.derive(); each.context.schedule(Account.review(), '0 2 * * *')"),
+        migration("later", "each.derive(); each.context.for_each(Account.review())"),
     ],
-    ids=["field", "list", "dict", "filter"],
+    ids=["field", "list", "dict", "filter", "beside a timer", "beside a job"],
 )
 def test_a_migration_does_not_overtake_a_backfill(release, later):
     both = release(COPYING + BACKFILL + later)
@@ -139,6 +141,25 @@ def test_after_is_consent_for_the_fields_that_its_backfill_has_read(release, rul
     fold.upgrade(new.app)
     assert fold.actor(new.Account, "a").cents == 5
     fold.check_replay()
+
+
+FINAL_FUNCTION = """
+def all_credit() -> int:
+    return sum(each.credit for each in Account.all())
+
+@command(internal=True)
+def sum_up() -> None:
+    Account.at("all").limit = all_credit()
+"""
+
+
+def test_the_final_function_of_a_later_job_may_use_the_backfill(release):
+    later = once("later", "context.for_each(Account.derive(), then=sum_up())")
+    new = release(COPYING + FINAL_FUNCTION + BACKFILL + later)
+    fold = started(release(account()), a="self.cents = 5")
+    fold.upgrade(new.app)
+    fold.advance()
+    assert fold.actor(new.Account, "all").limit == 5
 
 
 def with_values(release, keys, rules=9):
