@@ -180,16 +180,6 @@ struct timer *append_cause(struct timer *timer, const uint8_t *cause, size_t cau
     return longer;
 }
 
-const uint8_t *timer_cause(const struct timer *timer, uint32_t *length)
-{
-    *length = 0;
-    if (!timer->has_cause)
-        return NULL;
-    const uint8_t *stored = timer->bytes + timer->key_bytes + timer->body_bytes;
-    memcpy(length, stored, sizeof *length);
-    return stored + sizeof *length;
-}
-
 static PyObject *cause_object(const struct timer_table *self, const struct timer *timer)
 {
     uint32_t length;

@@ -54,6 +54,17 @@ static inline Py_ssize_t count_timers(PyObject *table) { return ((struct timer_t
 
 static inline struct timer *timer_in(const struct record *record) { return record ? (struct timer *)(uintptr_t)record->value : NULL; }
 
+/* Return the bytes of a timer's cause and store their length. Without a cause, these are NULL and 0. */
+static inline const uint8_t *timer_cause(const struct timer *timer, uint32_t *length)
+{
+    *length = 0;
+    if (!timer->has_cause)
+        return NULL;
+    const uint8_t *stored = timer->bytes + timer->key_bytes + timer->body_bytes;
+    memcpy(length, stored, sizeof *length);
+    return stored + sizeof *length;
+}
+
 /* A field of a `Timer`. */
 static inline PyObject *timer_field(const struct timer_table *self, PyObject *timer, int field)
 {
@@ -72,8 +83,6 @@ void remove_timer(struct timer_table *self, struct timer *timer);
 struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_bytes, const uint8_t *body, size_t body_bytes);
 /* Give a cause to a timer that is in no table yet, and return its new address. A failure frees it. */
 struct timer *append_cause(struct timer *timer, const uint8_t *cause, size_t cause_bytes);
-/* Return the bytes of a timer's cause and store their length. Without a cause, these are NULL and 0. */
-const uint8_t *timer_cause(const struct timer *timer, uint32_t *length);
 /* As `put_timer`. The table owns the timer from here on, also after a failure. */
 int add_timer(struct timer_table *self, struct timer *timer);
 /* A new `Timer`. */
