@@ -1099,17 +1099,14 @@ class Raft:
         if self._observer is not None:
             self._observe(EventKind.ROLE)
         for peer in sorted(self.membership.electors - {self.id}):
-            self._send(
-                RequestVote(
-                    self.id,
-                    peer,
-                    self._asked_term,
-                    self.log.last,
-                    self.log.last_term,
-                    pre_vote=True,
-                )
-            )
+            self._ask_for_pre_vote(peer)
         self._count_vote(self.id, granted=not self.is_in_doubt)
+
+    def _ask_for_pre_vote(self, peer: int) -> None:
+        log = self.log
+        self._send(
+            RequestVote(self.id, peer, self._asked_term, log.last, log.last_term, pre_vote=True)
+        )
 
     def _campaign(self, *, transfer: bool = False) -> None:
         """§5.2: increment the term, vote for oneself, ask all others."""
@@ -1201,13 +1198,26 @@ class Raft:
             if self._observer is not None:
                 self._observe(EventKind.ROLE)
         self._send(reply, promises=granted and not message.pre_vote)
+        if self._should_ask_again(message):
+            self._ask_for_pre_vote(message.source)
+
+    def _should_ask_again(self, request: RequestVote) -> bool:
+        """A voter ignores pre-votes until it misses the leader too, which its own request shows. If
+        its log is too short to win, both would otherwise wait for another election timeout."""
+        if self.role is not PRE_CANDIDATE or not request.pre_vote:
+            return False
+        if not request.last_index:
+            return False  # It may be the answer of _compare_logs, which would come again.
+        is_awaited = request.source in self.membership.electors - self._votes.keys()
+        return is_awaited and not self.log.is_up_to_date(request.last_index, request.last_term)
 
     def _gives_way_to(self, candidate: int) -> bool:
-        """Pre-votes are likely to cross after a leader's link has closed, and always on long links."""
+        """Pre-votes cross after a leader's link has closed, on long links and on busy machines."""
         if self._quick_rounds:
             return self.role is FOLLOWER or candidate < self.id
-        is_far = self.config.round_trip_ticks > 0
-        return is_far and self.role is PRE_CANDIDATE and candidate < self.id
+        if not self.log.last and not self.config.round_trip_ticks:
+            return False  # No client waits for a new cluster, and nearby founders rarely collide.
+        return self.role is PRE_CANDIDATE and candidate < self.id
 
     def _on_request_vote_reply(self, message: RequestVoteReply) -> None:
         expected_role = PRE_CANDIDATE if message.pre_vote else CANDIDATE

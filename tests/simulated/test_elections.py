@@ -48,6 +48,34 @@ def test_one_election_is_enough_with_slow_disks_or_slow_links(sync_ms, delay_ms)
         assert term_of(cluster) == term + 5
 
 
+def test_the_longer_log_wins_as_soon_as_the_other_voter_misses_the_leader_too():
+    with Cluster(tallies(), election_ms=3000) as cluster:
+        leader = cluster.leader()
+        ahead, behind = cluster.followers()
+        cluster.cut(leader.id, behind.id)
+        cluster.ask(0, tallies().Tally.add(1, b""))
+        leader.kill()
+        cluster.run(0.5)  # The early pre-votes are all ignored.
+
+        behind.generation.gateway._unlink(leader.id)
+
+        cluster.run_until(lambda: ahead.is_leader, within_s=0.5)
+
+
+def test_pre_votes_that_cross_after_a_stall_do_not_split_the_vote():
+    with Cluster(tallies(), election_ms=3000) as cluster:
+        leader = cluster.leader()
+        first, second = cluster.followers()
+        cluster.converge()
+        term = term_of(cluster)
+        cluster.network.link(first.id, second.id, round_trip_ns=600 * MS)
+
+        leader.kill()
+
+        cluster.leader(other_than=leader)
+        assert term_of(cluster) == term + 1
+
+
 def test_a_follower_whose_link_keeps_closing_deposes_nobody():
     with Cluster(tallies()) as cluster:
         leader, follower = cluster.leader(), cluster.followers()[0]
