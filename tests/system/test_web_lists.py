@@ -116,6 +116,43 @@ def test_a_gap_is_filled_although_items_arrive_in_every_round_trip(run):
         assert.deepEqual(list.numbers, down(list.numbers[0], 3))""")
 
 
+def growing(query, options, count):
+    """Script that adds `count` items before each live query that a list opens, until it draws."""
+    return f"""await toggle(down(30, 1));
+        const list = await open("{query}", {options});
+        await list.more();
+        const last = list.numbers.at(-1);
+        const writer = connect("bob").Channel(key);
+        const [socket] = sockets;
+        const send = socket.send.bind(socket);
+        let top = 30;
+        let roundTrips = 0;
+        const add = count => writer.ask("toggle", {{ numbers: down(top += count, top - count + 1) }});
+        const waiting = [];
+        socket.send = async data => {{
+          if (typeof data === "string") return send(data);
+          if (waiting.push(data.slice()) > 1) return;
+          roundTrips++;
+          await add({count});
+          waiting.splice(0).forEach(send);
+        }};
+        await add(6);
+        await until(() => list.numbers[0] > 30);
+        assert.deepEqual([list.numbers, list.errors], [down(list.numbers[0], list.numbers.at(-1)), []]);"""
+
+
+@pytest.mark.parametrize("options", ["{ pageSize: 4 }", "{ pageSize: 4, cursor }"])
+def test_a_list_that_grows_by_a_page_in_each_round_trip_soon_draws(run, options):
+    run(f"""{growing("latest", options, 4)}
+        assert(roundTrips <= 5, `${{roundTrips}} round trips`);
+        assert.equal(list.numbers.at(-1), last)""")
+
+
+@pytest.mark.parametrize("query", ["refusing", "cutting"])
+def test_a_growing_list_reports_no_error_if_the_app_bounds_its_pages(run, query):
+    run(growing(query, "{ pageSize: 6, cursor }", 4))
+
+
 def test_a_flood_ends_the_list_early_instead_of_holding_up_the_page(run):
     run("""await toggle(down(5, 1));
         const list = await open("latest", { pageSize: 2, cursor });

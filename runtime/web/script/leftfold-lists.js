@@ -14,6 +14,7 @@ const PAGE_SIZE = 50;
 const GROWTH_PAGES_MAX = 10;    // without a cursor, each change reruns the whole list, so it must not grow for ever
 const PARTS_MAX = 100;          // of a list with a cursor; it leaves most of the page's subscriptions to others
 const FILLS_MAX = 20;           // round trips for which one gap may hold up the page
+const FILL_PAGES_MAX = 8;       // of one part that fills a gap; each change to it reruns all of them
 
 function checkCount(count) {
   if (!Number.isSafeInteger(count) || count <= 0) throw new RangeError("a page has a positive whole number of items");
@@ -25,10 +26,13 @@ const keyOf = cursor => JSON.stringify(pack(cursor));
 
 /** A feed of some consecutive items of a list. */
 class Part extends Feed {
+  isWide = false;               // whether it fills a gap with several pages
+
   /** `bounds` is { limit }, and with a cursor perhaps `after`. */
   constructor(list, bounds) {
     super(list, Object.assign(copyOf(list.fields), bounds));
     this.limit = bounds.limit;
+    this.isAtTop = !("after" in bounds);
   }
 
   /** The decoded answer; null without one, and for an error. */
@@ -120,6 +124,8 @@ export class LimitList extends List {
   isComplete = false;           // whether those were all
   isBounded = false;            // whether a longer part has failed
 
+  get countMax() { return this.wanted + GROWTH_PAGES_MAX * this.pageSize; }
+
   start() { this.request(this.pageSize); }
 
   forget() {
@@ -134,8 +140,8 @@ export class LimitList extends List {
   }
 
   /** Whole pages leave room to grow, and let more users share a query. One item more says whether there are more. */
-  request(needed) {
-    const count = Math.ceil(needed / this.pageSize) * this.pageSize;
+  request(needed, spare = 0) {
+    const count = Math.ceil((needed + spare) / this.pageSize) * this.pageSize;
     this.openPart({ needed, count, limit: count + 1 });
   }
 
@@ -153,7 +159,9 @@ export class LimitList extends List {
     let count = this.countToKeep(items);
     const needed = count + (this.loading ?? 0);
     if (needed > part.count && isFull && !this.isBounded) {
-      if (this.feeds.length === 1) this.request(needed);
+      // If new items have outrun the part that the page was waiting for, more will come before the next one.
+      const isOutrun = count > part.count && this.prepared === null;
+      if (this.feeds.length === 1) this.request(needed, isOutrun ? this.countMax - count : 0);
       if (count > part.count) return null;
     } else if (this.loading) {
       count = this.wanted = Math.min(needed, part.count);
@@ -191,19 +199,22 @@ export class LimitList extends List {
     const last = matches.findLastIndex(match => match !== undefined);
     const pushedOut = this.known.filter((_, at) => at > (matches[last] ?? -1) && !found.has(at)).length;
     const count = this.isComplete ? items.length : last + 1 + pushedOut;
-    const countMax = this.wanted + GROWTH_PAGES_MAX * this.pageSize;
-    return Math.min(Math.max(count, this.wanted), countMax);
+    return Math.min(Math.max(count, this.wanted), this.countMax);
   }
 }
 
 /** The list of a query that also takes `after`, the cursor of an item. Its first part begins at the top, and each other
- *  after some item. Parts may overlap. When new items push two of them apart, a further part fills the gap. `loading` is
- *  the part that `loadMore` has opened. */
+ *  after some item. Parts may overlap. When new items push two of them apart, a further part fills the gap. If items
+ *  arrive too fast for that, the further parts become wider, and one of them also begins at the top. `loading` is the
+ *  part that `loadMore` has opened. */
 export class CursorList extends List {
   hasBegun = false;             // whether it has had any items
   end = null;                   // a part of one item, which begins where the list ends; null while it shows all items
   longest = 0;                  // the most items that a part has had; the app may return fewer than `limit`
-  fills = 0;                    // how many parts were opened for the current gap
+  fills = 0;                    // how many round trips the current gap has taken
+  fillPages = 1;                // the width of the parts that fill gaps
+  firstEnd = null;              // the cursor at which the first part ended when the last of those was opened
+  isBounded = false;            // whether a wider part has failed
 
   start() { this.openFeed(new Part(this, { limit: this.pageSize })); }
 
@@ -211,6 +222,8 @@ export class CursorList extends List {
     this.hasBegun = false;
     this.end = null;
     this.longest = this.fills = 0;
+    this.fillPages = 1;
+    this.isBounded = false;
   }
 
   load(count) {
@@ -233,6 +246,7 @@ export class CursorList extends List {
     if (!this.client.live.isTogether) throw new LeftfoldError("Unsupported", "a cursor needs a newer web server");
     if (this.feeds.some(part => !part.answer && part !== this.loading && part !== this.end)) return null;
     this.longest = Math.max(this.longest, ...this.feeds.map(part => part.items?.length ?? 0));
+    this.dropFailedWideParts();
     this.extendEnd();
     let chain = new Chain(this);
     if (chain.count < first.items.length) {
@@ -271,14 +285,41 @@ export class CursorList extends List {
       this.endAfter(items.at(-1), true);
       return false;
     }
-    // An overlap of half a page lets as many items arrive before the next gap. A wide gap is crossed in whole pages.
-    const halfPage = Math.floor(Math.min(this.longest, this.pageSize, items.length) / 2);
-    // New items move the first part while the answer travels, so the part after it always needs the overlap.
-    const needsOverlap = this.fills === 0 || parts.length === 1;
-    const back = needsOverlap ? Math.max(halfPage, 1) : 1;
-    this.openAfter(this.cursor(items.at(-back)), this.pageSize);
+    const firstEnd = parts[0].keys.at(-1);
+    const isOutrun = this.fills > 0 && firstEnd !== this.firstEnd;
+    if (isOutrun && !this.isBounded) this.widen();
+    this.firstEnd = firstEnd;
+    // An overlap of half a part lets as many items arrive before the next gap. A wide gap is crossed in whole parts.
+    const halfPart = Math.floor(Math.min(this.longest, this.fillLimit, items.length) / 2);
+    // New items move a part at the top while the answer travels, so the part after it always needs the overlap.
+    const needsOverlap = this.fills === 0 || parts.at(-1).isAtTop;
+    const back = needsOverlap ? Math.max(halfPart, 1) : 1;
+    this.openFill({ after: this.cursor(items.at(-back)) });
     this.fills++;
     return true;
+  }
+
+  get fillLimit() { return this.fillPages * this.pageSize; }
+
+  openFill(bounds) {
+    const part = new Part(this, { ...bounds, limit: this.fillLimit });
+    part.isWide = this.fillPages > 1;
+    this.openFeed(part);
+  }
+
+  /** Only a part at the top can have the items that arrive while its request travels. */
+  widen() {
+    this.fillPages = Math.min(2 * this.fillPages, FILL_PAGES_MAX);
+    if (!this.feeds.some(part => part.isAtTop && part.limit === this.fillLimit)) this.openFill({});
+  }
+
+  /** The page has not asked for so many items at once, so the app's refusal is no error. */
+  dropFailedWideParts() {
+    for (const part of this.feeds.filter(part => part.isWide && part.answer.error)) {
+      this.closeFeed(part);
+      this.fillPages = 1;
+      this.isBounded = true;
+    }
   }
 
   hasMoreAfter(chain, count) {
@@ -324,6 +365,7 @@ class Chain {
 
   /** The position of a part's first item; undefined if there is a gap before it. */
   startOf(part) {
+    if (part.isAtTop) return 0;
     const before = this.positions.get(keyOf(part.fields.after));
     const first = part.items ? this.positions.get(part.keys[0]) : undefined;
     if (first <= before) throw this.misfit();
