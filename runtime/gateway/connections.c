@@ -270,6 +270,8 @@ void connection_send(struct gateway *gateway, struct connection *connection, con
 void connection_consume_output(struct gateway *gateway, struct connection *connection,
                                uint64_t bytes)
 {
+    if (connection->state == CONNECTION_CLOSING && bytes)
+        connection->since_ns = gateway->now_ns; /* A client that still reads gets all of its last replies. */
     connection->output_start += (uint32_t)bytes;
     gateway->report.output_bytes -= bytes;
     if (connection->output_start == connection->output_end) {

@@ -149,6 +149,29 @@ def test_only_an_authenticated_redis_client_is_read_ahead(password: bytes) -> No
         assert has_sent_all == (password == b"right")
 
 
+@pytest.mark.parametrize("keeps_reading", [True, False])
+def test_replies_before_a_quit_are_sent_for_as_long_as_the_client_reads(keeps_reading):
+    with SteppedGateway(frame_bytes_max=65536, resp_app=cache.app) as gateway:
+        native = gateway.gateway._native
+        client = gateway.connect(encoded(b"ECHO", bytes(30_000)) * 30 + b"QUIT\r\n")
+        for _ in range(100):
+            client.send()
+            gateway.turn()
+        assert lib.gateway_report(native).closing == 1
+
+        now_ns = time.monotonic_ns()
+        for _ in range(100):
+            now_ns += gateway.gateway.limits.linger_ns * 3 // 4
+            lib.gateway_expire(native, now_ns)
+            while keeps_reading and client.receive():
+                pass
+            lib.gateway_wait(native, 0)
+            lib.gateway_flush(native)
+
+        assert client.received.endswith(b"+OK\r\n") == keeps_reading
+        assert lib.gateway_report(native).closing == 0
+
+
 def test_a_full_read_after_an_incomplete_redis_request_fits_the_buffer() -> None:
     """Such a request can be longer than a frame, by which the buffer is sized."""
     with SteppedGateway(frame_bytes_max=1024, resp_app=cache.app) as gateway:
