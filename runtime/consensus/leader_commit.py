@@ -67,6 +67,8 @@ class LeaderCommit:
 
     def heard(self, message: Message, now_ns: int) -> None:
         """Note what one of Raft's messages reveals."""
+        if message.term < self.raft.term:
+            return  # The end of a deposed leader's log says nothing about the cluster's.
         if isinstance(message, AppendEntries):
             self._revealed, self._has_newest = max(self._revealed, message.commit), not message.bulk
             self._heard_ns = now_ns
