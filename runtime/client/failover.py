@@ -21,6 +21,7 @@ from typing import TypeAlias
 from attrs import frozen
 
 from ..protocol import client_frames as frames
+from .greeting import BAD_TOKEN
 from .reconnect import Addresses
 from .session import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, why
 
@@ -58,6 +59,11 @@ class TryNext:
 
 
 @frozen
+class TokenRefused(TryNext):
+    """The replica does not know the token. Another may, or this one once it has reloaded its file."""
+
+
+@frozen
 class Ban:
     """Disconnect and never try this address again."""
 
@@ -88,6 +94,8 @@ def on_rejection(
 
 def on_error(frame: frames.Error) -> TryNext | Ban:
     """Decide what to do about a gateway that closes the connection with this error."""
+    if frame.code == BAD_TOKEN:
+        return TokenRefused(frame.text)
     return Ban(frame.text) if frame.code in FATAL_ERRORS else TryNext(frame.text)
 
 

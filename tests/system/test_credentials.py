@@ -34,6 +34,7 @@ from leftfold.runtime.gateway.tls import TlsFiles, client_context
 from leftfold.runtime.gateway.tls_renewal import expiry_warning
 from leftfold.runtime.protocol.slots import CONTROL_STATUS
 from leftfold.tools.cli import call
+from leftfold.tools.replicas import token_refusals
 from leftfold.tools.replicas.find_leader import ask
 from leftfold.tools.replicas.local_cluster import free_ports
 
@@ -58,6 +59,34 @@ def secured(authority: Authority) -> Iterator[RunningGateway]:
         fold, window=64, tls=client_context(files), tokens=(TOKEN,), linger_ns=10**8
     ) as served:
         yield served
+
+
+@pytest.mark.parametrize("command", ["members", "jobs"])
+@pytest.mark.parametrize(
+    ("token", "remedy"),
+    [("", "set LEFTFOLD_TOKEN"), ("sesame", "does not know"), (f"{TOKEN}\n", "line break")],
+)
+def test_a_command_gives_up_on_a_refused_token_and_says_what_is_wrong(
+    secured, authority, monkeypatch, capsys, command, token, remedy
+):
+    monkeypatch.setenv("LEFTFOLD_TLS_AUTHORITY", str(authority.certificate))
+    monkeypatch.setenv("LEFTFOLD_TOKEN", token)
+    monkeypatch.setattr(token_refusals, "RELOAD_S", 0.05)
+    monkeypatch.setattr("leftfold.tools.replicas.find_leader.ELECTION_WAIT_S", float("inf"))
+
+    assert call([command, "--connect", f"{secured.host}:{secured.port}"]) == 1
+
+    error = capsys.readouterr().err
+    assert remedy in error and "sesame" not in error
+
+
+def test_a_command_waits_for_a_reload_and_for_its_other_addresses():
+    first, second = given = [("127.0.0.1", 1), ("127.0.0.1", 2)]
+    refusals = token_refusals.TokenRefusals()
+    for address, now_s in [(first, 0), (first, 3), (second, 3), (second, 4)]:
+        refusals.note(address, given, TOKEN, now_s)
+    with pytest.raises(token_refusals.BadToken):
+        refusals.note(second, given, TOKEN, 5)
 
 
 def test_the_blocking_client_uses_tls_and_its_token(

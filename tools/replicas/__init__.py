@@ -7,6 +7,7 @@ configured_app.py     imports an app with its settings, and finds unused ones
 backup_record.py      the last good backup and failed attempts, for status and metrics
 oldest_copies.py      the date of the oldest copy of deleted data, for status
 replica_tokens.py     where the tokens of a replica come from
+token_refusals.py     when a command gives up because its token is refused
 health.py             whether a replica is ready and is the leader, also over HTTP
 admin_client.py       one connection for an operator's requests
 system_client.py      queries about effects, holds and sources

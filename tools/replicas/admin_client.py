@@ -20,7 +20,7 @@ from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...runtime.client.codec import Reply, call
 from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials, accepts_older_members
 from ...runtime.client.failover import reason_of
-from ...runtime.client.greeting import Greeting, Trust
+from ...runtime.client.greeting import BAD_TOKEN, Greeting, Trust
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.protocol.slots import CONTROL
@@ -29,6 +29,7 @@ from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.supervisor import read_status
 from .member_address import MemberAddress
 from .status_file import FINAL_STATES, is_leftfold
+from .token_refusals import BadToken, refusal_text
 
 DEADLINE_S = 30.0
 RECEIVE_BYTES = 1 << 20
@@ -242,6 +243,8 @@ class AdminClient:
         return frame
 
     def _closed(self, error: frames.Error) -> OperatorError:
+        if error.code == BAD_TOKEN:
+            return BadToken(refusal_text(self.address, self.credentials.token))
         return OperatorError(f"The replica at {self._name} closed the connection: {error.text}.")
 
     def _unreachable(self, reason: str) -> OperatorError:

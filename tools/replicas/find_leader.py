@@ -13,6 +13,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from .admin_client import Address, AdminClient
 from .member_address import advertised, pinned
+from .token_refusals import BadToken, TokenRefusals
 
 ELECTION_WAIT_S = 10.0
 POLL_S = 0.1
@@ -64,7 +65,7 @@ def find_leader(
     """Return the leader's address and its member list. Waits a few seconds for an election, or for
     a proxy to choose the leader."""
     deadline = time.monotonic() + ELECTION_WAIT_S
-    search = _Search(credentials)
+    search = _Search(credentials or Credentials.from_environment())
     while time.monotonic() < deadline:
         if found := search.ask_each(addresses):
             return found
@@ -76,7 +77,8 @@ def find_leader(
 class _Search:
     """What the replicas have said about their leader so far."""
 
-    credentials: Credentials | None
+    credentials: Credentials
+    refusals: TokenRefusals = field(factory=TokenRefusals)
     replies: dict[Address, dict[str, Any]] = field(factory=dict[Address, dict[str, Any]])
     last_error: str = ""
     silent: set[Address] = field(factory=set[Address])
@@ -87,7 +89,7 @@ class _Search:
         waiting = list(addresses)
         while waiting:
             address = waiting.pop(0)
-            reply = self._members_at(address)
+            reply = self._members_at(address, addresses)
             if reply is None:
                 continue
             if reply["leader"] == reply["id"]:
@@ -101,11 +103,13 @@ class _Search:
                 waiting.append(named)
         return None
 
-    def _members_at(self, address: Address) -> dict[str, Any] | None:
+    def _members_at(self, address: Address, given: list[Address]) -> dict[str, Any] | None:
         began_s = time.monotonic()
         try:
             self.replies[address] = ask(address, CONTROL_MEMBERS, credentials=self.credentials)
         except OperatorError as error:
+            if isinstance(error, BadToken):
+                self.refusals.note(address, given, self.credentials.token, time.monotonic())
             self.last_error = str(error)
             self.replies.pop(address, None)
             if time.monotonic() - began_s >= REPLY_TIMEOUT_S:

@@ -30,13 +30,13 @@ from ...actors.system_messages.operator_requests import (
     ShowReply,
 )
 from ...actors.system_messages.system_requests import NO_KEY
-from ...runtime.client import BlockingClient, ClientError, UnknownMessage
+from ...runtime.client import ClientError, UnknownMessage
 from ...runtime.client.codec import Call, call
 from ...runtime.client.errors import failure_of
 from ...runtime.client.request import Request
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
-from .system_client import system_client
+from .system_client import SystemClient, system_client
 
 R = TypeVar("R")
 
@@ -57,7 +57,7 @@ class _Undecoded(Call):
         return ShowReply(reply.message_id, reply.version, reply.body)
 
 
-class OperatorClient(BlockingClient):
+class OperatorClient(SystemClient):
     """Also takes commands that the cluster has encoded."""
 
     def prepare(self, request: Command[R]) -> R:

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import Any, TypeVar
 
 import msgspec
+from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
@@ -16,15 +17,33 @@ from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.system_requests import Overview
 from ...runtime.client import BlockingClient, ClientError
 from ...runtime.client.credentials import Credentials
+from ...runtime.client.failover import Departure, TokenRefused
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
 from ...runtime.streams.records import position_text
+from .token_refusals import TokenRefusals
 
-C = TypeVar("C", bound=BlockingClient)
+
+@define(eq=False)
+class SystemClient(BlockingClient):
+    """Does not use up its time to connect on a token that the cluster refuses."""
+
+    _token_refusals: TokenRefusals = field(factory=TokenRefusals, init=False)
+
+    def _depart(self, departure: Departure, now_s: float) -> None:
+        address = self._addresses.current
+        super()._depart(departure, now_s)
+        # Later on, the error must say whether a command has run.
+        if isinstance(departure, TokenRefused) and not self.session.opened:
+            assert address is not None
+            self._token_refusals.note(address, self._addresses.given, self.token, now_s)
+
+
+C = TypeVar("C", bound=SystemClient)
 
 
 @contextmanager
-def system_client(addresses: str, cls: type[C] = BlockingClient) -> Generator[C]:
+def system_client(addresses: str, cls: type[C] = SystemClient) -> Generator[C]:
     """A client whose errors are OperatorError."""
     credentials = Credentials.from_environment()
     try:
