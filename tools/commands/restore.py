@@ -15,6 +15,7 @@ was written, the restore replays it too, so that the operator learns of a differ
 import io
 import os
 import re
+import shlex
 import shutil
 import sys
 import tarfile
@@ -55,7 +56,7 @@ from ..backups.encryption import decrypt, is_encrypted
 from ..backups.restore_target import move_into_place, require_empty, scratch_directory
 from ..backups.series import StoredBackup, backups_among, choose, local_text
 from ..backups.stores import open_store
-from ..history.backup_manifest import MEMBER, damaged, verify
+from ..history.backup_manifest import MEMBER, NAME, damaged, verify
 from ..history.builds import recorded_builds
 from ..history.digest_worker import digest_log
 from ..history.log_reader import History, open_history, open_segments, read_history
@@ -67,6 +68,8 @@ from ..terminal.progress_bar import progress
 CHUNK_BYTES = 1 << 20
 REPLICA_ID = 1
 STDIN = "-"
+COMPRESSORS = {"gzip": b"\x1f\x8b", "bzip2": b"BZh", "xz": b"\xfd7zXZ", "zstd": b"\x28\xb5\x2f\xfd"}
+"""How the files of each program begin."""
 ENCRYPTED_NAME = "backup.tar.age"
 """The only file in the directory of an encrypted backup."""
 
@@ -140,9 +143,10 @@ def restore(
     if json:
         print(msgspec.json.encode(fields).decode())
         return
+    start = shlex.join(["leftfold", "run", restored.app, "--dir", str(directory)])
     print(
         f"Restored to entry {index}, of {time_text(time_ns)}, as cluster "
-        f"{restored.cluster_id.hex()}. Start it with: leftfold run {restored.app} --dir {directory}"
+        f"{restored.cluster_id.hex()}. Start it with: {start}"
         "\nTo inspect it beside a running cluster, add --alone and another --port."
     )
 
@@ -435,6 +439,7 @@ def unpacked(
     try:
         with scratch_directory(directory, "unpacked") as scratch:
             with _open_tar(backup) as file:
+                _refuse_compressed(file.peek(1), name)
                 if is_encrypted(file.peek(1)):
                     # Without a name, so that no kill leaves plain text that was not authenticated.
                     with tempfile.TemporaryFile(dir=scratch) as plain:
@@ -465,6 +470,16 @@ def _open_tar(backup: str) -> Generator["io.BufferedReader[Any]"]:
         yield file
 
 
+def _refuse_compressed(start: bytes, name: str) -> None:
+    """A backup that was compressed afterwards is intact, and must not be reported as damaged."""
+    for program, magic in COMPRESSORS.items():
+        if start.startswith(magic):
+            raise OperatorError(
+                f"{name} is compressed. Restore it with: "
+                f"{program} -dc FILE | leftfold restore - DIRECTORY"
+            )
+
+
 def _unpack(file: BinaryIO, name: str, directory: Path) -> None:
     """Write the files of a tar to a directory. Refuse a tar that holds anything but a backup."""
     offset = 0
@@ -472,6 +487,11 @@ def _unpack(file: BinaryIO, name: str, directory: Path) -> None:
         with tarfile.open(fileobj=file, mode="r|") as archive:
             for info in archive:
                 offset = info.offset
+                if info.isdir():
+                    raise OperatorError(
+                        f"{name} was not written by `leftfold backup`. If it is an archive of a "
+                        f"backup, unpack it with tar, and restore the directory that holds {NAME}."
+                    )
                 if not info.isfile() or MEMBER.fullmatch(info.name) is None:
                     raise damaged(name, offset, f"no backup has a member {info.name!r}")
                 target = directory / info.name

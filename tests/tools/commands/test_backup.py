@@ -477,6 +477,26 @@ def test_a_damaged_tar_is_refused_wherever_the_damage_is(
         assert str(archive) in refused(archive, tmp_path / "again", capsys), end
 
 
+@pytest.mark.parametrize(
+    ("mode", "remedy"),
+    [("w", "unpack it"), ("w:gz", "gzip -dc"), ("w:bz2", "bzip2 -dc"), ("w:xz", "xz -dc")],
+)
+def test_a_repacked_backup_is_not_called_damaged(log, tmp_path, capsys, mode, remedy):
+    assert call(["backup", str(log.directory), str(tmp_path / "backup")]) == 0
+    with tarfile.open(tmp_path / "repacked", mode) as archive:
+        archive.add(tmp_path / "backup", "backup")
+    capsys.readouterr()
+
+    assert remedy in refused(tmp_path / "repacked", tmp_path / "again", capsys)
+
+
+def test_the_command_that_restore_prints_can_be_pasted(log, tmp_path, capsys):
+    assert call(["backup", str(log.directory), str(tmp_path / "backup")]) == 0
+    assert call(["restore", str(tmp_path / "backup"), str(tmp_path / "my $data")]) == 0
+
+    assert f"--dir '{tmp_path}/my $data'\n" in capsys.readouterr().out
+
+
 def test_a_tar_with_anything_else_in_it_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
