@@ -37,6 +37,7 @@ from ...shm import (
     Waiter,
     create_semaphore,
     format_ring,
+    remove_leftovers,
     ring_bytes,
     unlink_semaphore,
 )
@@ -188,7 +189,16 @@ def send_through_iceoryx(channel: tuple[str, Event], count: int, ready: Event, g
 
 def measure_iceoryx(count: int) -> float:
     """Return messages per second through iceoryx2, which gets the same batches as the ring."""
-    name, done = f"leftfold-bench-{os.getpid()}", SPAWN.Event()
+    name = f"leftfold-bench-{os.getpid()}-iceoryx-"
+    try:
+        return receive_through_iceoryx(name, count)
+    finally:
+        remove_leftovers(name)
+
+
+def receive_through_iceoryx(name: str, count: int) -> float:
+    """Run the subscriber, whose service ends with this call."""
+    done = SPAWN.Event()
     service = iceoryx.open_service(name, CAPACITY // RUN_BYTES)
     runs = iceoryx.payloads(service.subscriber_builder().create())
 

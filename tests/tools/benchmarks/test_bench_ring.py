@@ -24,6 +24,7 @@ def test_every_system_that_is_present_is_measured(
     if not present:
         monkeypatch.setattr(bench_ring, "find_spec", lambda name: None)
         monkeypatch.setattr(ring_native.shutil, "which", lambda name: None)
+    shared_files = leftovers("iox2_")
     results = bench_ring.run(2_000, 1, 5_000)
 
     others = {bench_ring.STANDARD, bench_ring.STANDARD_JOINED}
@@ -39,4 +40,5 @@ def test_every_system_that_is_present_is_measured(
     }
     assert (ring_native.RING in native["messages_per_s"]) == present
     bench_ring.show(results)
+    assert leftovers("iox2_") == shared_files
     assert leftovers(f"/leftfold-bench-{os.getpid()}") == []

@@ -2,8 +2,8 @@
 
 A sample is a slice of bytes, which the subscriber reads in place. The publisher waits while the
 subscriber's buffer is full, so nothing is lost; the subscriber polls, which is iceoryx2's fastest
-mode. One file in /dev/shm and the folder /tmp/iceoryx2 are left behind, since all iceoryx2 programs
-share them.
+mode. The names of a service's files in /dev/shm begin with its own, so that they can be removed
+without harm to other programs. The folder /tmp/iceoryx2 stays, since all of those share it.
 """
 
 import ctypes
@@ -18,9 +18,12 @@ def open_service(name: str, samples_max: int) -> Any:
     """The service of this name. It is removed when nobody refers to it any more."""
     iceoryx = import_module(PACKAGE)
     iceoryx.set_log_level(iceoryx.LogLevel.Error)
+    config = iceoryx.config.default()
+    config.global_cfg.prefix = iceoryx.FileName.new(name)
     builder = iceoryx.NodeBuilder.new().signal_handling_mode(iceoryx.SignalHandlingMode.Disabled)
     return (
-        builder.create(iceoryx.ServiceType.Ipc)
+        builder.config(config)
+        .create(iceoryx.ServiceType.Ipc)
         .service_builder(iceoryx.ServiceName.new(name))
         .publish_subscribe(iceoryx.Slice[ctypes.c_uint8])
         .max_subscribers(1)
