@@ -729,6 +729,8 @@ class Journal:
 def _newest_members(log_index: LogIndex, covered: SnapshotHeader | None) -> bytes:
     """Return the newest membership on disk, or empty bytes if it has never changed."""
     if log_index.configurations:
-        _, body = log_index.configurations[-1]
-        return body
+        index, body = log_index.configurations[-1]
+        # The intact part of a damaged log may end before the snapshot.
+        if covered is None or index > covered.index:
+            return body
     return covered.membership if covered else b""

@@ -9,8 +9,10 @@ import random
 from pathlib import Path
 
 import pytest
-from samples.journal_samples import OWNER, FailingDisk, entries, snapshot_of
+from attrs import evolve
+from samples.journal_samples import OWNER, FailingDisk, entries, entry, snapshot_of
 
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.errors import CorruptJournal, JournalFailed, OperatorError
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.records import BLOCK_BYTES
@@ -243,3 +245,30 @@ def test_an_initial_member_starts_with_an_empty_note(tmp_path: Path) -> None:
     journal = Journal.open(tmp_path, OWNER, segment_bytes=SMALL, founding=True)
     assert journal.recovered.damage is None, "the journal is not new"
     journal.close()
+
+
+@pytest.mark.parametrize(("before", "after"), [(b"alone", b"peers"), (b"peers", b"alone")])
+def test_a_snapshot_knows_the_members_better_than_the_log_before_the_damage(
+    tmp_path, before, after
+):
+    journal = Journal.open(tmp_path, OWNER, segment_bytes=SMALL)
+    offsets = []
+    for index, members in enumerate([before, after, after], 1):
+        offsets.append(journal.current.offset)
+        journal.write(entry(index, 1, members, EntryKind.CONFIGURATION) + hard_state(0))
+        journal.sync()
+    journal.close()
+    flip(tmp_path, 1, offsets[1] + 60)
+    options = {
+        "segment_bytes": SMALL,
+        "covered": evolve(snapshot_of(2), membership=after),
+        "has_peers": lambda members: members == b"peers",
+    }
+
+    if after == b"peers":
+        journal = Journal.open(tmp_path, OWNER, **options)
+        assert journal.recovered.damage == (3, 1)
+        journal.close()
+    else:
+        with pytest.raises(CorruptJournal):
+            Journal.open(tmp_path, OWNER, **options)
