@@ -251,14 +251,16 @@ class SnapshotWriter:
 
     def step(self, *, wait: bool) -> bool:
         """Handle the requests, or else one packet. Returns False if there was nothing to do."""
-        waiting, timeout_s = [self._wake], None
+        poll = select.poll()  # `select` takes only low descriptor numbers.
+        poll.register(self._wake, select.POLLIN)
+        timeout_ms = None
         pause_ns = self._paused_until_ns - self.clock.monotonic_ns()
         if self._child and not self._ahead and not self._silent:
             if pause_ns <= 0:
-                waiting.append(self.packets.fileno())
+                poll.register(self.packets, select.POLLIN)
             else:
-                timeout_s = pause_ns / NS_PER_S
-        ready, _, _ = select.select(waiting, [], [], timeout_s if wait else 0)
+                timeout_ms = 1_000 * pause_ns / NS_PER_S
+        ready = dict(poll.poll(timeout_ms if wait else 0))
         if self._wake in ready:
             os.eventfd_read(self._wake)
             self._take_requests()

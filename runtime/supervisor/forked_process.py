@@ -63,7 +63,9 @@ class ForkedProcess:
         if self.poll() is None and timeout is not None:
             ended = pidfd_open(self.pid)
             try:
-                if not select.select([ended], [], [], timeout)[0]:
+                poll = select.poll()  # `select` takes only low descriptor numbers.
+                poll.register(ended, select.POLLIN)
+                if not poll.poll(1_000 * max(0, timeout)):
                     raise subprocess.TimeoutExpired(f"process {self.pid}", timeout)
             finally:
                 os.close(ended)

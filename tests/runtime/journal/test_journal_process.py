@@ -7,6 +7,7 @@ import os
 import pytest
 from attrs import evolve
 from harnesses.journal_rings import JournalRings
+from processes.high_descriptors import high_descriptors
 from processes.replica import wait_until
 from samples.journal_samples import (
     OWNER,
@@ -297,6 +298,14 @@ def test_a_snapshot_is_written_verified_and_reported_once(rings):
     assert second.file_bytes == len(sample(20))
     assert names(rings) == [snapshot_name(10), snapshot_name(20)]
     assert rings.take(rings.persisted) == []
+
+
+def test_a_snapshot_is_written_with_many_open_files(journal, make_rings):
+    with high_descriptors():
+        rings = make_rings(journal)
+    rings.recovered()
+
+    assert take_snapshot(rings, 10).file_bytes == len(sample(10))
 
 
 def test_a_snapshot_is_synced_then_renamed_then_reported(journal, make_rings):

@@ -6,6 +6,7 @@ import subprocess
 import time
 
 import pytest
+from processes.high_descriptors import high_descriptors
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.supervisor.forked_process import ForkedProcess, fork_processes, pidfd_open
@@ -28,6 +29,11 @@ def test_wait_and_kill_behave_as_in_popen() -> None:
     process.kill()
     assert process.wait(60) == process.poll() == -signal.SIGKILL
     process.kill()  # It has exited, so no process that reuses its id gets the signal.
+
+
+def test_wait_works_with_many_open_files() -> None:
+    with high_descriptors():
+        test_wait_and_kill_behave_as_in_popen()
 
 
 def test_a_python_without_pidfd_open_uses_the_system_call(monkeypatch: pytest.MonkeyPatch) -> None:
