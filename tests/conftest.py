@@ -18,7 +18,6 @@ from leftfold.actors import App  # noqa: F401 - or a test might be the first to 
 from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec import set_order
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY, EntryRules
-from leftfold.runtime.builds.archive_finder import ArchiveFinder
 from leftfold.runtime.start_time import shorten_start
 
 MAY_SKIP_ON_CI = {
@@ -121,8 +120,14 @@ def unloaded_builds() -> Generator[None]:
     }
     finders = [*sys.meta_path]
     yield
+    # It cannot be imported on Windows or macOS.
+    archive_finder = sys.modules.get("leftfold.runtime.builds.archive_finder")
     for finder in [*sys.meta_path]:
-        if isinstance(finder, ArchiveFinder) and finder not in finders:
+        if (
+            archive_finder
+            and isinstance(finder, archive_finder.ArchiveFinder)
+            and finder not in finders
+        ):
             sys.meta_path.remove(finder)
             for name in finder.imported:
                 sys.modules.pop(name, None)
