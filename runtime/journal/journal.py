@@ -538,7 +538,7 @@ class Journal:
         log_index.begin(first.first, first.last_term, first.last_time_ns)
         salvaged = salvage(segments, log_index)
         note = self.note if salvaged.note is None else salvaged.note.with_older(self.note)
-        if note is None or not self._has_peers(_newest_members(log_index, covered)):
+        if note is None or not self._has_peers(_newest_members(salvaged.configurations, covered)):
             raise damage
         self.note = note
         self.note.write(self.directory)
@@ -601,7 +601,9 @@ class Journal:
             return  # These bytes follow a mark, which a batch would have overwritten.
         header = decode_record_header(scan.content, scan.bad_offset, scan.seed, scan.bad_offset)
         end = dropped_batch.doubted_end(header, self.log_index.term)
-        if end is not None and self._has_peers(_newest_members(self.log_index, covered)):
+        if end is not None and self._has_peers(
+            _newest_members(self.log_index.configurations, covered)
+        ):
             self.doubt = max(end, self.doubt or end)
             dropped_batch.write(self.directory, self.doubt)
 
@@ -726,11 +728,13 @@ class Journal:
             raise CorruptJournal(path, record.offset, reason)
 
 
-def _newest_members(log_index: LogIndex, covered: SnapshotHeader | None) -> bytes:
+def _newest_members(
+    configurations: list[tuple[int, bytes]], covered: SnapshotHeader | None
+) -> bytes:
     """Return the newest membership on disk, or empty bytes if it has never changed."""
-    if log_index.configurations:
-        index, body = log_index.configurations[-1]
-        # The intact part of a damaged log may end before the snapshot.
+    if configurations:
+        index, body = configurations[-1]
+        # A later change may be damaged in the log, and intact in the snapshot.
         if covered is None or index > covered.index:
             return body
     return covered.membership if covered else b""

@@ -22,12 +22,13 @@ directory could also be empty as a result of someone deleting the journal.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from attrs import asdict, define, evolve, frozen
+from attrs import Factory, asdict, define, evolve, frozen
 
+from ...actors.protocol.slot_layout import EntryKind
 from ..protocol import slots
 from ..replica.durable_files import replace
 from .log_index import Inconsistent, LogIndex
@@ -88,6 +89,8 @@ class Salvage:
     """The offset in that segment up to which it is intact."""
     note: Note | None = None
     """The note to write, or None if term and vote are unknown."""
+    configurations: list[tuple[int, bytes]] = Factory(list[tuple[int, bytes]])
+    """The index and the body of each readable change of members, before and after the damage."""
 
 
 def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex) -> Salvage:
@@ -115,7 +118,18 @@ def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex)
             start = result.end if result.at == at else BLOCK_BYTES
             rest.extend(records_after(content[:sealed], header.seed, start))
     result.note = _note(result, segments, rest)
+    result.configurations = [*log_index.configurations, *_configurations_in(rest)]
     return result
+
+
+def _configurations_in(records: Sequence[Record]) -> Iterator[tuple[int, bytes]]:
+    for record in records:
+        for kind, _, slot in slots.slots_of(record.body):
+            if kind != slots.ENTRY:
+                continue
+            entry = slots.unpack_entry(slot)
+            if entry.kind == EntryKind.CONFIGURATION:
+                yield entry.index, bytes(slot[slots.ENTRY_HEADER_BYTES :])
 
 
 def _note(

@@ -248,20 +248,21 @@ def test_an_initial_member_starts_with_an_empty_note(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("before", "after"), [(b"alone", b"peers"), (b"peers", b"alone")])
-def test_a_snapshot_knows_the_members_better_than_the_log_before_the_damage(
-    tmp_path, before, after
-):
+@pytest.mark.parametrize("known_to", ["snapshot", "later entry"])
+def test_the_newest_members_decide_on_a_repair(tmp_path, before, after, known_to):
     journal = Journal.open(tmp_path, OWNER, segment_bytes=SMALL)
     offsets = []
     for index, members in enumerate([before, after, after], 1):
         offsets.append(journal.current.offset)
-        journal.write(entry(index, 1, members, EntryKind.CONFIGURATION) + hard_state(0))
+        is_change = index < 3 or known_to == "later entry"
+        kind = EntryKind.CONFIGURATION if is_change else EntryKind.TIME
+        journal.write(entry(index, 1, members, kind) + hard_state(0))
         journal.sync()
     journal.close()
     flip(tmp_path, 1, offsets[1] + 60)
     options = {
         "segment_bytes": SMALL,
-        "covered": evolve(snapshot_of(2), membership=after),
+        "covered": evolve(snapshot_of(2), membership=after) if known_to == "snapshot" else None,
         "has_peers": lambda members: members == b"peers",
     }
 
