@@ -275,7 +275,8 @@ def unchecked_interpreter():
 @pytest.mark.parametrize("name", sorted(self_test.CHECKS.keys() - {"loops over lists"}))
 def test_each_check_fails_where_its_patch_has_no_effect(name, monkeypatch, unchecked_interpreter):
     monkeypatch.setattr(self_test, "CHECKS", {name: self_test.CHECKS[name]})
-    if name == "`**`" and 2.759**2 == 2.759 * 2.759:
+    base = 2.759  # The square of a literal would come from whichever Python cached the bytecode.
+    if name == "`**`" and base**2 == base * base:
         pytest.skip("this C library needs no patch for the sample")
     monkeypatch.setattr(_native, "create_in_mode", lambda mode, call: call())
     monkeypatch.setattr(_native, "trial_rollback", lambda value, call, _: call())
