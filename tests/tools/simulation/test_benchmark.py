@@ -2,7 +2,6 @@
 correct ones. `pytest -m long -s` shows the figures."""
 
 import sys
-from statistics import median
 
 import pytest
 from support.planted_bugs import APPS, DEEP_APPS, bugs, happy_path, load
@@ -43,7 +42,8 @@ def is_found(app, start, seed):
     return False
 
 
-def median_found(name, directory, *, has_fixture):
+def check_median(name, directory, found_min, *, has_fixture):
+    """The median reaches `found_min` as soon as most seeds do, so the others need not run."""
     searches = {}
     for bug in bugs(name):
         module = load(name, bug, directory)
@@ -53,19 +53,21 @@ def median_found(name, directory, *, has_fixture):
         missed = [bug for bug, search in searches.items() if not is_found(*search, seed)]
         found.append(len(searches) - len(missed))
         print(f"{name}, {has_fixture=}, {seed=}: found {found[-1]}, missed {missed}", flush=True)
-    return median(found)
+        if sum(count >= found_min for count in found) > len(SEEDS) / 2:
+            return
+    pytest.fail(f"the median of {found} is below {found_min}")
 
 
 @pytest.mark.parametrize("name", APPS)
 def test_most_planted_bugs_are_found(name, tmp_path, no_reports):
     found_min = FOUND_BEHIND_A_SET_UP_MIN if name in DEEP_APPS else FOUND_MIN
 
-    assert median_found(name, tmp_path, has_fixture=False) >= found_min
+    check_median(name, tmp_path, found_min, has_fixture=False)
 
 
 @pytest.mark.parametrize("name", DEEP_APPS)
 def test_most_are_found_from_the_happy_path(name, tmp_path, no_reports):
-    assert median_found(name, tmp_path, has_fixture=True) >= FOUND_MIN
+    check_median(name, tmp_path, FOUND_MIN, has_fixture=True)
 
 
 @pytest.mark.parametrize("name", APPS)
