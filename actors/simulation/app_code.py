@@ -28,6 +28,8 @@ CONSTANT_TYPES = (int, float, Decimal, str, timedelta)
 
 Line = tuple[str, int]
 TraceFunction = Callable[[FrameType, str, Any], Any]
+Catalogs = dict[tuple[int, ...], dict[str, list[FunctionType]]]
+"""The results of `_functions_by_name`, which is slow, by the ids of the globals that it searched."""
 
 
 class _Stopped(KeyboardInterrupt):
@@ -106,8 +108,11 @@ class Lines:
 class Code:
     """What some handlers, and the App's functions that they may call, have in their code."""
 
-    def __init__(self, functions: Iterable[Any], actor: type = object) -> None:
-        self._reachable = _reachable_functions(functions)
+    def __init__(
+        self, functions: Iterable[Any], actor: type = object, catalogs: Catalogs | None = None
+    ) -> None:
+        self._catalogs = catalogs or {}
+        self._reachable = _reachable_functions(functions, self._catalogs)
         self._parts: dict[Route, Code] = {}
         self.names = {name for code, _ in self._reachable for name in code.co_names}
         found = (
@@ -133,7 +138,7 @@ class Code:
             functions = [route.method.function]
             if route.guard and isinstance(route.guard.allow, FunctionType):
                 functions.append(route.guard.allow)
-            self._parts[route] = Code(functions, route.actor.cls)
+            self._parts[route] = Code(functions, route.actor.cls, self._catalogs)
         return self._parts[route]
 
     @cached_property
@@ -234,10 +239,16 @@ def _is_constant(value: Any) -> bool:
     return type(value) in CONSTANT_TYPES
 
 
-def _reachable_functions(functions: Iterable[Any]) -> list[tuple[CodeType, dict[str, Any]]]:
+def _reachable_functions(
+    functions: Iterable[Any], catalogs: Catalogs
+) -> list[tuple[CodeType, dict[str, Any]]]:
     """The code and the globals of these, and of each function of the app that they may name."""
     found = [(function.__code__, function.__globals__) for function in functions]
-    by_name = _functions_by_name([names for _, names in found])
+    modules = {id(names): names for _, names in found}
+    module_ids = tuple(modules)
+    if module_ids not in catalogs:
+        catalogs[module_ids] = _functions_by_name(list(modules.values()))
+    by_name = catalogs[module_ids].copy()
     for code, names in found:  # It grows during the loop.
         found += [(inner, names) for inner in code.co_consts if isinstance(inner, CodeType)]
         for name in code.co_names:

@@ -382,6 +382,9 @@ class Arguments:
         target, compare = self._actors[0], self._run.surveyor.compare
         roles = target.roles.get(value, ())
         facts: list[Hashable] = [*roles, (target.kind, *roles), value in self._chosen]
+        if type(value) not in NUMBERS:  # It may be a seat of the show that another argument names.
+            for named in self._actors[1:]:
+                facts += (("named", role) for role in named.roles.get(value, ()))
         for actor in self._actors if type(value) in NUMBERS else ():
             facts += compare({name: value}, actor.sizes)
         for actor in self._classes:

@@ -4,7 +4,7 @@ Chance seldom gets through a long set-up, and most bugs lie close to a way that 
 followed as it is, or with a few changes, or together with a second way whose actors meet its own.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from datetime import date, timedelta
 from typing import Any
 
@@ -13,6 +13,7 @@ from attrs import define, evolve
 from ..fields.text_keys import Key
 from ..limits import SECOND_NS
 from ..schema.routes import Route
+from .guidance import Goal
 from .renaming import Renaming
 from .steps import Advance, Ask, Finish, History, RunJobs, Step, Upgrade, name_of
 from .walk import Choices, Walk
@@ -27,6 +28,9 @@ REPEATED = 0.12
 SHARING = 0.8
 """The share of a common set-up that the second way does not repeat with actors of its own."""
 GOAL_TRIES = 3
+"""How often a goal is tried in one state."""
+GOAL_CHANGES_MAX = 6
+"""How many commands `persist` sends to the actors that stand in a goal's way."""
 
 
 def follow(walk: Walk, way: History) -> Choices:
@@ -74,10 +78,34 @@ def combine(walk: Walk, first: History, second: History) -> Choices:
         yield from move.follower.take(move)
 
 
-def gather(walk: Walk, goal: Route, ways: Sequence[History]) -> Choices:
+def persist(walk: Walk, goal: Goal) -> Choices:
+    """The way to a goal's best attempt, and then changes to the actors that the attempt has read,
+    each followed by new attempts. The set-up may have used up what the goal needs, such as a seat."""
+    run = walk.run
+    way = goal.way
+    if walk.rng.random() < 0.5:  # The attempt may have come too late, which no command can undo.
+        way = [step for step in way if not isinstance(step, Advance)]
+    yield from follow(walk, [*way, goal.attempt])
+    attempt = run.history[-1]
+    assert isinstance(attempt, Ask)
+    if not run.is_refused():
+        return
+    # A change to its own actor would more likely lead away from the goal.
+    own, *others = dict.fromkeys(run.read)
+    for _ in range(GOAL_CHANGES_MAX):
+        yield from walk.change_one_of(others or [own])
+        if not run.written:
+            continue
+        for _ in range(GOAL_TRIES):
+            yield walk.promising_retry(attempt)
+            if not run.is_refused():
+                return
+
+
+def gather(walk: Walk, goal: Goal) -> Choices:
     """The steps of several ways on common actors, and then a command that may need them all."""
-    moves = list(_Follower(walk).moves(ways[0]))
-    for way in ways[1:]:
+    moves = list(_Follower(walk).moves(goal.way))
+    for way in goal.other_ways:
         added = list(_Follower(walk, sharing=1).moves(way, len(way)))
         # The goal may need a second buyer, or a second seat of the same show.
         roll = walk.rng.random()
@@ -88,10 +116,11 @@ def gather(walk: Walk, goal: Route, ways: Sequence[History]) -> Choices:
         moves += added
     for move in sorted(moves, key=lambda move: move.time_ns):
         yield from move.follower.take(move, redraws=walk.rng.random() < REDRAWN)
-    keys = walk.arguments.existing_keys(goal.actor)
-    key = keys[-1] if keys and not goal.method.creates else None
+    route = walk.run.setup.route_of(goal.attempt)
+    keys = walk.arguments.existing_keys(route.actor)
+    key = keys[-1] if keys and not route.method.creates else None
     for _ in range(GOAL_TRIES):
-        yield walk.arguments.candidate(goal, key)
+        yield walk.arguments.candidate(route, key)
         yield from walk.insist()
         if walk.run.scenario.refusal is None:
             return

@@ -14,9 +14,16 @@ from ..effect import GaveUp
 from ..limits import SECOND_NS, Limits
 from ..machine.requests.system import DECODERS
 from ..machine_state.jobs import read_batch
+from ..post import Post
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ..schema.routes import NO_KEY, decode_key, encode_body
-from ..system_messages.system_requests import SYSTEM, FinishEffect, GiveUpEffect
+from ..system_messages.system_requests import (
+    SYSTEM,
+    FinishEffect,
+    GiveUpEffect,
+    ImportMessage,
+    ReadSource,
+)
 from ..testing import SESSION, CommandFailed, Folded, LoggedEntry, slots_of
 from . import steps
 from .run import Trial, pending_effects
@@ -38,6 +45,7 @@ def starting_from(fixture: object, setup: Setup) -> Setup:
         )
     upgrades = fixture.apps[0] is not setup.app
     setup = evolve(setup, seed=fixture.machine.seed, time_ns=fixture.log[0].time_ns)
+    setup = evolve(setup, fixture_entries_count=len(fixture.log))
     if setup.limits is None and fixture.machine.limits != Limits():
         setup = evolve(setup, limits=fixture.machine.limits)
     if isinstance(fixture, Scenario):
@@ -172,12 +180,26 @@ class _Reader:
         return entry.kind == EntryKind.COMMANDS and _Command(entry).session == session
 
     def _request(self, request: object) -> Step:
-        """The step for a request of a worker or an operator."""
+        """The step for a request of a worker, an importer or an operator."""
         if isinstance(request, FinishEffect | GiveUpEffect):
             for effect in pending_effects(self._copy):
                 if effect.key == request.key:
                     return Finish(effect.cls, effect.number, self._result_in(request))
+        if isinstance(request, ImportMessage) and request.post is not None:
+            return self._carried(request, request.post)
         return Call("ask_system", (request,))
+
+    def _carried(self, request: ImportMessage, arrived: Post) -> Step:
+        """The step for a post that `carry` has brought. One of the fixture's own posts must come
+        back only in a history that has sent it, and only once."""
+        if arrived.failure is not None:
+            for number, sent in enumerate(self._copy.posts):
+                is_same_command = (sent.to, sent.command) == (request.sender, arrived.command)
+                if is_same_command and sent.stamp[1:3] == arrived.posted:
+                    return ReturnPost(number, arrived.failure)
+        # The returned posts leave gaps in the copy's stream.
+        source = self._copy.ask_system(ReadSource(request.source)).source
+        return Call("ask_system", (evolve(request, previous=source.position),))
 
     def _result_in(self, request: FinishEffect | GiveUpEffect) -> object:
         if isinstance(request, GiveUpEffect):

@@ -24,7 +24,7 @@ from .renaming import Renaming
 from .run import Run, StrictTrial
 from .scenario import Scenario
 from .shortening import Shortener
-from .steps import Ask, History, Setup, Step, Upgrade
+from .steps import Ask, History, PauseTooBusy, Setup, Step, Upgrade
 from .survey import Surveyor
 from .values import Strategy, Values
 from .walk import Choices, Walk
@@ -42,7 +42,7 @@ TWINS = 0.4
 PATIENCE = (4, 6, 12, 30)
 """After its beginning, a history ends once so many steps in a row have reached nothing rare."""
 TRIES_PER_STEP = 2
-"""A history ends early if it needs more, on average."""
+"""A history ends early if its successful steps take more tries than this, on average."""
 ENDING_STEPS_MAX = 20
 
 
@@ -91,19 +91,23 @@ class Generator:
             try:
                 with limit if is_new else nullcontext():  # For the invariants.
                     run.take(step, is_checked=is_new, is_traced=is_new)
+            except PauseTooBusy:  # The history ends before it: no test could repeat half a pause.
+                self.guide.spend(run)
+                return self._replayed(history[:-1], upgrades, None)
             except Exception as error:  # noqa: BLE001 - every kind is a finding
-                return self._failure(history, upgrades, error)
+                return self._replayed(history, upgrades, error)
             if isinstance(choice, Candidate):
                 self.guide.learn(choice, run)
             self.guide.record(run, is_kept=not has_edges)
             if isinstance(step, Ask) and run.scenario.refusal is None:
                 arguments.remember(step)
-        if number > 0 or len(self._fixture) <= USUAL_LENGTH:  # A long fixture's first run is free.
+        is_long_fixture = number == 0 and len(self._fixture) > USUAL_LENGTH
+        if not is_long_fixture:  # That alone could use up the budget.
             self.guide.spend(run)
         try:
             self._repeat_strictly(history, upgrades, has_edges)
         except Exception as error:  # noqa: BLE001 - as above
-            return self._failure(history, upgrades, error)
+            return self._replayed(history, upgrades, error)
         if sys.gettrace() is not None:  # For the debugger or coverage tool.
             steps.replay(history, self.setup, is_limited=False)
         return history, run.scenario, None
@@ -119,10 +123,10 @@ class Generator:
                 steps.run(step, strict, self.setup)
             strict.check_invariants()
 
-    def _failure(
-        self, history: list[Step], upgrades: bool, error: Exception
+    def _replayed(
+        self, history: list[Step], upgrades: bool, error: Exception | None
     ) -> tuple[list[Step], Scenario, Exception | None]:
-        """The failure as a test would see it, which may be a few steps earlier."""
+        """The history as a test would see it. It may fail a few steps earlier than it did."""
         taken: list[Step] = []
         if not upgrades or Upgrade() in history:
             scenario, raised = steps.replay(history, self.setup, lambda step, _: taken.append(step))
@@ -141,7 +145,9 @@ class Generator:
                 taken.append(renaming.apply(step))
                 run.take(taken[-1], is_checked=False)
                 renaming.learn(step, run.history[-1])
-                taken[-1:] = [] if skips_refused and run.scenario.refusal else run.history[-1:]
+                taken.pop()
+                if not (skips_refused and run.is_refused()):
+                    taken.append(run.history[-1])
         return self.with_current_ids(taken) if skips_refused else taken
 
     def _steps(
@@ -185,7 +191,9 @@ class Generator:
     def _beginning(self, walk: Walk, upgrades: bool, length_max: int) -> Choices:
         rng = walk.rng
         if not upgrades and rng.random() < TOWARD_A_GOAL and (goal := self.guide.choose_goal(rng)):
-            return beginnings.gather(walk, *goal)
+            if goal.other_ways:
+                return beginnings.gather(walk, goal)
+            return beginnings.persist(walk, goal)
         if rng.random() < FROM_NOTHING or not (way := self._way(rng, upgrades, length_max)):
             return iter(())
         roll = rng.random()
@@ -215,6 +223,7 @@ def _at_most(count: int, choices: Choices, run: Run) -> Choices:
     """The first choices, until so many have been taken without a refusal."""
     for choice in islice(choices, count * TRIES_PER_STEP):
         yield choice
-        count -= run.scenario.refusal is None
+        if not run.is_refused():
+            count -= 1
         if not count:
             return

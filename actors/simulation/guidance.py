@@ -10,7 +10,7 @@ from collections.abc import Hashable, Sequence
 from random import Random
 from typing import Any
 
-from attrs import define, field
+from attrs import define, evolve, field, frozen
 
 from ..app import App
 from ..protocol.slot_layout import Status
@@ -26,7 +26,10 @@ GREED = 1.5
 """With a larger exponent, less promising steps are taken less often."""
 REFUSAL_WEIGHT = 0.3
 """What a refusal takes from the novelty of a situation, next to a success."""
-STEPS_PER_LANDMARK, BUDGET_STEPS_MIN, BUDGET_STEPS_MAX = 30, 5_000, 8_000
+STEPS_PER_LANDMARK = 30
+BUDGET_STEPS_MIN = 5_000
+BUDGET_STEPS_MAX = 8_000
+"""The default budget grows with the landmarks, between limits that keep a run to seconds."""
 OVERTIME_FACTOR = 1.5
 """The largest budget grows by this factor for as long as some command has never succeeded."""
 ENTRIES_PER_STEP = 2
@@ -36,6 +39,7 @@ USUAL_LENGTH = 60
 GOAL_PATIENCE = 10
 """After so many histories without progress, a goal is pursued less and less often."""
 GATHERED_WAYS = (1, 2, 3, 5, 8)
+"""The numbers of other set-ups that a history may add to the way to its goal."""
 RELATED_MAX = 4
 STRICTLY_CHECKED = ("line", "path", "fact")
 
@@ -74,6 +78,20 @@ class Candidate:
     sources: Sequence[Tally] = ()
 
 
+@frozen
+class Goal:
+    """A command that has never succeeded, and how to get close to it."""
+
+    attempt: Ask
+    """The attempt that has got furthest."""
+    lines_count: int
+    """How many lines ran before it was refused."""
+    way: list[Step]
+    """The steps that led to the attempt."""
+    other_ways: Sequence[list[Step]] = ()
+    """The ways to other steps that it may need first."""
+
+
 class Guide:
     """What the histories of one simulation have reached so far."""
 
@@ -92,8 +110,9 @@ class Guide:
         self._code = code
         self._steps = 0
         self._obstacles: dict[Hashable, Obstacle] = {}
-        self._approaches: dict[type, tuple[int, list[Step]]] = {}
-        """By command: the lines of its furthest refusal, and the way to that."""
+        self._goals: dict[type, Goal] = {}
+        self._fewest_lines: dict[type, int] = {}
+        """By command, how many lines ran before the earliest of its refusals."""
         self._pursuits = Counter[type]()
         """How many histories have had a command as their goal since it last got further."""
         self._writers: set[str] = set()
@@ -219,8 +238,13 @@ class Guide:
             lines = -1 if str(refusal).startswith(Status.FORBIDDEN.name) else len(path)
             if refusal and (cls not in self._furthest or lines > self._furthest[cls][0]):
                 self._furthest[cls] = lines, refusal.removeprefix("REJECTED: ")
-            if is_kept and lines > 0 and not outcomes.successes and len(run.scenario.apps) == 1:
-                self._approach(run, cls)
+            if (
+                is_kept
+                and lines > 0
+                and not outcomes.successes
+                and run.scenario.apps == [self._app]
+            ):
+                self._approach(run, step)
         name = name_of(step)
         reached: list[tuple[str, Hashable]] = [("line", line) for line in sorted(path)]
         if path:
@@ -246,23 +270,25 @@ class Guide:
             if not new_sorts.isdisjoint(STRICTLY_CHECKED):
                 self.unchecked.append(len(run.history) - 1)
 
-    def choose_goal(self, rng: Random) -> tuple[Route, list[list[Step]]] | None:
-        """A command that has never succeeded, the way to its furthest attempt, and the ways to some
-        other steps that it may need first. The more often one has been the goal, the less likely."""
-        goals = [cls for cls in self._approaches if not self.outcomes[cls].successes]
+    def choose_goal(self, rng: Random) -> Goal | None:
+        """A command that has never succeeded. The longer the search has pursued it in vain, the more
+        likely the result is None."""
+        goals = [cls for cls in self._goals if not self.outcomes[cls].successes]
         if not goals:
             return None
         cls = min(goals, key=self._pursuits.__getitem__)
         if rng.random() >= GOAL_PATIENCE / (1 + self._pursuits[cls]):
             return None
         self._pursuits[cls] += 1
-        route = self._app.route_for(cls)
-        ways = [self._approaches[cls][1]]
-        if others := self.landmarks.ways_to_successes():
-            named = self._code.of_route(route).names
-            weights = [self._relevance(way, named) / len(way) ** 0.5 for way in others]
-            ways += rng.choices(others, weights, k=rng.choice(GATHERED_WAYS))
-        return route, ways
+        goal = self._goals[cls]
+        ways = self.landmarks.ways_to_successes()
+        # Other ways may undo what has got the goal past a check, so every second pursuit has none.
+        has_passed_a_check = goal.lines_count > self._fewest_lines[cls]
+        if not ways or (has_passed_a_check and self._pursuits[cls] % 2 == 0):
+            return goal
+        named = self._code.of_route(self._app.route_for(cls)).names
+        weights = [self._relevance(way, named) / len(way) ** 0.5 for way in ways]
+        return evolve(goal, other_ways=rng.choices(ways, weights, k=rng.choice(GATHERED_WAYS)))
 
     def _relevance(self, way: list[Step], named: set[str]) -> int:
         """A handler most likely needs a set-up of the classes that it names."""
@@ -272,17 +298,17 @@ class Guide:
                 return 4 if actor.cls.__name__ in named else 1
         return 1
 
-    def _approach(self, run: Run, cls: type) -> None:
+    def _approach(self, run: Run, attempt: Ask) -> None:
         """Keep the way to a refusal if it got further than the others, or as far in fewer steps."""
         lines_count = len(run.lines.path)
-        furthest, shortest = self._approaches.get(cls, (0, []))
-        if lines_count < furthest:
-            return
-        way = way_to(run)
-        if lines_count > furthest:
+        cls: type = attempt.message.__class__
+        self._fewest_lines[cls] = min(lines_count, self._fewest_lines.get(cls, lines_count))
+        best = self._goals.get(cls)
+        if best is None or lines_count > best.lines_count:
             self._pursuits[cls] = 0
-        if lines_count > furthest or len(way) <= len(shortest):
-            self._approaches[cls] = lines_count, way
+            self._goals[cls] = Goal(attempt, lines_count, way_to(run))
+        elif lines_count == best.lines_count and len(way := way_to(run)) <= len(best.way):
+            self._goals[cls] = Goal(attempt, lines_count, way)
 
     def spend(self, run: Run) -> None:
         """Charge a history to the budget. A pause in which many timers fire counts as several steps."""

@@ -46,11 +46,9 @@ class Pauses:
 
     def any_pause(self) -> Advance:
         """A usual duration, or a second more."""
-        rng = self._rng
-        seconds = abs(rng.choice([*PAUSES_S, *_durations_s(self._run.surveyor.code)])) + rng.choice(
-            (0, 1)
-        )
-        return self.at_most(seconds)
+        durations_s = [*PAUSES_S, *_durations_s(self._run.surveyor.code)]
+        seconds = abs(self._rng.choice(durations_s))
+        return self.at_most(seconds + self._rng.choice((0, 1)))
 
     def at_most(self, seconds: float) -> Advance:
         """A pause of that length, but at most a few periods of the nearest timer."""
@@ -76,7 +74,8 @@ class Pauses:
         waits_s = [seconds for seconds in waits_s if 0 < seconds < WAIT_MAX_S]
         if not waits_s:
             return None
-        return min(rng.choices(waits_s, k=2)) + rng.choice((0, 1))
+        sooner_s = min(rng.choices(waits_s, k=2))
+        return sooner_s + rng.choice((0, 1))
 
     def legs(self, seconds: float) -> Iterator[Advance]:
         """The steps of a pause, each chosen once the one before it has been taken."""
@@ -88,6 +87,7 @@ class Pauses:
                 return
 
     def _quiet_s(self) -> float:
+        """The time until the next timer fires."""
         timers = self.timers()
         return self.seconds_until(timers[0]) if timers else WAIT_MAX_S
 

@@ -77,7 +77,7 @@ def pending_effects(scenario: Scenario) -> list[AwaitedEffect]:
     return effects
 
 
-class Trial(Scenario):
+class Trial(steps.BoundedScenario):
     """A Scenario without the checks of strict mode, which take most of the time. It checks the
     invariants only when it is told to, or when an entry has changed an actor."""
 
@@ -130,7 +130,7 @@ class Trial(Scenario):
 
 
 class StrictTrial(Trial):
-    """The same with those checks."""
+    """A Trial with the checks of strict mode."""
 
     _checks_strictly = True
 
@@ -151,8 +151,9 @@ class Run:
         self.read: list[Address] = []
         """What the outcome of the last step may depend on, even if it was refused."""
         self.touched: list[Address] = []
-        """By the last step. `former` has what they were before it."""
+        """The actors that the last step has reached."""
         self.former: dict[Address, Description] = {}
+        """What each of those actors was like before the step."""
         self.actors: dict[str, dict[Key, Description]] = {}
         """By class and key. Those that were touched last come last."""
         self.ids: dict[type, list[Key]] = {}
@@ -174,7 +175,7 @@ class Run:
         self.read = self._named_by(step) if isinstance(step, Ask) else []
         self.written = []
         events_count = len(scenario.events)
-        jobs_count = sum(1 for _ in scenario.machine.state.jobs)
+        jobs_count = self._jobs_count()
         changed = scenario.changed = set[tuple[int, bytes]]()
         is_traced = is_traced or self.surveyor.code.may_never_end  # Only the trace could stop it.
         scenario.lines = self.lines if is_traced else Trial.lines
@@ -214,12 +215,12 @@ class Run:
         self.read += self.touched
         if isinstance(step, RunJobs | Advance):
             self.read.append(JOBS)
-        if (
-            isinstance(step, RunJobs)
-            or sum(1 for _ in self.scenario.machine.state.jobs) > jobs_count
-        ):
+        if isinstance(step, RunJobs) or self._jobs_count() > jobs_count:
             self.written.append(JOBS)
         self.changes.append(Change(step, self.touched, self.read, self.written))
+
+    def _jobs_count(self) -> int:
+        return sum(1 for _ in self.scenario.machine.state.jobs)
 
     def _named_by(self, step: Ask) -> list[Address]:
         """The actors that a command may ask about. The machine does not report those of `exists`."""
@@ -264,12 +265,12 @@ class Run:
         return Actors(types[name], self.scenario.machine.state)[key]
 
     def address_of(self, type_id: int, encoded: bytes) -> Address:
-        """From what the machine stores."""
+        """The address of an actor, given the type id and the key that the machine stores."""
         actor = self.scenario.app.actor_types[type_id]
         return actor.name, "" if actor.is_keyless else decode_key(actor.key, encoded)
 
     def name_of(self, timer: Timer) -> str:
-        """That of its message, or of the effect that it stands for."""
+        """The name of a timer's message, or of the effect that it stands for."""
         id = (decode_effect(timer.body) if timer.message_id == EFFECT else timer).message_id
         return getattr(self.scenario.app.messages.get(id), "__qualname__", "")
 

@@ -191,7 +191,12 @@ class Scenario(Folded):
         self._note("return_post", post, reason)
         self.posts.remove(post)
         self._returned += 1
-        back = evolve(post, failure=reason, stamp=(self._returned, 0, 0, 0), posted=post.stamp[1:3])
+        stamp = self._returned, 0, 0, 0
+        last = self.machine.state.streams.senders.get(post.to)
+        if last is not None and last >= stamp:  # After `carry`, it would pass for a duplicate.
+            time_ns, index, ordinal, number = last
+            stamp = time_ns, index, ordinal, number + 1
+        back = evolve(post, failure=reason, stamp=stamp, posted=post.stamp[1:3])
         positions = str(self._returned - 1 or ""), str(self._returned)
         failures = self.machine.failures.counts.total()
         self.ask_system(

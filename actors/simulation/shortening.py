@@ -12,7 +12,7 @@ from attrs import evolve
 from .app_code import Line
 from .renaming import Renaming
 from .run import Run
-from .steps import Advance, Finish, Step, Upgrade, name_of
+from .steps import Advance, Finish, PauseTooBusy, Step, Upgrade, name_of
 from .values import Values
 
 LENGTH_MAX = 40
@@ -67,6 +67,8 @@ class Shortener:
         for count, step in enumerate(way, 1):
             try:
                 run.take(renaming.apply(step), is_checked=False, is_traced=count == len(way))
+            except PauseTooBusy:
+                return None
             except Exception:  # noqa: BLE001 - the history that follows this way will report it
                 return way
             renaming.learn(step, run.history[-1])

@@ -9,6 +9,7 @@ from contextlib import nullcontext, suppress
 from datetime import timedelta
 from enum import Enum
 from functools import partial
+from math import inf
 from typing import Any, TypeVar
 
 from attrs import evolve, field, frozen
@@ -18,6 +19,7 @@ from ..errors import Rejected
 from ..fields.text_keys import Key
 from ..invariants import Invariant
 from ..limits import Limits
+from ..protocol.slot_layout import EntryKind
 from ..schema.routes import Route
 from ..testing import START_NS
 from .app_code import Lines
@@ -28,6 +30,8 @@ CALLERS = ("", "a", "b")
 """Unless the user lists others. With these, names from the state call too."""
 DEFAULT_SEED = 1
 DEFAULT_REASON = "rejected"
+PAUSE_ENTRIES_MAX = 2_000
+"""This allows a daily job for more than a year, and takes about a second."""
 
 Address = tuple[str, Key]
 """The name of an actor's class, which all versions of the App share, and its key."""
@@ -49,6 +53,8 @@ class Setup:
     history and are never shrunk, since a part of them could leave an impossible state."""
     fixture: "tuple[Step, ...]" = ()
     """The other steps of the fixture."""
+    fixture_entries_count: int = 0
+    """The length of the fixture's log. A pause may write that many entries beyond the usual limit."""
 
     def route_of(self, step: "Ask") -> Route:
         """The route of a command, in the version of the App that it was written for."""
@@ -129,7 +135,33 @@ class Call(_Step):
 
 Step = Ask | Advance | Finish | ReturnPost | RunJobs | Restart | Upgrade | Call
 History = Sequence[Step]
-S = TypeVar("S", bound=Scenario)
+
+
+class PauseTooBusy(Exception):
+    """A pause was abandoned, because too many timers fired in it. That is no bug of the App."""
+
+
+class BoundedScenario(Scenario):
+    """A Scenario whose pauses have a limit. A history that has lost the step which stops a timer
+    might otherwise fire it every second for a year."""
+
+    _entries_max: float = inf
+
+    def pause(self, seconds: float, entries_max: int) -> None:
+        """Advance the time. Raises PauseTooBusy if that takes more than `entries_max` entries."""
+        self._entries_max = len(self.log) + entries_max
+        try:
+            self.advance(timedelta(seconds=seconds))
+        finally:
+            self._entries_max = inf
+
+    def _apply(self, kind: EntryKind, body: bytes) -> bytes:
+        if len(self.log) >= self._entries_max:
+            raise PauseTooBusy
+        return super()._apply(kind, body)
+
+
+S = TypeVar("S", bound=BoundedScenario)
 
 
 def name_of(step: Step) -> str:
@@ -140,7 +172,7 @@ def name_of(step: Step) -> str:
     return (step.message if isinstance(step, Ask) else step).__class__.__qualname__
 
 
-def begin(setup: Setup, upgrades: bool, cls: type[S] = Scenario) -> S:
+def begin(setup: Setup, upgrades: bool, cls: type[S] = BoundedScenario) -> S:
     """The scenario in which a history begins."""
     create = partial(cls, limits=setup.limits, seed=setup.seed, time_ns=setup.time_ns)
     if upgrades and setup.previous is not None:
@@ -151,7 +183,7 @@ def begin(setup: Setup, upgrades: bool, cls: type[S] = Scenario) -> S:
     return scenario
 
 
-def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
+def run(step: Step, scenario: BoundedScenario, setup: Setup) -> Any:
     """Take a step, and return its reply if it has one. Raises if the App has a bug."""
     match step:
         case Ask():
@@ -159,12 +191,13 @@ def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
                 if app.id_of(step.message.__class__):
                     return scenario.attempt(step.key, step.message, caller=step.caller)
         case Advance(seconds):
-            scenario.advance(timedelta(seconds=seconds))
+            scenario.pause(seconds, PAUSE_ENTRIES_MAX + setup.fixture_entries_count)
         case Finish():
             if (at := _effect_at(step, scenario)) is not None:
                 scenario.finish(scenario.effects[at], step.message)
         case ReturnPost(number, reason):
-            if number < len(scenario.posts):
+            # A post that has a failure is another cluster's, and is on its way back there.
+            if number < len(scenario.posts) and scenario.posts[number].failure is None:
                 scenario.return_post(scenario.posts[number], reason)
         case RunJobs(steps, number):
             if number is None:

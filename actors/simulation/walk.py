@@ -22,7 +22,7 @@ from .pauses import Pauses
 from .renaming import Renaming
 from .run import Run, ids_in, pending_effects
 from .source import fields_of
-from .steps import Advance, Ask, Finish, Restart, ReturnPost, RunJobs, Step, name_of
+from .steps import Address, Advance, Ask, Finish, Restart, ReturnPost, RunJobs, Step, name_of
 from .values import KEYS, Values
 
 CANDIDATES = 2
@@ -35,7 +35,7 @@ PROBES = 0.35
 """The share of the steps that are chosen by what the history has done, not by one actor's state."""
 RETRIES_PER_SUCCESS = 3
 PAUSES_PER_SUCCESS = 2
-"""What it is worth to get past a refusal. A pause costs more, since it cannot be taken back."""
+"""How many tries it is worth to get past a refusal. Pauses get fewer: they cannot be taken back."""
 
 Choices = Iterator[Step | Candidate]
 
@@ -89,9 +89,7 @@ class Walk:
         tallies = self.guide.tallies[occasion]
         options: list[tuple[Route, Key]] = []
         weights: list[float] = []
-        for route in self._routes[run.scenario.apps[-1]]:
-            if route.method.creates or run.scenario.app.is_query(route.message):
-                continue
+        for route in self._changing_routes():
             for key in self.arguments.existing_keys(route.actor)[-1:]:
                 actor = run.described(route.actor.name, key)
                 worth = self.guide.worth(route.message.__qualname__, actor, is_detour=is_detour)
@@ -103,6 +101,21 @@ class Walk:
             yield from self.insist()
             tallies[route].successes += run.scenario.refusal is None
             yield from self._variations()
+
+    def change_one_of(self, addresses: list[Address]) -> Choices:
+        """A command for one of these actors, or for one that was named and does not exist yet."""
+        options: list[tuple[Route, Key]] = []
+        for route in self._changing_routes():
+            existing = self.arguments.existing_keys(route.actor)
+            options += ((route, key) for key in existing if (route.actor.name, key) in addresses)
+            options += ((route, key) for key in self.arguments.absent_keys(route.actor))
+        if options:
+            yield self.arguments.candidate(*self.rng.choice(options))
+            yield from self.insist()
+
+    def promising_retry(self, refused: Ask) -> Candidate:
+        """A command with other arguments, preferably of a sort that has not been refused yet."""
+        return self._choose([self.arguments.retry(refused) for _ in range(RETRIES_MAX)])
 
     def insist(self) -> Choices:
         """If the last command was refused, try it with other arguments or at a later time, for as
@@ -117,9 +130,8 @@ class Walk:
         has_arguments = bool(fields_of(route.message)) or "caller" in code.names
         obstacle = self.guide.obstacle(run)
         for _ in range(RETRIES_MAX):
-            if has_arguments and self.rng.random() < obstacle.other_arguments.odds(
-                RETRIES_PER_SUCCESS
-            ):
+            retry_odds = obstacle.other_arguments.odds(RETRIES_PER_SUCCESS)
+            if has_arguments and self.rng.random() < retry_odds:
                 remedy = obstacle.other_arguments
                 yield self.arguments.retry(best)
             elif (
@@ -142,7 +154,7 @@ class Walk:
                 obstacle = self.guide.obstacle(run)
 
     def run_jobs(self, steps: int) -> RunJobs:
-        """On replicas each job has its own pace, so any of them may take the next steps."""
+        """Some steps of a random job, since each job has its own pace on replicas."""
         ready = self._ready_jobs()
         if len(ready) <= 1:
             return RunJobs(steps)
@@ -150,7 +162,8 @@ class Walk:
         return RunJobs(steps, ids.index(self.rng.choice(ready)))
 
     def ending(self) -> Choices:
-        """A forgotten timer or a late result does its harm only when it arrives."""
+        """The steps that let pending jobs, effects and timers run. A forgotten timer or a late
+        result does its harm only when it arrives."""
         considered: set[Hashable] = set()
         while True:
             if self._ready_jobs():
@@ -199,6 +212,13 @@ class Walk:
         weights = [self.guide.promise(at.name, at.actor, at.situation) for at in candidates]
         return self.rng.choices(candidates, weights)[0]
 
+    def _changing_routes(self) -> Iterator[Route]:
+        """The commands that an existing actor may take."""
+        scenario = self.run.scenario
+        for route in self._routes[scenario.apps[-1]]:
+            if not route.method.creates and not scenario.app.is_query(route.message):
+                yield route
+
     def _some_routes(self, app: App) -> dict[Route, float]:
         """The routes with their weights. Each history neglects some commands, or long sequences of
         the others would be rare."""
@@ -228,8 +248,8 @@ class Walk:
             # The steps that have led here, for another actor or item.
             old = rng.choice(ids)
             asks = [change.step for change in run.changes if isinstance(change.step, Ask)]
-            copied = [ask for ask in asks if old in _ids_of(ask)]
-            copied = [*copied[:-1][: rng.randrange(COPIED_STEPS_MAX)], step]
+            earlier = [ask for ask in asks[:-1] if old in _ids_of(ask)]
+            copied = [*earlier[: rng.randrange(COPIED_STEPS_MAX)], step]
             for _ in range(min(count + 1, COPIES_MAX)):
                 renaming = Renaming(run, self.values)
                 renaming.add(old, self.arguments.unused(type(old)))
@@ -259,8 +279,10 @@ class Walk:
         """So many results for the pending effects, if there are any."""
         run = self.run
         effects = pending_effects(run.scenario)
+        if not effects:
+            return []
         candidates: list[Candidate] = []
-        for effect in effects and self.rng.choices(effects, k=count):
+        for effect in self.rng.choices(effects, k=count):
             cls = self.rng.choice((GaveUp, *reply_types(effect.cls) * 3))
             result = GaveUp() if cls is GaveUp else self.values.message(cls, self.rng)
             step = Finish(effect.cls, effect.number, result)

@@ -1,6 +1,7 @@
 """`simulate` starts from what a fixture has prepared, and prints tests that run without it."""
 
 from datetime import UTC, datetime, timedelta
+from typing import Any, Literal
 from uuid import UUID
 
 import pytest
@@ -13,17 +14,19 @@ from leftfold import (
     Folded,
     GaveUp,
     Rejected,
+    Returned,
     command,
     effect,
     on_result,
     query,
+    returned,
     timer,
 )
 from leftfold.actors.limits import Limits
 from leftfold.actors.simulation import guidance, steps
 from leftfold.actors.simulation.fixtures import starting_from
 from leftfold.actors.simulation.steps import Setup, Upgrade
-from leftfold.testing import BrokenInvariant, Scenario, SimulationFailed, simulate
+from leftfold.testing import BrokenInvariant, Scenario, SimulationFailed, carry, simulate
 
 pytestmark = pytest.mark.filterwarnings("ignore:simulate has not tested")
 
@@ -236,3 +239,53 @@ def test_a_fixture_that_cannot_be_repeated_is_refused(app):
         simulate(euros.app, start=fold)
     with pytest.raises(TypeError, match="a Folded or a Scenario"):
         simulate(app, start=send_a_parcel)
+
+
+class Friend(Actor[str]):
+    @command
+    def borrow(self, is_wanted: bool) -> None:
+        if not is_wanted:
+            raise Rejected("no, thanks")
+
+
+class Lender(Actor[str]):
+    lent: int = 0
+
+    @command
+    def lend(self, cluster: Literal["east", "west"], is_wanted: bool) -> None:
+        self.lent += 1
+        self.context.post(cluster, self.key, Friend.borrow(is_wanted))
+
+    @returned(Friend.borrow)
+    def take_back(self, command: Any, returned: Returned) -> None:
+        self.lent -= 1
+        assert self.lent >= 0
+
+
+def test_a_post_can_be_returned_by_a_cluster_whose_posts_were_carried():
+    app = App(actors=[Friend, Lender])
+    east = Scenario(app)
+    east.at(Lender, "ann").lend("west", False)
+    carry({"east": east, "west": Folded(app)})
+    east.at(Lender, "ann").lend("west", True)
+
+    east.return_post(east.posts[0])
+
+    assert east.actor(Lender, "ann").lent == 0
+
+
+def test_a_post_that_came_back_in_the_fixture_comes_back_only_once():
+    app = App(actors=[Friend, Lender])
+    clusters = {"east": Folded(app), "west": Folded(app)}
+    clusters["east"].at(Lender, "ann").lend("west", False)
+    carry(clusters)
+    clusters["west"].at(Lender, "bob").lend("east", False)
+    clusters["west"].at(Lender, "bob").lend("east", True)
+    carry(clusters)
+
+    simulation = simulate(app, start=clusters["east"], histories=20, determinism=False)
+
+    assert not simulation.never_succeeded
+    copy = printed_and_run(clusters["east"], app)
+    assert copy.actor(Lender, "ann").lent == 0
+    assert [post.failure is None for post in copy.posts] == [False]  # Bob's, on its way back.

@@ -1,0 +1,85 @@
+"""A pause that was harmless in one history may be endless in another, which lacks a step."""
+
+from datetime import timedelta
+
+import pytest
+
+from leftfold import Actor, App, Rejected, command, timer
+from leftfold.actors.simulation import steps
+from leftfold.actors.simulation.generation import Generator
+from leftfold.actors.simulation.shrinking import shrink
+from leftfold.actors.simulation.steps import CALLERS, Advance, Ask, Setup
+from leftfold.testing import CommandFailed, Folded, simulate
+
+YEAR = timedelta(days=365)
+
+pytestmark = pytest.mark.filterwarnings("ignore:simulate has not tested")
+
+
+@pytest.fixture(autouse=True)
+def low_limit(monkeypatch):
+    monkeypatch.setattr(steps, "PAUSE_ENTRIES_MAX", 50)
+
+
+class Alarm(Actor[str]):
+    next_ring: int = 0
+
+    @command(creates=True)
+    def set(self) -> None:
+        self.next_ring = self.context.set_timer(Alarm.ring(), after=timedelta(days=1))
+
+    @timer
+    def ring(self) -> None:
+        self.next_ring = self.context.set_timer(Alarm.ring(), after=timedelta(seconds=1))
+
+    @command
+    def stop(self) -> None:
+        self.context.cancel_timer(self.next_ring)
+
+    @command
+    def service(self) -> None:
+        if self.context.now.year == 2023:
+            raise Rejected("it is still new")
+
+
+class Calendar(Actor[str]):
+    @command
+    def show(self) -> None:
+        assert self.context.now.year == 2023
+
+
+def test_a_search_ends_although_it_leaves_out_the_step_that_stops_a_timer():
+    app = App(actors=[Alarm])
+    fold = Folded(app)
+    fold.at(Alarm, "a").set()
+    fold.at(Alarm, "a").stop()
+    fold.advance(YEAR)
+    fold.at(Alarm, "a").service()
+
+    assert simulate(app, start=fold, histories=12, determinism=False).histories == 12
+
+
+def test_shrinking_ends_although_it_removes_the_step_that_stops_a_timer():
+    setup = Setup(App(actors=[Alarm, Calendar]), None, (), None)
+    history = [
+        Ask("a", Alarm.set()),
+        Ask("a", Alarm.stop()),
+        Advance(YEAR.total_seconds()),
+        Ask("a", Calendar.show()),
+    ]
+
+    def fails(candidate):
+        _, error = steps.replay(candidate, setup)
+        return isinstance(error, CommandFailed) and history[0] in candidate
+
+    assert shrink(history, fails, Generator(setup, 0, {}, {}, CALLERS)) == history
+
+
+def test_a_busy_pause_of_the_fixture_is_taken_in_full():
+    app = App(actors=[Alarm])
+    fold = Folded(app)
+    fold.at(Alarm, "a").set()
+    fold.advance(timedelta(days=1, seconds=80))
+    fold.at(Alarm, "a").stop()
+
+    assert simulate(app, start=fold, histories=1, determinism=False).succeeded["Alarm.stop"]
