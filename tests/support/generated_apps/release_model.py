@@ -493,6 +493,10 @@ class Installation:
         faults = [each.name for each in pending if (each.kind, each.subject) in codes]
         moved = []
         for each in pending:
+            # After a rollback, a move may return under an older name, which the log has never seen.
+            is_same_move = self.emptied.get(each.subject) == self.release.timer
+            if is_same_move and self.undone.isdisjoint(_names(each)):
+                faults.append(each.name)
             for key, account in self.accounts.items():
                 if each.kind == "scale":
                     account["total"] = 2 * account["total"] + each.subject

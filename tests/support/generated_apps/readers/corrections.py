@@ -19,6 +19,7 @@ from .registry import reader
 def _declared(world, type_):
     """The type as leftfold sees it in a field."""
     holder = make_dataclass("Holder", [("value", world.evaluate(type_.annotation()))])
+    holder.__module__ = world.evaluate("__name__")  # The type may name the app's classes in quotes.
     prepare_annotations(holder)
     return type_info(holder).fields[0].type
 

@@ -10,6 +10,7 @@ from ..field_types import NONE, Union, without_none
 from ..findings import Wrong, expect, pair_in_any_order
 from ..formats import SQL, SQL_MESSAGES, parse_json
 from ..programs import leftfold
+from ..routes import ANSWER
 from ..web_clients import key_text
 from .registry import compare_runs, expected_events, reader, some_step
 
@@ -199,7 +200,10 @@ def _commands(world):
             run.reply_type.check(run.reply, row["reply"], SQL_MESSAGES)
         elif run.reason is not None:
             expect("reason", row["error"], run.reason)
-            expect("class of the rejection", row["reply"]["$type"].endswith("Refusal"), True)
+            if row["message"].endswith(ANSWER):
+                expect("reply of a plain rejection", row["reply"], None)
+            else:
+                expect("class of the rejection", row["reply"]["$type"].endswith("Refusal"), True)
         is_cancelled = (
             isinstance(result := row["result"], dict) and result.get("$type") == "Cancelled"
         )

@@ -46,6 +46,8 @@ JOB_NS = 100 * MS
 """About the longest that the visits of one job take together."""
 SLOW_UPCASTS = 500
 """Upcasters take time for only so many sellers, which keeps a run short."""
+TRANSFERS_AT_ONCE = 8
+"""Their results may share an entry, so they must fit into the trial's `Backlog`."""
 TIMER_S_MAX = 4
 SHELVES = {
     "parked": (requests.RetryParked, requests.DiscardParked),
@@ -216,7 +218,9 @@ class Operator:
                     self.cluster.reached["transfer repeated after a restore"] += len(
                         known_before & {*keys}
                     )
-                    await asyncio.gather(*(self._transfer(client, key) for key in keys))
+                    for first in range(0, len(keys), TRANSFERS_AT_ONCE):
+                        some = keys[first : first + TRANSFERS_AT_ONCE]
+                        await asyncio.gather(*(self._transfer(client, key) for key in some))
 
     async def _transfer(self, client, key):
         with contextlib.suppress(DiskFull):
