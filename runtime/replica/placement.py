@@ -37,7 +37,8 @@ same holds for both profiles under a CPU quota, which spinning would use up.
 While such replicas run a job and little else, they divide the cores by role. Each batch of the job
 is replicated, and applied by the leader, before the next one is proposed. These steps cannot overlap,
 so they share the first core. The followers' logic, for which no batch waits, gets the other cores. If
-it falls behind there, it may use all of them.
+the job makes it fall behind there, it may use all of them. And while a follower's logic works off any
+other backlog, the other three leave its core, or each commit would wait for the scheduler's next tick.
 
 All four processes get the shortest time slices. With the default ones, another CPU-bound program
 keeps its core until the scheduler's next tick, and each process that a command passes has to wait
@@ -210,6 +211,14 @@ class Traffic:
         return self.is_concurrent and self.bytes >= max(BURST_BYTES, 2 * before.bytes)
 
 
+@frozen
+class Division:
+    """The cores of logic, and those of the other three processes."""
+
+    logic: Collection[int]
+    others: Collection[int]
+
+
 @define
 class Backoff:
     """Keeps the processes from moving back and forth under a load that is close to a threshold."""
@@ -262,8 +271,9 @@ class Placement:
     _quiet: int = field(default=0, init=False)
     _loaded: int = field(default=0, init=False)
     _backoff: Backoff = field(factory=Backoff, init=False)
-    _job_cores: tuple[int, ...] = field(default=(), init=False)
-    """Logic's cores while the cores are divided by role; otherwise empty."""
+    _division: Division | None = field(default=None, init=False)
+    _least_lag_entries: int = field(default=0, init=False)
+    """The shortest that logic's lag has been since it began the running jobs."""
 
     @classmethod
     def of(
@@ -281,7 +291,7 @@ class Placement:
         self._times_ns = ()
         self._quiet = self._loaded = 0
         self._backoff = Backoff()
-        self._job_cores = ()
+        self._division = None
         self._seen = (0, 0, 0, 0)
         for pid in pids.values():
             request_slice(pid, SLICE_NS)
@@ -301,7 +311,7 @@ class Placement:
         cores = tuple(sorted(os.sched_getaffinity(0)))
         if cores != self.cores:  # A container can get different cores while it runs.
             self.cores = cores
-            self._job_cores = ()
+            self._division = None
             self._bring_together() if self.together else self._spread_out()
         before = self._last
         traffic = self._last = self._traffic()
@@ -324,10 +334,10 @@ class Placement:
             return
         if together != self.together:
             self._backoff.shared() if together else self._backoff.left(traffic, before)
-        job_cores = self._logic_cores_in_job(traffic) if together else ()
-        if (together, alone, job_cores) != (self.together, self.logic_alone, self._job_cores):
+        division = self._division_for(traffic) if together else None
+        if (together, alone, division) != (self.together, self.logic_alone, self._division):
             self.together, self.logic_alone = together, alone
-            self._job_cores = job_cores
+            self._division = division
             self._bring_together() if together else self._spread_out()
 
     def end(self) -> None:
@@ -355,24 +365,41 @@ class Placement:
         elapsed, gateway, logic, spare = map(sub, self._times_ns, before)
         return gateway / elapsed, logic / elapsed, spare / elapsed
 
-    def _logic_cores_in_job(self, traffic: Traffic) -> tuple[int, ...]:
-        """Return logic's cores if the cores should be divided by role, and otherwise none."""
+    def _division_for(self, traffic: Traffic) -> Division | None:
+        """Return how to divide the cores among replicas on one machine, if logic has work that the
+        size of the batches does not show."""
+        if not self.local_peers or traffic.is_concurrent or len(self.cores) == 1:
+            return None
         consensus = self.metrics[CONSENSUS].counters
         logic = self.metrics[LOGIC].counters
-        if not self.local_peers or traffic.is_concurrent or not logic["jobs_running"].value:
-            return ()
-        if consensus["leader"].value == self.replica_id:
-            return self.cores[:1]
+        is_leader = consensus["leader"].value == self.replica_id
         lag_entries = consensus["commit_index"].value - logic["applied_index"].value
-        return self.cores if lag_entries > LAG_ENTRIES_MAX else self.cores[1:]
+
+        if not logic["jobs_running"].value:
+            self._least_lag_entries = lag_entries
+            if is_leader or lag_entries <= LAG_ENTRIES_MAX:
+                return None
+            return Division(logic={self._own_core}, others=set(self.cores) - {self._own_core})
+
+        first_core = self.cores[:1]
+        if is_leader:
+            return Division(logic=first_core, others=first_core)
+        self._least_lag_entries = min(self._least_lag_entries, lag_entries)
+        if lag_entries > self._least_lag_entries + LAG_ENTRIES_MAX:
+            return Division(logic=self.cores, others=first_core)
+        return Division(logic=self.cores[1:], others=first_core)
+
+    @property
+    def _own_core(self) -> int:
+        return self.cores[self.replica_id % len(self.cores)]
 
     def _bring_together(self) -> None:
-        if self._job_cores:
+        if self._division is not None:
             for process in (GATEWAY, CONSENSUS, JOURNAL):
-                self._move(process, {self.cores[0]})
-            self._move(LOGIC, set(self._job_cores))
+                self._move(process, set(self._division.others))
+            self._move(LOGIC, set(self._division.logic))
             return
-        core = self.cores[self.replica_id % len(self.cores)]
+        core = self._own_core
         for process in (CONSENSUS, JOURNAL, LOGIC):
             self._move(process, {core})
         self._move(GATEWAY, {core} if self.local else set(self.cores) - {core})

@@ -328,3 +328,13 @@ def test_the_usual_cores_return_when_a_job_no_longer_runs_alone(placed, counters
     placed.local_peers = True
     assert poll_during_job(placed, counters_path) != usual
     assert poll_during_job(placed, counters_path, **change) == usual
+
+
+@several_cores
+def test_a_follower_with_a_backlog_acknowledges_on_another_core(placed, counters_path):
+    placed.local_peers = True
+    usual = poll_during_job(placed, counters_path, leader=2, jobs=0)
+    behind = poll_during_job(placed, counters_path, leader=2, jobs=0, lag_entries=100)
+    assert behind == dict.fromkeys(PROCESSES, usual[GATEWAY]) | {LOGIC: usual[LOGIC]}
+    in_job = poll_during_job(placed, counters_path, leader=2, lag_entries=100)
+    assert in_job[LOGIC] == CORES[1:], "the job has added no lag"
