@@ -29,7 +29,7 @@ from typing import Any
 from attrs import Factory, define, evolve, field
 
 from ...actors.errors import ActorsError
-from ...actors.machine.machine import Machine, Outputs
+from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
@@ -149,7 +149,6 @@ class Logic:
     swept: int = field(default=0, init=False)
     """The last sweep that consensus was told of."""
     build_since: int = field(default=0, init=False)
-    outputs: Outputs = field(factory=Outputs, init=False)
     digests: "array[int]" = field(factory=lambda: array("I"), init=False)
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
@@ -327,7 +326,7 @@ class Logic:
             words[BUILD_ENTRY] = entry.index
             self.machine.on_migrations = lambda names: self.report({"migrations": names})
         try:
-            self.machine.apply(entry.index, entry.time_ns, entry.kind, body, outputs=self.outputs)
+            egress = self.machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
         except BuildUnavailable as error:
             if not is_checked or not self.has_peers:
                 raise
@@ -338,7 +337,7 @@ class Logic:
         words[RUNNING] = IDLE
         if batch:
             may_lead = not tag & slots.SILENT
-            self.jobs.applied(self.machine, began_ns, len(self.outputs.egress), may_lead=may_lead)
+            self.jobs.applied(self.machine, began_ns, len(egress), may_lead=may_lead)
         if is_checked:
             self.replay_digests.after(entry, body, self.machine.digest, self.machine.app)
             if self.replay_digests.verdict is not self.verdict:
@@ -368,7 +367,6 @@ class Logic:
                 self.digest_child.begin(self.machine, group)
                 if not self.digest_child.pid:
                     self._write(self.applied, NO_STATE_DIGEST)
-        egress = self.outputs.egress
         if egress and not tag & (slots.REPLAY | slots.SILENT):
             has_failures = self.machine.has_failed_reply
             self._write(
@@ -376,9 +374,6 @@ class Logic:
             )
         if egress and self.has_peers:
             self.recent.keep(entry.index, egress)
-            self.outputs.egress = bytearray()
-        else:
-            egress.clear()
         self._collect(len(slot) + JOB_STEP_BYTES * sum(steps for _, steps in batch))
         self.counters.counters["entries"].add()
         return entry.index

@@ -7,6 +7,8 @@ a test compares the two.
 
 import sys
 from collections import deque
+from collections.abc import Callable
+from functools import partial
 
 from attrs import define, field
 
@@ -15,7 +17,7 @@ from ...app_warnings import warn
 from ...context import JobSteps
 from ...errors import NoTimersLeft, Rejected
 from ...limits import NOTE_BYTES_MAX
-from ...machine_state.jobs import Batch, Miss, StoredCall, StoredJob, decode_keys, encode_keys
+from ...machine_state.jobs import Batch, Miss, StoredCall, StoredJob
 from ...machine_state.state import State
 from ...protocol.failure import encoded_text, reason_of, shortened
 from ...protocol.rules import Rules
@@ -29,6 +31,8 @@ from .waits import Waits
 RECENT_MAX = 256
 """Replicas compare their outputs within a few entries, so older steps are never asked for."""
 
+KeyAt = Callable[[int], bytes]
+"""Returns the key of one of some consecutive steps, counted from 0."""
 Outcome = tuple[Status, str]
 """How a step has ended, and the reason if it was rolled back."""
 DONE: Outcome = Status.OK, ""
@@ -40,23 +44,25 @@ POSTPONED: Outcome = Status.REJECTED, "the table of timers is full, so this visi
 class RecentSteps:
     """Remembers which actors the last batches have reached, to blame one if replicas diverge."""
 
-    _all: deque[tuple[int, int, bytes, Route]] = field(factory=lambda: deque(maxlen=RECENT_MAX))
-    """The keys are kept encoded. As objects, the garbage collector would scan them, and they would
-    be freed only after they have left the CPU's cache."""
+    _all: deque[tuple[int, range, Route, KeyAt]] = field(factory=lambda: deque(maxlen=RECENT_MAX))
 
-    def add(self, index: int, steps: JobSteps, route: Route) -> None:
-        """Note steps that are about to run in the entry with this index."""
-        self._all.append((index, steps.first_ordinal, encode_keys(steps.keys), route))
+    def add(self, index: int, steps: JobSteps, route: Route, key_at: KeyAt) -> None:
+        """Note steps that are about to run in the entry with this index. Their keys are not kept as
+        objects, which the garbage collector would have to scan."""
+        ordinals = range(steps.first_ordinal, steps.first_ordinal + len(steps.keys))
+        self._all.append((index, ordinals, route, key_at))
 
     def actor_at(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
         """Return the route and the key of the step at this position, if it was a recent one."""
-        for steps_index, first_ordinal, encoded_keys, route in reversed(self._all):
-            if steps_index != index:
-                continue
-            keys = decode_keys(encoded_keys)
-            if 0 <= ordinal - first_ordinal < len(keys):
-                return route, keys[ordinal - first_ordinal]
+        for steps_index, ordinals, route, key_at in reversed(self._all):
+            if steps_index == index and ordinal in ordinals:
+                return route, key_at(ordinal - ordinals.start)
         return None
+
+
+def _key_in_run(job: StoredJob, run: bytes, first: int, offset: int) -> bytes:
+    _, keys = job.read_run(run)
+    return keys[first + offset]
 
 
 @define(eq=False)
@@ -123,7 +129,8 @@ class Visits:
         number, run = job.read_run(job.waiting[0])
         call = job.commands[number]
         keys = run[job.taken : job.taken + count_max]
-        target = self._begin(JobSteps(job, keys, self.next_ordinal, is_final=False), call)
+        key_at = partial(_key_in_run, job, job.waiting[0], job.taken)
+        target = self._begin(JobSteps(job, keys, self.next_ordinal, is_final=False), call, key_at)
         missed: list[bytes] = []
         visited = 0
         while visited < len(keys) and self._may_visit(job):
@@ -189,7 +196,7 @@ class Visits:
 
     def _call_final_method(self, job: StoredJob, call: StoredCall) -> None:
         step = JobSteps(job, [job.then_key], self.next_ordinal, is_final=True)
-        target = self._begin(step, call)
+        target = self._begin(step, call, lambda _: step.keys[0])
         status, job.then_failure = self._step(job, call, target, job.then_key, is_final=True)
         self.next_ordinal += 1
         if status is Status.OK and not step.has_read_counts and not job.progress().is_complete:
@@ -202,9 +209,9 @@ class Visits:
                 at=target.route.method.function,
             )
 
-    def _begin(self, steps: JobSteps, call: StoredCall) -> Target:
+    def _begin(self, steps: JobSteps, call: StoredCall, key_at: KeyAt) -> Target:
         target = self.executor.begin_steps(steps, call.message_id)
-        self.recent.add(self.state.index, steps, target.route)
+        self.recent.add(self.state.index, steps, target.route, key_at)
         return target
 
     def _step(

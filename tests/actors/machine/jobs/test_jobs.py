@@ -73,6 +73,19 @@ def test_it_visits_what_the_lookup_finds_and_then_calls_the_final_method(fold):
     fold.check_replay()
 
 
+def test_each_recent_step_can_be_traced_to_its_actor(fold):
+    def recent_keys():
+        machine = fold.machine
+        steps = (machine.actor_behind(machine.state.index, ordinal) for ordinal in range(20))
+        return [app.decode_key(route.actor.id, key) for route, key in filter(None, steps)]
+
+    fold.at(Market, "cup").settle("home")
+    fold.run_jobs(3)
+    assert recent_keys() == [0, 1, 2]
+    fold.run_jobs(8)
+    assert recent_keys() == [*range(3, 10), "cup"]
+
+
 def test_changes_in_between_neither_skip_nor_repeat_an_actor(fold):
     fold.at(Market, "cup").settle("home")
     fold.run_jobs(3)
