@@ -22,7 +22,7 @@ directory could also be empty as a result of someone deleting the journal.
 """
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -118,18 +118,29 @@ def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex)
             start = result.end if result.at == at else BLOCK_BYTES
             rest.extend(records_after(content[:sealed], header.seed, start))
     result.note = _note(result, segments, rest)
-    result.configurations = [*log_index.configurations, *_configurations_in(rest)]
+    result.configurations = _configurations(log_index, rest)
     return result
 
 
-def _configurations_in(records: Sequence[Record]) -> Iterator[tuple[int, bytes]]:
-    for record in records:
+def _configurations(intact: LogIndex, rest: Sequence[Record]) -> list[tuple[int, bytes]]:
+    """Return the changes of members that no later record has truncated or overwritten."""
+    found = list(intact.configurations)
+
+    def truncate(index: int) -> None:
+        while found and found[-1][0] >= index:
+            found.pop()
+
+    for record in rest:
         for kind, _, slot in slots.slots_of(record.body):
-            if kind != slots.ENTRY:
-                continue
-            entry = slots.unpack_entry(slot)
-            if entry.kind == EntryKind.CONFIGURATION:
-                yield entry.index, bytes(slot[slots.ENTRY_HEADER_BYTES :])
+            if kind == slots.TRUNCATE:
+                _, _, _, index = slots.TRUNCATE_FIELDS.unpack_from(slot)
+                truncate(index)
+            elif kind == slots.ENTRY:
+                entry = slots.unpack_entry(slot)
+                truncate(entry.index)
+                if entry.kind == EntryKind.CONFIGURATION:
+                    found.append((entry.index, bytes(slot[slots.ENTRY_HEADER_BYTES :])))
+    return found
 
 
 def _note(

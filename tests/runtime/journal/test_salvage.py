@@ -273,3 +273,29 @@ def test_the_newest_members_decide_on_a_repair(tmp_path, before, after, known_to
     else:
         with pytest.raises(CorruptJournal):
             Journal.open(tmp_path, OWNER, **options)
+
+
+@pytest.mark.parametrize(
+    "undoing", [slots.pack_truncate(3), entry(3, 1, b"")], ids=["truncated", "overwritten"]
+)
+def test_an_undone_change_of_members_does_not_prevent_a_repair(tmp_path, undoing):
+    journal = Journal.open(tmp_path, OWNER, segment_bytes=SMALL)
+    runs = [
+        entry(1, 1, b"peers", EntryKind.CONFIGURATION),
+        entry(2, 1, b""),
+        entry(3, 1, b"alone", EntryKind.CONFIGURATION),
+        undoing,
+    ]
+    offsets = []
+    for run in runs:
+        offsets.append(journal.current.offset)
+        journal.write(run + hard_state(0))
+        journal.sync()
+    journal.close()
+    flip(tmp_path, 1, offsets[1] + 60)
+
+    journal = Journal.open(
+        tmp_path, OWNER, segment_bytes=SMALL, has_peers=lambda members: members == b"peers"
+    )
+    assert journal.recovered.damage is not None
+    journal.close()
