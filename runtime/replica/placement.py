@@ -34,11 +34,13 @@ processes keep two cores awake, and spinning would take time from the others. Wi
 command takes 0.84 times as long, and its p99 is half. With `spread` they spin only briefly then. The
 same holds for both profiles under a CPU quota, which spinning would use up.
 
-While such replicas run a job and little else, they divide the cores by role. Each batch of the job
-is replicated, and applied by the leader, before the next one is proposed. These steps cannot overlap,
-so they share the first core. The followers' logic, for which no batch waits, gets the other cores. If
-the job makes it fall behind there, it may use all of them. And while a follower's logic works off any
-other backlog, the other three leave its core, or each commit would wait for the scheduler's next tick.
+Replicas on one machine divide the cores by role while they run a job and little else. Each batch of
+the job is replicated, and applied by the leader, before the next one is proposed. These steps cannot
+overlap, so they share the first core. The followers' logic, for which no batch waits, gets the other
+cores. If the job makes it fall behind there, it may use all of them.
+
+While such a follower's logic works off any other backlog, its gateway, consensus and journal leave
+that core. Otherwise each commit would wait for the scheduler's next tick.
 
 All four processes get the shortest time slices. With the default ones, another CPU-bound program
 keeps its core until the scheduler's next tick, and each process that a command passes has to wait
@@ -106,7 +108,7 @@ SETTLED_POLLS = 100
 LIGHTER_SHARE = 2 / 3
 """They may return at once if the load falls to this share of what made them leave."""
 LAG_ENTRIES_MAX = 16
-"""A follower's logic that has more entries to apply counts as behind. These are some 30 ms of a job."""
+"""A follower's logic counts as behind beyond this many entries, or about 30 ms of a job."""
 
 
 def profile_for(name: str, cores: int) -> str:

@@ -8,13 +8,13 @@ from collections.abc import Collection
 
 from attrs import define, field
 
+from ...runtime.client.reconnect import Address
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.host_address import address_text
 
 RELOAD_S = 2.0
 """A token that was just added to the replicas' file takes effect within this time."""
-Address = tuple[str, int]
 
 
 class BadToken(OperatorError):

@@ -32,7 +32,7 @@ RECENT_MAX = 256
 """Replicas compare their outputs within a few entries, so older steps are never asked for."""
 
 KeyAt = Callable[[int], bytes]
-"""Returns the key of one of some consecutive steps, counted from 0."""
+"""Returns a step's key, given its offset from the first step of its `JobSteps`."""
 Outcome = tuple[Status, str]
 """How a step has ended, and the reason if it was rolled back."""
 DONE: Outcome = Status.OK, ""
