@@ -19,7 +19,7 @@ from attrs import frozen
 
 FIRST = 1
 """The cluster version of the first release."""
-NEWEST = 9
+NEWEST = 10
 """This release knows the versions from FIRST to NEWEST."""
 
 
