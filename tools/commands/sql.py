@@ -11,8 +11,6 @@ from pathlib import Path
 from typing import IO, Annotated, Literal, get_args
 
 from cyclopts import Parameter
-from rich.table import Table
-from rich.text import Text
 
 from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
@@ -29,6 +27,7 @@ from ..sql.runner import (
     export_sql,
     run_sql,
 )
+from ..sql.text_table import table_lines
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import DAY_S, between
 from ..terminal.sigterm import sigterm_as_interrupt
@@ -149,13 +148,9 @@ def _write_file(path: Path, export: Callable[[IO[bytes]], Result]) -> Result:
 
 
 def _show(result: Result) -> None:
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for column in result.columns:
-        justify = "right" if column.is_number else "left"
-        table.add_column(one_line(column.name), justify=justify, overflow="fold")
-    for row in result.rows:
-        table.add_row(*(Text("NULL", "dim") if cell is None else cell for cell in row))
-    stdout_console().print(table)
+    for line in table_lines(result.columns, result.rows, stdout_console()):
+        print(line)
+    sys.stdout.flush()  # Before the count, which goes to stderr.
     count = _rows(result.row_count)
     if result.truncated:
         count = f"The first {count}"
