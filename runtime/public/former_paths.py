@@ -62,6 +62,8 @@ CURRENT_NAMES = {
     f"{TOOLS}.bench_profiling": f"{TOOLS}.benchmarks.recording",
     f"{TOOLS}.benchmarks.load.bank_plain_app": f"{TOOLS}.benchmarks.load.plain_bank_app",
     f"{TOOLS}.backups.beside": f"{TOOLS}.backups.sidecar",
+    f"{TOOLS}.history.backup_manifest": f"{TOOLS}.backups.manifest",
+    f"{TOOLS}.history.backup_targets": f"{TOOLS}.backups.targets",
     f"{TOOLS}.replicas.web_beside": f"{TOOLS}.replicas.web_sidecar",
     f"{TOOLS}.orderflow": f"{TOOLS}.orders.order_flow",
     f"{TOOLS}.demo": f"{TOOLS}.commands.demo",

@@ -1,12 +1,16 @@
-"""A series of backups in a folder or in S3.
+"""Backups, their series in a folder or in S3, and the parts of a restore.
 
-series.py     backup names, retention, and which backup a restore uses
-stores.py     the folder or the bucket: list, put, get, remove
-encryption.py encrypts a backup in the age format, and decrypts it
-schedule.py   when a backup is due, and on which replica
+manifest.py         what a backup holds, and how it is checked
+targets.py          writes a backup to a directory, a tar file or stdout
+encryption.py       encrypts a backup in the age format, and decrypts it
 remembered_keys.py  a replica's public keys, for `leftfold backup`
+
+series.py           backup names, retention, and which backup a restore uses
+stores.py           the folder or the bucket: list, put, get, remove
+schedule.py         when a backup is due, and on which replica
+sidecar.py          runs the schedule as a child of `leftfold run`
+
 restore_target.py   the directory that a restore fills
-sidecar.py    runs the schedule as a child of `leftfold run`
 
 One backup is written by tools/commands/backup.py, and read by tools/commands/restore.py.
 """

@@ -6,7 +6,7 @@ and every record is checked. The copy holds the identity, the newest intact snap
 older ones too), and the log from there on. A directory or a tar file is read back from disk and
 verified. The replica is never locked, contacted or changed.
 
-The layout is in tools/history/backup_manifest.py. A failed backup is removed, and one without a
+The layout is in tools/backups/manifest.py. A failed backup is removed, and one without a
 manifest is incomplete.
 
 A backup in a series (tools/backups/) is first written to the temporary directory, and restored and
@@ -37,12 +37,12 @@ from ...runtime.replica.durable_files import contents_of
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..backups.encryption import SUFFIX, encrypt, encryption_text, parse_recipients
+from ..backups.manifest import NAME, Blocks, Manifest, Member
 from ..backups.remembered_keys import remembered_keys, split_keys
 from ..backups.schedule import Schedule, UnverifiedBackup
 from ..backups.series import Retention, StoredBackup, backups_among, describe_backup
 from ..backups.stores import Folder, Store, open_store
-from ..history.backup_manifest import NAME, Blocks, Manifest, Member
-from ..history.backup_targets import STDOUT, Target, open_target
+from ..backups.targets import STDOUT, Target, open_target
 from ..history.cluster_log import choose_replica
 from ..history.digest_worker import ReplayStuck, digest_log
 from ..history.fold import check_index

@@ -53,10 +53,10 @@ from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.durable_files import sync_directory, write_new
 from ...runtime.replica.identity import IDENTITY_NAME, Identity
 from ..backups.encryption import decrypt, is_encrypted
+from ..backups.manifest import MEMBER, NAME, damaged, verify
 from ..backups.restore_target import move_into_place, require_empty, scratch_directory
 from ..backups.series import StoredBackup, backups_among, choose, local_text
 from ..backups.stores import open_store
-from ..history.backup_manifest import MEMBER, NAME, damaged, verify
 from ..history.builds import recorded_builds
 from ..history.digest_worker import digest_log
 from ..history.log_reader import History, open_history, open_segments, read_history

@@ -28,6 +28,4 @@ answer_difference.py  which commands two builds answer differently
 build_difference.py  what another build of the app would have answered, in logs without sources
 upgrade_check.py     what new code would change, before it is rolled out
 replay_check.py      whether this Python and its libraries reproduce what clients received
-backup_manifest.py   what a backup holds, and how it is checked
-backup_targets.py    writes a backup to a directory, a tar file or stdout
 """

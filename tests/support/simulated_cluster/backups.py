@@ -10,9 +10,9 @@ from attrs import frozen
 
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.protocol import restore_point
+from leftfold.tools.backups.targets import open_target
 from leftfold.tools.commands import restore as command
 from leftfold.tools.commands.backup import write_backup
-from leftfold.tools.history.backup_targets import open_target
 from leftfold.tools.history.log_reader import open_history
 
 

@@ -8,8 +8,8 @@ from faults.disks import mounted
 from samples.written_log import LAST, written_deposits
 
 from leftfold.runtime.replica.identity import open_identity
+from leftfold.tools.backups.targets import open_target
 from leftfold.tools.cli import call
-from leftfold.tools.history.backup_targets import open_target
 from leftfold.tools.history.log_reader import open_history
 
 NOBODY = 65534

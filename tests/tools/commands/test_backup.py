@@ -29,12 +29,12 @@ from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.protocol.snapshot_file import contents, read_header
 from leftfold.runtime.replica.identity import load_identity, open_identity
+from leftfold.tools.backups.manifest import BLOCK_BYTES, NAME
 from leftfold.tools.backups.stores import Folder
 from leftfold.tools.cli import call
 from leftfold.tools.commands import backup as backup_module
 from leftfold.tools.commands import restore as restore_module
 from leftfold.tools.history import digest_worker
-from leftfold.tools.history.backup_manifest import BLOCK_BYTES, NAME
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.history.moment import time_ns_of

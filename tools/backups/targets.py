@@ -27,7 +27,7 @@ from ...runtime.replica.durable_files import (
     sync_directory,
 )
 from ..replicas.temporary_directory import sibling_file
-from .backup_manifest import Manifest, verify, verify_bytes
+from .manifest import Manifest, verify, verify_bytes
 
 STDOUT = "-"
 
