@@ -74,7 +74,7 @@ if TYPE_CHECKING:
         effect_cancelled,
         runs,
     )
-    from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
+    from .errors import ActorsError, DefinitionError, EffectPending, Rejected, TargetQuarantined
     from .indexes.indexes import Index, index
     from .invariants import invariant
     from .machine_state.jobs import Job
@@ -96,6 +96,7 @@ __all__ = [
     "Context",
     "DefinitionError",
     "Effect",
+    "EffectPending",
     "Fields",
     "FormerTimer",
     "GaveUp",
@@ -145,7 +146,7 @@ _NAMES = {
     "context": "Context",
     "determinism.handler_code": "unchecked",
     "effect": "Cancelled Effect GaveUp PermanentError Retry RetryAfter effect effect_cancelled runs",
-    "errors": "ActorsError DefinitionError Rejected TargetQuarantined",
+    "errors": "ActorsError DefinitionError EffectPending Rejected TargetQuarantined",
     "indexes.indexes": "Index index",
     "invariants": "invariant",
     "machine_state.jobs": "Job",

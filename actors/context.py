@@ -28,8 +28,15 @@ from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits
 from .determinism.secure_random import SecureRandom
-from .effect import Effect, patience_ns
-from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, TargetQuarantined
+from .effect import Effect, named_key, patience_ns
+from .errors import (
+    ContextMisuse,
+    EffectPending,
+    LimitExceeded,
+    NoHoldsLeft,
+    NoTimersLeft,
+    TargetQuarantined,
+)
 from .fields.constraints import checker
 from .fields.text_keys import Key, key_as_sent
 from .limit_warnings import (
@@ -231,6 +238,8 @@ class Context:
     # no key.
     _starts: dict[Origin, int] = attrs.field(factory=dict[Origin, int], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
+    # The named keys of this command's effects, including those that a failed call has rolled back.
+    _named_starts: set[str] = attrs.field(factory=set[str], init=False, repr=False)
     _now: datetime | None = attrs.field(default=None, init=False, repr=False)
     _now_ns: int = attrs.field(default=0, init=False, repr=False)
     # The command that has drawn its first UUID without making `_rng` (machine/first_uuid.c).
@@ -533,24 +542,46 @@ class Context:
             raise ContextMisuse("cancel_effect takes the key that context.start returned")
         self._put(CancelTimer(key, self._actor.id, self._key))
 
-    def start(self, effect: Effect[Any]) -> str:
+    def start(self, effect: Effect[Any], *, key: str | None = None) -> str:
         """Start an effect. A worker runs it, and this actor's @on_result method receives the
         result.
 
-        Returns the effect's key, which every attempt is given.
+        Returns the effect's key, a UUID that every attempt is given. Name the key of anything that
+        moves money, as in `key=f"refund-{order}"`: the UUID then depends on that name alone, even
+        after a restore. Raises `EffectPending` if an effect with that name has not ended yet.
         """
         self._check_handler("start")
         route, body = self._encode_outgoing(effect, "on_result")
-        return self._start(route, body, patience_ns(route.message))
+        return self._start(route, body, patience_ns(route.message), key)
 
-    def _start(self, route: Route, body: bytes, span_ns: int | None) -> str:
-        origin = route.actor.id, self._key, route.message_id
-        key = effect_key(self._state, self._identify_start(origin))
+    def _start(self, route: Route, body: bytes, span_ns: int | None, name: str | None) -> str:
+        # A named effect is counted too, so that naming it does not pass its former key to the next.
+        identity = self._identify_start((route.actor.id, self._key, route.message_id))
+        key = effect_key(self._state, identity) if name is None else self._claim_key(name)
         end_ns = NEVER_NS if span_ns is None else self.time_ns + span_ns
         version = route.versions.current
         pending = PendingEffect(key, route.message_id, version, body, self.time_ns, end_ns)
         self._put_timer(end_ns, route, EFFECT, pending)
         return key
+
+    def _claim_key(self, name: object) -> str:
+        """Return the key with this name, unless another effect has it."""
+        if not self._rules.effect_keys_named:
+            raise TypeError("start takes a key from cluster version 10 on")
+        if not isinstance(name, str) or not name:
+            raise ContextMisuse('the key of an effect is a string such as f"refund-{order}"')
+        key = named_key(name)
+        if key in self._state.timers.effects.by_key or self._has_started(key):
+            raise EffectPending(f"the effect {name} is still pending")
+        self._named_starts.add(key)
+        return key
+
+    def _has_started(self, key: str) -> bool:
+        """Whether this command has started an effect with this named key, and not rolled it back."""
+        if key not in self._named_starts:
+            return False
+        effects = (output.effect for output in self._outputs if type(output) is SetTimer)
+        return any(effect is not None and effect.key == key for effect in effects)
 
     def post(self, cluster: str, key: Key, command: object) -> None:
         """Send a command to an actor in another cluster, which executes it exactly once.
@@ -582,6 +613,7 @@ class Context:
         starts = self._starts
         if self._starts_position != position:
             starts.clear()
+            self._named_starts.clear()
             self._starts_position = position
         # A restored backup fires timers, gets results and imports messages again, at other
         # positions: their effects have to get the keys that they had. New commands reuse old

@@ -18,6 +18,7 @@ from contextvars import ContextVar
 from inspect import iscoroutinefunction
 from math import isfinite
 from typing import Any, Generic, TypeVar, dataclass_transform, overload
+from uuid import UUID, uuid5
 
 import attrs
 
@@ -30,6 +31,8 @@ C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., object])
 
 SECONDS_MAX = 10 * 366 * 86_400
+KEY_NAMESPACE = UUID("6c656674-666f-4c64-a566-666563747321")
+"""Providers remember the keys that were made from it, so it can never change."""
 
 
 class Effect(Generic[Result_co]):
@@ -40,9 +43,9 @@ class Effect(Generic[Result_co]):
             card: str
             cents: int
 
-    Start one with `context.start(Charge(card, 500))`, and implement it with `@runs`. The type
-    parameter is its result: a message class, a union, or None. An effect without an id may return
-    any type that a field may have.
+    Start one with `context.start(Charge(card, 500), key=f"charge-{order}")`, and implement it with
+    `@runs`. The type parameter is its result: a message class, a union, or None. An effect without
+    an id may return any type that a field may have.
     """
 
     __slots__ = ()
@@ -208,6 +211,16 @@ def patience_ns(cls: type) -> int | None:
     """How long after its start an effect of this class is given up; None if never."""
     after_s = options_of(cls).retry.give_up_after_s
     return None if after_s is None else round(after_s * SECOND_NS)
+
+
+def named_key(name: str) -> str:
+    """The key that `context.start(..., key=name)` gives an effect."""
+    return str(uuid5(KEY_NAMESPACE, name))
+
+
+def is_named_key(key: str) -> bool:
+    """Whether `named_key` made this key. One that is derived from its cause has version 4."""
+    return UUID(key).version == 5
 
 
 def runs(

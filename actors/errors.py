@@ -104,6 +104,22 @@ class TargetQuarantined(Rejected):
     """
 
 
+class EffectPending(Rejected):
+    """An effect was not started, because another with the same named key has not ended yet.
+
+    ```python
+    class Invoice(Actor[str]):
+        @command
+        def mail(self, to: str) -> str:
+            try:
+                self.context.start(SendMail(to), key=f"invoice-{self.key}")
+            except EffectPending:
+                return "already on its way"
+            return "started"
+    ```
+    """
+
+
 class ActorsError(Exception):
     """The base class of errors in defining or running actors.
 

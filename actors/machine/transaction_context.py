@@ -205,15 +205,15 @@ class TransactionContext(Context):
         self._check_constraints(message)
         return self._encode(message)
 
-    def start(self, effect: Effect[Any]) -> str:
+    def start(self, effect: Effect[Any], *, key: str | None = None) -> str:
         actor = self._actor
         if actor and not actor.is_keyless and self._key not in self._state.actors[actor.id]:
             raise self._effect_would_be_lost()
         if (simple := self._simple_effects.get((actor, type(effect)))) and self._mode != "query":
             route, codec, span_ns = simple
             if (body := codec.encode(effect)) and codec.decode(body) is not None:
-                return self._start(route, body, span_ns)
-        return Context.start(self, effect)
+                return self._start(route, body, span_ns, key)
+        return Context.start(self, effect, key=key)
 
     def _effect_would_be_lost(self) -> ContextMisuse:
         return ContextMisuse(

@@ -221,6 +221,8 @@ class Rules:
     builds_in_parts = Rule(9)
     """The sources of a build may take several entries (build_parts.py). Before, the log did not keep
     those that needed more than one."""
+    effect_keys_named = Rule(10)
+    """`context.start` takes the name of the effect's key. Before, that raised `TypeError`."""
 
 
 def __getattr__(name: str) -> int:
