@@ -1,4 +1,4 @@
-"""Data that a release stored, and how to read it: ten apps, killed, stopped and backed up.
+"""Data that a release stored, and how to read it: eleven apps, killed, stopped and backed up.
 
 To record a release, install its wheel into an environment, and run with that environment's Python:
 
@@ -31,6 +31,7 @@ if __name__ == "__main__":
     sys.path.append(str(HERE.with_name("support")))
 
 import app as pieces
+import choir_store
 import depot_store
 import fix_stores
 import orchard_store
@@ -213,6 +214,7 @@ def store(release: Path) -> None:
     for end in ("killed", "stopped"):
         answers[f"depot-{end}"] = depot_store.store(release, end)
         answers[f"orchard-{end}"] = orchard_store.store(release, end)
+    answers["choir-killed"] = choir_store.store(release)
     _store_code(release / "leftfold.tar.xz")
     (release / "expected.json").write_text(json.dumps(answers, ensure_ascii=False))
     (release / "surface.json").write_text(json.dumps(surface(), sort_keys=True, indent=0))

@@ -15,8 +15,8 @@ from leftfold.tools.cli import COMMANDS
 QUICK = set(
     zip(
         cycle(RELEASES),
-        ("piece", "ledger", "exchange", "tickets", "piece"),
-        ("killed", "stopped", "killed", "backup", "stopped"),
+        ("piece", "ledger", "exchange", "tickets", "piece", "ledger"),
+        ("killed", "stopped", "killed", "backup", "stopped", "backup"),
     )
 )
 """A sample that covers each release, each way of ending, and each app that test_released_plain.py does
