@@ -40,9 +40,9 @@ from .fields.text_keys import Key
 from .limit_warnings import NEAR_LIMIT
 from .limits import SECOND_NS, Limits
 from .machine.jobs.waits import Waits
+from .machine.legacy.releases.upcaster_trials import warn_of_broken_methods
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
-from .machine.upgrade.upgrade_checks import warn_of_broken_methods
 from .machine.warnings.hidden_state import HiddenState
 from .machine.warnings.unanswered_effects import UNANSWERED, warn_of_unanswered
 from .machine_state.jobs import BATCH_STEPS_MAX, Job, encode_batch

@@ -9,10 +9,8 @@ end.
 A machine that replays the log outputs the same replies again, and the logic process drops them: a
 client that got no answer asks again under the same request number, and gets the kept reply.
 
-An entry may activate another build of the application (upgrade/activation.py). The machine then
-continues with that code, and with the state as that code reads and migrates it.
-
-The logic process reads the log, waits for time, and sends the outputs.
+An entry may hand the state to another build of the application (upgrade/activation.py). The logic
+process reads the log, waits for time, and sends the outputs.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -48,15 +46,16 @@ from .execution import Executor, Watch
 from .failures import Failures
 from .jobs.visits import RecentSteps, Visits
 from .legacy.quarantining import QuarantiningExecutor
+from .legacy.releases.version_9 import Handover
 from .recording.witness import Witness
 from .requests import inspection, system
 from .requests.web_requests import WebRequests
 from .session_slots import REFUSALS, SessionSlots
 from .transaction_executor import TransactionExecutor
 from .upgrade import activation
-from .upgrade.build_change import Indexes
-from .upgrade.handover import Handover
-from .upgrade.preparation import Preparation
+from .upgrade.converting.build_change import Indexes
+from .upgrade.converting.preparation import Preparation
+from .upgrade.report import ReleaseReport
 from .warnings.declaration_warnings import warn_about_declarations
 from .warnings.shared_counts import SharedCounts
 
@@ -125,6 +124,7 @@ class Machine:
         """What was lost then, by an operator's consent."""
         self.given_up: list[str] = []
         """The dropped timers, ended jobs and the like that the new build cannot use."""
+        self.release = ReleaseReport()
         self.on_migrations: Callable[[dict[int, str]], None] = lambda _: None
         """Called before migrations run, with their names by message id."""
         self.has_failed_reply = False

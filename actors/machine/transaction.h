@@ -267,7 +267,7 @@ int create_actor(struct transaction *self, const struct actors *actors, PyObject
 PyObject *create_from_python(PyObject *module, PyObject *arguments);
 PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
 
-/* upgrade/build_change.c */
+/* upgrade/converting/build_change.c */
 
 /* For each actor type in `marks`, add the keys of the touched actors to a pair of Tables: changed, and deleted. */
 int mark_touched(struct transaction *self);

@@ -38,7 +38,7 @@ class Quarantine:
 
 @frozen
 class AppliedMigration:
-    """What the log remembers of a migration that has run (machine/upgrade/migration_code.py)."""
+    """What the log remembers of a migration that has run (machine/legacy/releases/migration_code.py)."""
 
     code: str
     """A hash of its body; empty if that is unknown."""
@@ -50,7 +50,7 @@ class AppliedMigration:
 
 @frozen
 class FormerEventClass:
-    """An event class as an earlier build had it (machine/upgrade/former_events.py)."""
+    """An event class as an earlier build had it (machine/legacy/releases/former_events.py)."""
 
     message_id: int
     version: int
@@ -66,7 +66,7 @@ class FormerEventClass:
 
 @frozen
 class FormerKeyType:
-    """The type that a class's keys had in an earlier build (machine/upgrade/event_keys.py)."""
+    """The type that a class's keys had in an earlier build (machine/legacy/releases/event_keys.py)."""
 
     actor_type: int
     until_index: int

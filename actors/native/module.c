@@ -20,7 +20,7 @@
  *   Table           table/table.c                     a dict for large state; machine/prefetch.c prefetches from it
  *   MessageCodec    codec/message_codec.c             reads and writes messages of simple fields
  *   Message         codec/message_base.c              the base of all message classes: fast construction
- *   convert_instances  machine/upgrade/build_change.c         actors for another build of the application
+ *   convert_instances  machine/upgrade/converting/build_change.c         actors for another build of the application
  *   take_commands   machine/recording/slot_columns.c            an entry's commands and events in columns, for the tools
  *   compare_actors  machine/recording/field_changes.c           the fields that a command has changed, for the console
  *   encodes_in_place  snapshot/in_place.c             writes values of the state without touching them

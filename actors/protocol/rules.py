@@ -144,14 +144,14 @@ class Rules:
     """An effect's result or a returned post whose method rejects is kept for an operator to retry.
     Before, it was forgotten."""
     upcasters_tried = Rule(7)
-    """A build is refused if an upcaster computes with the text of a Decimal (machine/upgrade/upgrade_checks.py).
+    """A build is refused if an upcaster computes with the text of a Decimal (machine/legacy/releases/upcaster_trials.py).
     Before, the result was stored."""
     lookups_planned = Rule(7)
     """A lookup chooses its index by counts, and has `count`, `__in` and several fields to order by
     (indexes/lookups.py). Before, it failed if the index of its order led through too many actors."""
     values_kept = Rule(8)
     """A build is refused if it would drop stored values without consent, if an upcaster invents a
-    field, or if a migration would run twice (machine/upgrade/handover.py). A build whose activation
+    field, or if a migration would run twice (machine/legacy/releases/version_9.py). A build whose activation
     was skipped waits for an operator. Before, all these builds were activated."""
     upcasters_isolated = Rule(8)
     """In an upgrade, an upcaster's changes to the `decimal` context end with the object that it
@@ -203,11 +203,11 @@ class Rules:
     and its effects keep their keys after a restore. Before, a cancellation forgot the actors."""
     stored_values_checked = Rule(9)
     """A change of build checks the meaning of every stored value, consent is for one field, and a
-    rollback is judged by the values (machine/upgrade/handover.py). Each converted value has its
-    declared type. Before, the verdicts were those of machine/upgrade/version_8.py."""
+    rollback is judged by the values (machine/legacy/releases/version_9.py). Each converted value has its
+    declared type. Before, the verdicts were those of machine/legacy/releases/version_8.py."""
     migrations_reviewed = Rule(9)
     """A build is refused if a migration overtakes a backfill, or overlooks values or a schedule
-    (machine/upgrade/migration_review.py). Before, that went unnoticed."""
+    (machine/legacy/releases/migration_review.py). Before, that went unnoticed."""
     timer_causes_kept = Rule(9)
     """A timer's effects keep their keys when it is upcast, retried, or replaced by a migration, and
     when a restored cluster sets it again for the same time (machine_state/timer_causes.py). Before,

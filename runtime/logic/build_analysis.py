@@ -9,7 +9,7 @@ from contextlib import suppress
 from ...actors.app import App
 from ...actors.errors import DefinitionError
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.build_change import ids_with
+from ...actors.machine.upgrade.converting.build_change import ids_with
 from ...actors.machine.upgrade.stored_classes import changed_classes
 from ...actors.machine.warnings.declaration_warnings import analyze_declarations
 from ...actors.machine.warnings.hidden_state import HiddenState

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from typing import Any
 
 from ...actors.app import App
+from ...actors.machine.legacy.releases.migration_history import MigrationHistory
+from ...actors.machine.legacy.releases.upcaster_trials import warn_of_broken_methods
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.migration_history import MigrationHistory
-from ...actors.machine.upgrade.upgrade_checks import warn_of_broken_methods
 from ..replica.reporting import reporting
 
 

@@ -22,9 +22,17 @@ MOVED_IN_ACTORS = {
     ("machine", "machine.legacy"): "nested_values quarantining shared_limits",
     ("machine", "machine.recording"): "change_log creation_log witness",
     ("machine", "machine.requests"): "effects imports inspection parked_timers system web_requests",
-    ("machine", "machine.upgrade"): "build_change upgrade_checks",
+    ("machine", "machine.upgrade.converting"): "build_change",
     ("machine", "machine.warnings"): (
         "declaration_warnings hidden_state lost_writes second_references strict_mode"
+    ),
+    ("machine.upgrade", "machine.legacy.releases"): (
+        "actor_check copied_fields event_keys former_events item_origins key_check meanings "
+        "message_check migration_code migration_history migration_review obstacles upcaster_caches "
+        "upcaster_state version_8"
+    ),
+    ("machine.upgrade", "machine.upgrade.converting"): (
+        "build_change former_state kept_types preparation removed_fields timer_successors"
     ),
     ("plain", "indexes"): "criteria domains index_paths indexes lookups",
     ("protocol", "system_messages"): "system_requests web_requests",
@@ -35,6 +43,15 @@ MOVED_IN_ACTORS = {
     ),
 }
 """The modules that have moved, by their former and their current folder."""
+RENAMED_IN_MACHINE = {
+    "transactions": "transaction_executor",
+    "upgrade_checks": "legacy.releases.upcaster_trials",
+    "upgrade.dropped_values": "upgrade.converting.lost_fields",
+    "upgrade.frozen_schema": "upgrade.predicting.schema_check",
+    "upgrade.handover": "legacy.releases.version_9",
+    "upgrade.upgrade_checks": "legacy.releases.upcaster_trials",
+    "upgrade.way_back": "upgrade.predicting.rollback_conditions",
+}
 BUILDS = (
     "app_build archive_finder build_loader code_hash data_files first_release "
     "first_release.first_build first_release.rebuild import_effects libraries load_app "
@@ -53,7 +70,10 @@ CURRENT_NAMES = {
     },
     f"{RUNTIME}.web.certificate": f"{RUNTIME}.serving.certificate",
     f"{RUNTIME}.web.npm_package": f"{RUNTIME}.web.script.npm_package",
-    f"{ACTORS}.machine.transactions": f"{ACTORS}.machine.transaction_executor",
+    **{
+        f"{ACTORS}.machine.{former}": f"{ACTORS}.machine.{current}"
+        for former, current in RENAMED_IN_MACHINE.items()
+    },
     **{f"{RUNTIME}.logic.{name}": f"{RUNTIME}.builds.{name}" for name in BUILDS.split()},
     f"{RUNTIME}.logic.first_build": f"{RUNTIME}.builds.first_release.first_build",
     f"{TOOLS}.former_paths": __name__,

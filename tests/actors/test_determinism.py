@@ -30,12 +30,12 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/testing.py", "datetime"),
     ("indexes/sortable.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
-    ("upgrade/upgrade_checks.py", "datetime"),  # Likewise.
-    ("upgrade/meanings.py", "datetime"),  # Likewise.
+    ("releases/upcaster_trials.py", "datetime"),  # Likewise.
+    ("releases/meanings.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("actors/migration.py", "datetime"),
-    ("upgrade/former_state.py", "datetime"),
+    ("converting/former_state.py", "datetime"),
     ("cards/__init__.py", "datetime"),
     ("fix/closing.py", "datetime"),
     ("fix/hours.py", "datetime"),
@@ -61,8 +61,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("fields/required_fields.py", "datetime"),
     ("determinism/secure_random.py", "random"),  # Only the base class, with a replicated key.
     # It recognizes these modules' objects among an upcaster's variables.
-    ("upgrade/upcaster_state.py", "io"),
-    ("upgrade/upcaster_state.py", "random"),
+    ("releases/upcaster_state.py", "io"),
+    ("releases/upcaster_state.py", "random"),
     # It intercepts these modules' functions in handlers.
     *(
         ("determinism/handler_calls.py", name)

@@ -6,7 +6,7 @@
     leftfold schema show bank:app       print the messages, the actors and their fields
 
 The file remembers the ids of removed classes, so that no other class reuses them.
-actors/machine/upgrade/frozen_schema.py decides what a change breaks; this module has the commands and I/O.
+actors/machine/upgrade/predicting/schema_check.py decides what a change breaks; this module has the commands and I/O.
 """
 
 import contextlib
@@ -22,8 +22,16 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.errors import DefinitionError
-from ...actors.machine.upgrade.frozen_schema import applied_migrations, findings_for, to_freeze
-from ...actors.machine.upgrade.way_back import Condition, full_schema, rollback_conditions
+from ...actors.machine.upgrade.predicting.rollback_conditions import (
+    Condition,
+    full_schema,
+    rollback_conditions,
+)
+from ...actors.machine.upgrade.predicting.schema_check import (
+    applied_migrations,
+    findings_for,
+    to_freeze,
+)
 from ...actors.schema.compatibility import Incompatibility, decode_schema, is_named
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app

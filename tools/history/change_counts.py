@@ -13,7 +13,7 @@ from attrs import define, field
 
 from ...actors import App
 from ...actors.codec.integers import encode
-from ...actors.machine.upgrade.way_back import Condition
+from ...actors.machine.upgrade.predicting.rollback_conditions import Condition
 from ...actors.machine_state.state import State
 from .actor_digests import Actor
 from .decoding import Line

@@ -25,7 +25,10 @@ import msgspec
 from attrs import define, field
 
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.way_back import full_schema, rollback_conditions
+from ...actors.machine.upgrade.predicting.rollback_conditions import (
+    full_schema,
+    rollback_conditions,
+)
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.schema.routes import ActorType

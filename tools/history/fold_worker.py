@@ -43,12 +43,12 @@ import msgspec
 
 from ...actors import ActorsError, App
 from ...actors.machine.adoption import adopt_all
+from ...actors.machine.legacy.releases.migration_history import MigrationHistory
+from ...actors.machine.legacy.releases.upcaster_trials import check_upcasters
+from ...actors.machine.legacy.releases.version_9 import Handover
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.machine.recording.change_log import OBSERVED_MAX
-from ...actors.machine.upgrade.build_change import ids_with, rules_of, take_over
-from ...actors.machine.upgrade.handover import Handover
-from ...actors.machine.upgrade.migration_history import MigrationHistory
-from ...actors.machine.upgrade.upgrade_checks import check_upcasters
+from ...actors.machine.upgrade.converting.build_change import ids_with, rules_of, take_over
 from ...actors.machine_state.jobs import Jobs
 from ...actors.machine_state.timers import Timers
 from ...actors.protocol.build_record import BuildRecord

@@ -20,7 +20,7 @@ import msgspec
 from attrs import define, field
 
 from ...actors import App
-from ...actors.machine.upgrade.way_back import Condition
+from ...actors.machine.upgrade.predicting.rollback_conditions import Condition
 from ...actors.message import message_version
 from ...actors.protocol.rules import NEWEST
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType

@@ -1,6 +1,9 @@
-"""The executor for logs of cluster versions 1 to 5, which have no rollback.
+"""The frozen behavior of earlier cluster versions.
 
-Its messages are replicated state: do not reword them.
+releases/         the verdicts of versions 7 to 9 on a change of build
+
+The rest is the executor for versions 1 to 5, which have no rollback. Its messages are replicated
+state: do not reword them.
 
 quarantining.py   runs a command, and quarantines its actors if it fails
 context.py        the context of its handlers, without what came later

@@ -32,16 +32,19 @@ from ...snapshot.jobs import check_jobs_can_continue
 from ...snapshot.reader import LoadBuild
 from .. import adoption
 from ..execution import Executor
+from ..legacy.releases import upcaster_trials
+from ..legacy.releases.migration_review import MigrationReview
+from ..legacy.releases.version_8 import Version8Handover
+from ..legacy.releases.version_9 import ABORTED, Handover
 from ..transaction_executor import TransactionExecutor
-from . import build_change, cluster_versions, upgrade_checks
-from .build_change import Indexes, Takeover
+from . import cluster_versions
 from .cluster_versions import Stage, Switch
-from .former_state import FormerState, serving_former_state
-from .handover import ABORTED, Handover
-from .migration_review import MigrationReview
-from .preparation import Preparation, Prepared, is_worthwhile
-from .timer_successors import TimerSuccessors
-from .version_8 import Version8Handover
+from .converting import build_change
+from .converting.build_change import Indexes, Takeover
+from .converting.former_state import FormerState, serving_former_state
+from .converting.preparation import Preparation, Prepared, is_worthwhile
+from .converting.timer_successors import TimerSuccessors
+from .report import ReleaseReport
 
 REFUSAL_MAX = 4_000
 """The maximum stored length of the reason why a build could not load the state."""
@@ -69,6 +72,7 @@ class Upgradable(Protocol):
     migration_error: BaseException | None
     dropped_values: list[str]
     given_up: list[str]
+    release: ReleaseReport
     on_migrations: Callable[[dict[int, str]], None]
 
     @property
@@ -212,6 +216,20 @@ class Activation:
             machine.dropped_values = self.handover.dropped
             machine.given_up = self.handover.given_up
         cluster_versions.adapt(switch, Stage.AFTER_MIGRATIONS)
+        self._report_changes()
+
+    def _report_changes(self) -> None:
+        machine = self.machine
+        old, new = self.old_app, machine.app
+        report = machine.release
+        for id, actor in new.actor_types.items():
+            if self.old_state.actors.get(id) and old.actor_types[id].version != actor.version:
+                report.converted.append(actor.name)
+        for id, version in new.versions.items():
+            if id in old.messages and old.versions.get(id, 0) != version:
+                report.converted.append(new.messages[id].__name__)
+        losses = report.drops, machine.dropped_values, machine.given_up
+        report.changes_values = any((report.converted, machine.migrated, *losses))
 
     def _clear_reports(self) -> None:
         machine = self.machine
@@ -220,6 +238,7 @@ class Activation:
         machine.migrated = []
         machine.dropped_values = []
         machine.given_up = []
+        machine.release = ReleaseReport()
 
     def _take_over(self, app: App) -> None:
         """Give the machine the new App, and the state as that App reads it. Raises ActorsError."""
@@ -232,7 +251,7 @@ class Activation:
             return
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
-        upgrade_checks.try_upcasters(self.old_app, numbered, request.rules)
+        upcaster_trials.try_upcasters(self.old_app, numbered, request.rules)
         handover = self.handover = _handover(machine, numbered, request, self.old_state)
         prepared = self._finish_preparation(app)
         state = self.old_state

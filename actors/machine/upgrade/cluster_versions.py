@@ -18,8 +18,8 @@ from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import Rules
 from .. import adoption, lifetimes, quarantines
+from ..legacy.releases.migration_code import applied_by
 from .inventory import UNREADABLE_VERSION
-from .migration_code import applied_by
 
 
 @frozen

@@ -21,7 +21,7 @@ from ...machine_state.timers import Dropped, Timer
 from ...post import EncodedCommand
 from ...protocol.slot_layout import EVENT
 from ...schema.field_compatibility import Schema
-from .meanings import Harm
+from ..legacy.releases.meanings import Harm
 
 UNREADABLE_VERSION = 1 << 16
 """The version of a stored message that was given up. No class reads it, so no retry can run it."""

@@ -17,7 +17,7 @@ from ...app import App
 from ...codec.integers import decode_any, encode
 from ...schema.field_compatibility import Schema, alternatives, names_of
 from ...schema.schema import Description, split_type
-from .dropped_values import ARRAYS, NO_DEFAULT, default_of
+from .converting.lost_fields import ARRAYS, NO_DEFAULT, default_of
 
 
 @define(eq=False, slots=False)

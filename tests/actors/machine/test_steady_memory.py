@@ -20,7 +20,7 @@ from leftfold.actors.limits import ANSWER_BYTES_MAX, Limits
 from leftfold.actors.machine.execution import INDIRECT_MAX
 from leftfold.actors.machine.failures import RECENT_MAX
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade import preparation
+from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.actors.machine_state.jobs import ENDED_MAX
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST

@@ -7,8 +7,9 @@ import attrs
 
 from leftfold import Actor, App, Folded, command
 from leftfold.actors.codec.message_codec import codec_for
+from leftfold.actors.machine.legacy.releases import message_check, version_9
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade import handover, message_check, stored_classes
+from leftfold.actors.machine.upgrade import stored_classes
 from leftfold.actors.machine.warnings import declaration_warnings
 from leftfold.actors.message import ID_MAX
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -72,8 +73,8 @@ def test_a_release_and_its_rollback_compare_only_the_changed_classes(monkeypatch
     analyze_release(machine, offered)
     comparisons = stored_classes._changes_between.cache_info().misses
     monkeypatch.delattr(App, "schema")
-    meanings = Mock(wraps=handover.Meanings)
-    monkeypatch.setattr(handover, "Meanings", meanings)
+    meanings = Mock(wraps=version_9.Meanings)
+    monkeypatch.setattr(version_9, "Meanings", meanings)
     monkeypatch.setattr(message_check, "Meanings", meanings)
 
     for body, name in (offered.encode(), "new"), (b"", "old"):

@@ -12,7 +12,7 @@ from harnesses.logic_rings import LogicRings
 
 from leftfold.actors import ledger
 from leftfold.actors.errors import ActorsError
-from leftfold.actors.machine.upgrade import build_change
+from leftfold.actors.machine.upgrade.converting import build_change
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType

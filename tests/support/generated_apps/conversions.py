@@ -20,7 +20,7 @@ from unittest import mock
 
 from leftfold import Folded
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade import build_change, preparation
+from leftfold.actors.machine.upgrade.converting import build_change, preparation
 from leftfold.actors.machine_state.jobs import encode_batch
 from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
 from leftfold.actors.protocol.rules import NEWEST, Rules

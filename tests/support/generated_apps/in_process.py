@@ -8,7 +8,7 @@ from unittest import mock
 
 from leftfold import ActorFailed, Folded
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade import preparation
+from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.testing import BrokenInvariant, Scenario, carry
 from leftfold.tools.simulation.replay_worker import AppName, Log, save

@@ -12,8 +12,11 @@ from random import Random
 
 from attrs import frozen
 
-from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
-from leftfold.actors.machine.upgrade.way_back import full_schema, rollback_conditions
+from leftfold.actors.machine.upgrade.predicting.rollback_conditions import (
+    full_schema,
+    rollback_conditions,
+)
+from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.testing import Scenario
 
 from .findings import Finding, Wrong, expect, gist

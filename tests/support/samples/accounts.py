@@ -1,7 +1,7 @@
 """Pieces of source for the releases of an app with accounts, and ways to run them."""
 
 from leftfold import Folded
-from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
+from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import dropping_values
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind

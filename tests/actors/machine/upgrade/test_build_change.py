@@ -15,8 +15,8 @@ from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.errors import ActorsError, SnapshotRefused
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.build_change import convert
-from leftfold.actors.machine.upgrade.kept_types import shared_fields
+from leftfold.actors.machine.upgrade.converting.build_change import convert
+from leftfold.actors.machine.upgrade.converting.kept_types import shared_fields
 from leftfold.actors.machine_state.state import Quarantine, State
 from leftfold.actors.snapshot import writer
 

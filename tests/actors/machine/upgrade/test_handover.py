@@ -9,8 +9,8 @@ from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, former, upcast
 from leftfold.actors.errors import ContextMisuse
-from leftfold.actors.machine.upgrade.dropped_values import Losses
-from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
+from leftfold.actors.machine.upgrade.converting.lost_fields import Losses
+from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind

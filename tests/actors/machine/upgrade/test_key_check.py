@@ -6,8 +6,11 @@ from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.frozen_schema import findings_for, to_freeze
-from leftfold.actors.machine.upgrade.way_back import full_schema, rollback_conditions
+from leftfold.actors.machine.upgrade.predicting.rollback_conditions import (
+    full_schema,
+    rollback_conditions,
+)
+from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.testing import UpgradeRefused
 

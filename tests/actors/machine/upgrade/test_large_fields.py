@@ -7,7 +7,7 @@ import pytest
 
 from leftfold.actors.errors import SnapshotRefused
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade import preparation
+from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind

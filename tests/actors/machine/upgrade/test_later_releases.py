@@ -6,8 +6,8 @@ from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.quarantines import QuarantineRecord
-from leftfold.actors.machine.upgrade.frozen_schema import to_freeze
-from leftfold.actors.machine.upgrade.way_back import rollback_conditions
+from leftfold.actors.machine.upgrade.predicting.rollback_conditions import rollback_conditions
+from leftfold.actors.machine.upgrade.predicting.schema_check import to_freeze
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.failure import Code
 from leftfold.actors.protocol.slot_layout import EntryKind

@@ -4,7 +4,7 @@ import pytest
 from samples.accounts import account, started, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold.actors.machine.upgrade.way_back import rollback_conditions
+from leftfold.actors.machine.upgrade.predicting.rollback_conditions import rollback_conditions
 from leftfold.testing import UpgradeRefused
 
 # ruff: noqa: F811 (tests take that fixture)

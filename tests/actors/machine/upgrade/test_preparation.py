@@ -15,8 +15,12 @@ from msgspec import Meta
 from leftfold.actors import Rejected, Table
 from leftfold.actors.errors import ActorsError
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade import preparation
-from leftfold.actors.machine.upgrade.kept_types import _Comparison, plans_for, reads_all_effects
+from leftfold.actors.machine.upgrade.converting import preparation
+from leftfold.actors.machine.upgrade.converting.kept_types import (
+    _Comparison,
+    plans_for,
+    reads_all_effects,
+)
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind

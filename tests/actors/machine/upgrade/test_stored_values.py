@@ -9,8 +9,9 @@ from samples.accounts import account, act, errors, migration, started, try_again
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Rejected
-from leftfold.actors.machine.upgrade import inventory, preparation
-from leftfold.actors.machine.upgrade.way_back import rollback_conditions
+from leftfold.actors.machine.upgrade import inventory
+from leftfold.actors.machine.upgrade.converting import preparation
+from leftfold.actors.machine.upgrade.predicting.rollback_conditions import rollback_conditions
 from leftfold.actors.machine_state.jobs import Jobs
 from leftfold.actors.machine_state.receipts import Receipt
 from leftfold.actors.machine_state.state import State

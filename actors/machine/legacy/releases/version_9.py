@@ -22,32 +22,32 @@ from typing import Any
 import msgspec
 from attrs import Factory, define, evolve, frozen
 
-from ...app import App
-from ...codec.integers import decode_any, encode
-from ...context import CancelTimer, Lifetime, Output
-from ...errors import BuildRefused
-from ...machine_state.pending_effects import EFFECT, decode_effect
-from ...machine_state.state import UNKNOWN_FINGERPRINT, State
-from ...machine_state.timers import Parked, Schedule, Timer
-from ...protocol.rules import NEWEST, Rules
-from ...schema.field_compatibility import FieldComparison, Schema
-from ...snapshot import reader, writer
-from ...versions import Fields
+from ....app import App
+from ....codec.integers import decode_any, encode
+from ....context import CancelTimer, Lifetime, Output
+from ....errors import BuildRefused
+from ....machine_state.pending_effects import EFFECT, decode_effect
+from ....machine_state.state import UNKNOWN_FINGERPRINT, State
+from ....machine_state.timers import Parked, Schedule, Timer
+from ....protocol.rules import NEWEST, Rules
+from ....schema.field_compatibility import FieldComparison, Schema
+from ....snapshot import reader, writer
+from ....versions import Fields
+from ...upgrade.converting.build_change import Actors, as_written, guesses_renames
+from ...upgrade.converting.lost_fields import Losses
+from ...upgrade.converting.removed_fields import strip_removed_fields
+from ...upgrade.inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
+from ...upgrade.stored_classes import StoredClasses, changed_classes
 from .actor_check import ActorCheck, Check, Findings, Instances, converting
-from .build_change import Actors, as_written, guesses_renames
-from .dropped_values import Losses
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .former_events import FormerEvents
-from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
 from .key_check import KEY, KEY_REMEDY, KeyCheck
 from .meanings import Harm, Meanings, Problem
 from .message_check import Harmed, MessageCheck
 from .migration_code import intent_of, is_read
 from .migration_history import DroppedPart, MigrationHistory
 from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
-from .removed_fields import strip_removed_fields
-from .stored_classes import StoredClasses, changed_classes
-from .upgrade_checks import impure_upcasters, invented_fields
+from .upcaster_trials import impure_upcasters, invented_fields
 
 ABORTED = "an operator has aborted its activation"
 SAMPLE_BYTES_MAX = 1 << 14

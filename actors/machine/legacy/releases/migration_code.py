@@ -13,18 +13,18 @@ from itertools import pairwise
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, cast
 
-from ... import _native
-from ...app import App
-from ...lazy_imports import names_in
-from ...machine_state.state import AppliedMigration, State
-from ...message import message_names
-from ...migration import MigrationMark
-from ...plain.actor_class import Actor
-from ...plain.mentions import is_library, packages_of, reached_from, values_named_by, wraps_any
-from ...protocol.syntax import significant, words
-from ...schema.routes import Route
-from ...schema.schema import split_type
-from ...versions import Versions
+from .... import _native
+from ....app import App
+from ....lazy_imports import names_in
+from ....machine_state.state import AppliedMigration, State
+from ....message import message_names
+from ....migration import MigrationMark
+from ....plain.actor_class import Actor
+from ....plain.mentions import is_library, packages_of, reached_from, values_named_by, wraps_any
+from ....protocol.syntax import significant, words
+from ....schema.routes import Route
+from ....schema.schema import split_type
+from ....versions import Versions
 from .meanings import Intent
 
 LOADS = ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")

@@ -15,11 +15,11 @@ from typing import Any, NamedTuple, cast
 import attrs
 from attrs import Factory, define
 
-from ...codec.records import is_record
-from ...schema.field_compatibility import FieldComparison, Schema, heirs_of
-from ...schema.routes import encode_body
-from ...schema.schema import Type, split_type
-from ...table import Table
+from ....codec.records import is_record
+from ....schema.field_compatibility import FieldComparison, Schema, heirs_of
+from ....schema.routes import encode_body
+from ....schema.schema import Type, split_type
+from ....table import Table
 
 NO_DEFAULT = object()
 SCALARS = (int, str, bytes, bool, type(None))

@@ -10,13 +10,13 @@ from typing import cast
 
 from attrs import frozen
 
-from ...app import App
-from ...indexes.indexes import DeclaredIndex
-from ...schema.field_compatibility import Schema, heirs_of
-from .inventory import EFFECTS, PARTS, Part, Stake, effect_classes
-from .key_check import key_risks, key_schema
-from .meanings import Harm, Intent, Meanings, Problem
-from .stored_classes import StoredClasses
+from ....app import App
+from ....indexes.indexes import DeclaredIndex
+from ....schema.field_compatibility import Schema, heirs_of
+from ...legacy.releases.key_check import key_risks, key_schema
+from ...legacy.releases.meanings import Harm, Intent, Meanings, Problem
+from ..inventory import EFFECTS, PARTS, Part, Stake, effect_classes
+from ..stored_classes import StoredClasses
 
 DROP_VALUES = "--drop-values"
 

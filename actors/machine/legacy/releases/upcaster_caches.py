@@ -16,10 +16,10 @@ from typing import Any, cast
 
 from attrs import Factory, define
 
-from ... import _native
-from ...codec.integers import encode
-from ...errors import UpcastFailed
-from ...versions import Fields, Versions
+from .... import _native
+from ....codec.integers import encode
+from ....errors import UpcastFailed
+from ....versions import Fields, Versions
 from .upcaster_state import Cache, Variable
 
 MIXTURES_MAX = 32

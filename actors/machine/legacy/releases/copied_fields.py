@@ -14,8 +14,8 @@ from typing import cast
 
 from attrs import frozen
 
-from ...app import App
-from ...schema.routes import Route
+from ....app import App
+from ....schema.routes import Route
 from .migration_code import mark_of, names_used_by_callees, parsed, strings_used_by
 
 LOOKUPS = ("all", "at", "find", "get")

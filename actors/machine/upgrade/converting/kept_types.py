@@ -24,14 +24,14 @@ import attrs
 import msgspec
 from attrs import Factory, define
 
-from ...app import App
-from ...codec.field_types import SCALARS
-from ...codec.message_codec import is_bare
-from ...codec.records import HOOKS, is_record
-from ...codec.unions import is_tagged_union
-from ...message import message_versions
-from ...schema.routes import ActorType, reply_types
-from ...table import dict_hint
+from ....app import App
+from ....codec.field_types import SCALARS
+from ....codec.message_codec import is_bare
+from ....codec.records import HOOKS, is_record
+from ....codec.unions import is_tagged_union
+from ....message import message_versions
+from ....schema.routes import ActorType, reply_types
+from ....table import dict_hint
 
 PLAIN = (int, float, str, bytes, bool, NoneType)
 CONTAINERS = (list, dict, tuple, Union, UnionType)

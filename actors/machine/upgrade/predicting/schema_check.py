@@ -10,16 +10,15 @@ from collections.abc import Iterator
 import msgspec
 from attrs import evolve
 
-from ...app import App
-from ...machine_state.state import AppliedMigration
-from ...message import message_versions
-from ...schema.compatibility import Incompatibility, compare, kept
-from ...schema.field_compatibility import Schema
-from ...versions import Versions
-from .inventory import TIMERS, effect_classes
-from .key_check import KEY_REMEDY, key_risks
-from .meanings import Harm, Meanings, Problem
-from .migration_code import (
+from ....app import App
+from ....machine_state.state import AppliedMigration
+from ....message import message_versions
+from ....schema.compatibility import Incompatibility, compare, kept
+from ....schema.field_compatibility import Schema
+from ....versions import Versions
+from ...legacy.releases.key_check import KEY_REMEDY, key_risks
+from ...legacy.releases.meanings import Harm, Meanings, Problem
+from ...legacy.releases.migration_code import (
     dependencies,
     described,
     intent_of,
@@ -27,10 +26,11 @@ from .migration_code import (
     repeated_migration,
     unmet_dependency,
 )
-from .obstacles import remedy_for
-from .stored_classes import StoredClass, StoredClasses
-from .upgrade_checks import impure_upcasters, invented_fields, upcast_samples
-from .way_back import full_schema
+from ...legacy.releases.obstacles import remedy_for
+from ...legacy.releases.upcaster_trials import impure_upcasters, invented_fields, upcast_samples
+from ..inventory import TIMERS, effect_classes
+from ..stored_classes import StoredClass, StoredClasses
+from .rollback_conditions import full_schema
 
 
 def to_freeze(old: Schema | None, app: App) -> Schema:

@@ -13,19 +13,19 @@ from functools import cached_property
 import msgspec
 from attrs import Factory, define
 
-from ...context import Output
-from ...machine_state.pending_effects import EFFECT, decode_effect
-from ...machine_state.state import AppliedMigration, State
-from ...machine_state.timers import Timer
-from ...message import is_boxed
-from ...schema.routes import reply_types
+from ....context import Output
+from ....machine_state.pending_effects import EFFECT, decode_effect
+from ....machine_state.state import AppliedMigration, State
+from ....machine_state.timers import Timer
+from ....message import is_boxed
+from ....schema.routes import reply_types
+from ...upgrade.converting.lost_fields import Losses, Lost
+from ...upgrade.inventory import timers_with
 from .actor_check import Check, Findings, Instances
-from .dropped_values import Losses, Lost
-from .handover import Handover, not_cancelled
-from .inventory import timers_with
 from .meanings import Problem
 from .migration_history import MigrationHistory
 from .obstacles import Obstacle, counted, holding
+from .version_9 import Handover, not_cancelled
 
 
 @define(eq=False)

@@ -8,12 +8,12 @@ were the only field of its class. No upcaster converts a key, so versions play n
 import msgspec.inspect
 from attrs import frozen
 
-from ...fields.text_keys import text_key_of
-from ...schema.field_compatibility import Schema
-from ...schema.routes import ActorType
-from ...schema.schema import Description
+from ....fields.text_keys import text_key_of
+from ....schema.field_compatibility import Schema
+from ....schema.routes import ActorType
+from ....schema.schema import Description
+from ...upgrade.stored_classes import StoredClass, StoredClasses
 from .meanings import Harm, Intent, Meanings, Problem
-from .stored_classes import StoredClass, StoredClasses
 
 KEY = "key"
 KEY_REMEDY = (

@@ -14,11 +14,11 @@ from enum import Enum
 from itertools import chain, islice
 from typing import Any, NamedTuple
 
-from ... import _native
-from ...codec.integers import decode_any, encode
-from ...codec.records import field_names, is_record
-from ...codec.unions import TAG
-from ...table import Table
+from .... import _native
+from ....codec.integers import decode_any, encode
+from ....codec.records import field_names, is_record
+from ....codec.unions import TAG
+from ....table import Table
 
 CANDIDATES_MAX = 16
 """How many stored items are compared with one result. Those that share its rarest values come first."""

@@ -12,21 +12,21 @@ from decimal import Decimal, localcontext
 from itertools import count
 from typing import Any, NoReturn, cast
 
-from ... import _native
-from ...app import App
-from ...app_warnings import warn
-from ...codec.integers import encode
-from ...codec.records import field_names, is_record
-from ...codec.unions import TAG
-from ...errors import UpcastFailed
-from ...message import message_versions
-from ...protocol.rules import Rules
-from ...schema.compatibility import Incompatibility, compare
-from ...schema.field_compatibility import Schema, alternatives, names_of
-from ...schema.schema import split_type
-from ...versions import Fields, Versions
+from .... import _native
+from ....app import App
+from ....app_warnings import warn
+from ....codec.integers import encode
+from ....codec.records import field_names, is_record
+from ....codec.unions import TAG
+from ....errors import UpcastFailed
+from ....message import message_versions
+from ....protocol.rules import Rules
+from ....schema.compatibility import Incompatibility, compare
+from ....schema.field_compatibility import Schema, alternatives, names_of
+from ....schema.schema import split_type
+from ....versions import Fields, Versions
+from ...upgrade.stored_classes import changed_classes
 from .migration_code import strings_in
-from .stored_classes import changed_classes
 from .upcaster_caches import CacheTrial
 from .upcaster_state import caches_of, state_of
 

@@ -14,15 +14,15 @@ from collections.abc import Collection, Iterable, Iterator
 
 from attrs import frozen
 
-from ...context import Output, SetTimer
-from ...errors import BuildRefused
-from ...machine_state.jobs import StoredJob
-from ...machine_state.state import State
-from ...schema.routes import Route
-from ...schema.schema import split_type
+from ....context import Output, SetTimer
+from ....errors import BuildRefused
+from ....machine_state.jobs import StoredJob
+from ....machine_state.state import State
+from ....schema.routes import Route
+from ....schema.schema import split_type
+from ...upgrade.converting.former_state import FormerState
+from ...upgrade.converting.timer_successors import TimerSuccessors
 from .actor_check import Instances
-from .former_state import FormerState
-from .handover import Handover
 from .meanings import Problem
 from .migration_code import (
     has_loop,
@@ -35,7 +35,7 @@ from .migration_code import (
     types_used_by,
 )
 from .obstacles import Obstacle, counted, holding, some_keys
-from .timer_successors import TimerSuccessors
+from .version_9 import Handover
 
 NUMBERS = frozenset(("int", "float", "Decimal"))
 TIMER_CALLS = frozenset(("set_timer", "schedule"))

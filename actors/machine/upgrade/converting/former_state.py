@@ -17,21 +17,21 @@ from typing import Any, cast
 import msgspec.inspect
 from attrs import Factory, define, evolve
 
-from ... import _native
-from ...clock.instants import datetime_of
-from ...codec.records import field_names, is_record
-from ...codec.set_order import in_order, sort_key
-from ...errors import ContextMisuse
-from ...fields.hooks import state_decoder
-from ...machine_state.timers import Timer
-from ...migration import FormerTimer, Migrating
-from ...schema.field_compatibility import FieldComparison, Schema
-from ...schema.routes import ActorType, encode_body
-from ...schema.schema import Description
-from ...snapshot.writer import named
-from ...table import Table
-from .dropped_values import Losses
-from .handover import Handover, PendingTimer
+from .... import _native
+from ....clock.instants import datetime_of
+from ....codec.records import field_names, is_record
+from ....codec.set_order import in_order, sort_key
+from ....errors import ContextMisuse
+from ....fields.hooks import state_decoder
+from ....machine_state.timers import Timer
+from ....migration import FormerTimer, Migrating
+from ....schema.field_compatibility import FieldComparison, Schema
+from ....schema.routes import ActorType, encode_body
+from ....schema.schema import Description
+from ....snapshot.writer import named
+from ....table import Table
+from ...legacy.releases.version_9 import Handover, PendingTimer
+from .lost_fields import Losses
 from .timer_successors import TimerSuccessors
 
 MAPPINGS: tuple[Any, ...] = (Counter, OrderedDict, Table, dict)

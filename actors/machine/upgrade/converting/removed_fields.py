@@ -9,11 +9,11 @@ from typing import TypeVar
 import msgspec
 from attrs import evolve
 
-from ...machine_state.pending_effects import PendingEffect, decode_effect
-from ...machine_state.state import State
-from ...post import EncodedCommand
-from ...schema.field_compatibility import Schema, names_of
-from .inventory import effect_classes
+from ....machine_state.pending_effects import PendingEffect, decode_effect
+from ....machine_state.state import State
+from ....post import EncodedCommand
+from ....schema.field_compatibility import Schema, names_of
+from ..inventory import effect_classes
 
 M = TypeVar("M", PendingEffect, EncodedCommand)
 Removed = dict[tuple[int, int], set[str]]

@@ -15,18 +15,18 @@ from functools import cached_property, lru_cache
 import msgspec
 from attrs import define, frozen
 
-from ...app import App
-from ...codec.integers import decode_any
-from ...errors import UpcastFailed
-from ...machine_state.retained_events import position_of
-from ...machine_state.state import FormerEventClass, State
-from ...message import message_versions
-from ...versions import Versions
-from .inventory import EVENTS, Message, Part
+from ....app import App
+from ....codec.integers import decode_any
+from ....errors import UpcastFailed
+from ....machine_state.retained_events import position_of
+from ....machine_state.state import FormerEventClass, State
+from ....message import message_versions
+from ....versions import Versions
+from ...upgrade.inventory import EVENTS, Message, Part
+from ...upgrade.stored_classes import StoredClass, StoredClasses
 from .meanings import Harm, Intent, Meanings, Problem
 from .message_check import REMEMBERED_MAX, Harmed
 from .migration_code import intent_of
-from .stored_classes import StoredClass, StoredClasses
 
 
 @frozen(eq=False)

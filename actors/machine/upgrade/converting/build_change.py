@@ -15,22 +15,22 @@ from typing import Any, TypeAlias
 import attrs
 from attrs import frozen
 
-from ... import _native
-from ...app import App
-from ...indexes import indexes
-from ...indexes.keys import order_of
-from ...limits import Limits
-from ...machine_state.pending_effects import EFFECT
-from ...machine_state.state import State
-from ...machine_state.timers import Timers
-from ...protocol.assigned_ids import assign
-from ...protocol.build_record import BuildRecord
-from ...protocol.rules import FIRST, Rules
-from ...schema.routes import ActorType
-from ...snapshot import reader, writer
-from ...snapshot.actor_codec import ActorCodec
-from ...table import Table
-from .. import adoption
+from .... import _native
+from ....app import App
+from ....indexes import indexes
+from ....indexes.keys import order_of
+from ....limits import Limits
+from ....machine_state.pending_effects import EFFECT
+from ....machine_state.state import State
+from ....machine_state.timers import Timers
+from ....protocol.assigned_ids import assign
+from ....protocol.build_record import BuildRecord
+from ....protocol.rules import FIRST, Rules
+from ....schema.routes import ActorType
+from ....snapshot import reader, writer
+from ....snapshot.actor_codec import ActorCodec
+from ....table import Table
+from ... import adoption
 from .kept_types import plans_for, reads_all_effects
 
 Indexes: TypeAlias = dict[int, dict[str, _native.Index]]

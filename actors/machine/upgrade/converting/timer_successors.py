@@ -14,12 +14,12 @@ from collections.abc import Iterable, Iterator
 
 from attrs import Factory, define, evolve
 
-from ... import _native
-from ...context import hash_of
-from ...machine_state.timer_causes import cause_of, with_cause
-from ...machine_state.timers import Timer, Timers
-from ...migration import FormerTimer
-from .handover import PendingTimer
+from .... import _native
+from ....context import hash_of
+from ....machine_state.timer_causes import cause_of, with_cause
+from ....machine_state.timers import Timer, Timers
+from ....migration import FormerTimer
+from ...legacy.releases.version_9 import PendingTimer
 
 Call = tuple[int, bytes, int, bytes, bool]
 """A timer's actor type, key, message id and body, and whether it recurs."""

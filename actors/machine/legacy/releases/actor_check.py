@@ -15,20 +15,20 @@ from typing import Any, Protocol
 import attrs
 from attrs import Factory, define
 
-from ... import _native
-from ...app import App
-from ...codec.former_names import renamer_for
-from ...codec.integers import decode_any, encode
-from ...errors import SnapshotRefused
-from ...fields.hooks import decoding_other_build
-from ...protocol.entry_rules import RUNNING_ENTRY
-from ...protocol.rules import Rules
-from ...schema.field_compatibility import Schema
-from ...schema.routes import ActorType
-from ...snapshot.depth import more_depth
-from ...snapshot.writer import named
-from ...table import Table
-from .. import adoption
+from .... import _native
+from ....app import App
+from ....codec.former_names import renamer_for
+from ....codec.integers import decode_any, encode
+from ....errors import SnapshotRefused
+from ....fields.hooks import decoding_other_build
+from ....protocol.entry_rules import RUNNING_ENTRY
+from ....protocol.rules import Rules
+from ....schema.field_compatibility import Schema
+from ....schema.routes import ActorType
+from ....snapshot.depth import more_depth
+from ....snapshot.writer import named
+from ....table import Table
+from ... import adoption
 from .key_check import KeyCheck
 from .meanings import Harm, Meanings, Problem
 

@@ -12,14 +12,14 @@ from functools import lru_cache
 
 import msgspec
 
-from ...app import App
-from ...fields.text_keys import text_key_of
-from ...machine_state.retained_events import position_of
-from ...machine_state.state import FormerKeyType, State
-from ...protocol.slot_layout import EVENT
-from ...schema.field_compatibility import Schema
-from ...schema.routes import ActorType
-from .inventory import Part
+from ....app import App
+from ....fields.text_keys import text_key_of
+from ....machine_state.retained_events import position_of
+from ....machine_state.state import FormerKeyType, State
+from ....protocol.slot_layout import EVENT
+from ....schema.field_compatibility import Schema
+from ....schema.routes import ActorType
+from ...upgrade.inventory import Part
 from .key_check import KEY, KeyCheck, key_meanings, key_schema
 from .meanings import Harm, Problem
 from .message_check import REMEMBERED_MAX, Harmed

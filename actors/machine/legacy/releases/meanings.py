@@ -18,9 +18,9 @@ from typing import Any
 
 from attrs import Factory, define, evolve, frozen
 
-from ...codec.integers import encode
-from ...codec.unions import TAG
-from ...schema.field_compatibility import (
+from ....codec.integers import encode
+from ....codec.unions import TAG
+from ....schema.field_compatibility import (
     FLOAT_EXACT_MAX,
     FieldComparison,
     Schema,
@@ -29,9 +29,9 @@ from ...schema.field_compatibility import (
     names_of,
     within,
 )
-from ...schema.schema import Type, split_type, text_of
+from ....schema.schema import Type, split_type, text_of
+from ...upgrade.stored_classes import StoredClass
 from .item_origins import as_plain, matches
-from .stored_classes import StoredClass
 
 GONE = "is gone"
 SETS = ("set", "frozenset")

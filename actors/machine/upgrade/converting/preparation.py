@@ -18,23 +18,24 @@ import attrs
 import msgspec
 from attrs import Factory, define, frozen
 
-from ... import _native
-from ...app import App
-from ...errors import ActorsError
-from ...indexes import indexes
-from ...limits import Limits
-from ...machine_state.state import State
-from ...protocol.build_record import BuildRecord
-from ...protocol.failure import describe_error
-from ...protocol.rules import Rules
-from ...schema.routes import ActorType
-from ...snapshot import reader, writer
-from ...table import Table
-from .. import adoption
-from . import build_change, upgrade_checks
-from .actor_check import Check, Findings, Instances, converting
+from .... import _native
+from ....app import App
+from ....errors import ActorsError
+from ....indexes import indexes
+from ....limits import Limits
+from ....machine_state.state import State
+from ....protocol.build_record import BuildRecord
+from ....protocol.failure import describe_error
+from ....protocol.rules import Rules
+from ....schema.routes import ActorType
+from ....snapshot import reader, writer
+from ....table import Table
+from ... import adoption
+from ...legacy.releases import upcaster_trials
+from ...legacy.releases.actor_check import Check, Findings, Instances, converting
+from ...legacy.releases.version_9 import Handover
+from . import build_change
 from .build_change import Actors, Indexes
-from .handover import Handover
 from .kept_types import Plan, plans_for
 
 VALUES_PER_ACTOR = 16
@@ -351,7 +352,7 @@ class Preparation:
     def _check_code(self) -> None:
         """Raise what the switch would raise before it looks at any actor."""
         handover = self.handover
-        upgrade_checks.try_upcasters(self.old, self.new, self._rules)
+        upcaster_trials.try_upcasters(self.old, self.new, self._rules)
         state = self.state
         if handover is not None and (handover.pending or handover.may_drop):
             # A migration may take over the timers that the new build cannot read, and an operator

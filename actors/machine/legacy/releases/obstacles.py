@@ -4,9 +4,9 @@ from heapq import nsmallest
 
 from attrs import frozen
 
-from ...errors import BuildRefused
-from ...protocol.error_texts import DROPS
-from ...schema.routes import ActorType
+from ....errors import BuildRefused
+from ....protocol.error_texts import DROPS
+from ....schema.routes import ActorType
 from .actor_check import Instances
 from .meanings import Harm, Problem
 

@@ -1,0 +1,25 @@
+"""The frozen verdicts on a change of build: those of cluster versions 7 to 9, which later versions
+still give for an app without `strict_releases`.
+
+They infer the author's consent from source, bytecode and samples. A log does not record that a build
+was accepted, so each replay computes the verdict again: change nothing here that could alter one.
+That is why this package has its own copy of the checks that upgrade/judging/ also makes.
+
+version_9.py          refuses a build that would misread data, or lose it without consent
+version_8.py          the weaker verdicts of cluster version 8
+meanings.py           whether one stored value means the same to another build
+item_origins.py       pairs the items of a collection with an upcaster's results
+actor_check.py        applies that check to actors
+key_check.py          applies it to their keys
+event_keys.py         applies it to the keys of retained events
+message_check.py      applies it to the rest of the inventory
+former_events.py      applies it to the events that only an earlier build describes
+obstacles.py          the wording of a refusal
+migration_history.py  which migrations count as having run
+migration_review.py   judges what they have done, before it is committed
+migration_code.py     what the code of a migration or an upcaster reads
+copied_fields.py      tells the source of a migration's copy from its target
+upcaster_trials.py    tries upcasters on samples, from cluster version 7 on
+upcaster_state.py     finds what an upcaster keeps between its calls
+upcaster_caches.py    tries whether that is only a cache
+"""

@@ -1,0 +1,6 @@
+"""What can be said about a release outside the log. Nothing here is replicated, so it may read code
+and try samples, and any release of leftfold may correct it.
+
+schema_check.py         the verdict without any data, for `leftfold schema`
+rollback_conditions.py  what could prevent a rollback
+"""

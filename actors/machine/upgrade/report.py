@@ -1,0 +1,47 @@
+"""What an activation has done to the stored values, for operators, tests and tools.
+
+None of it is state, and no verdict depends on it.
+"""
+
+from attrs import Factory, define, frozen
+
+
+@frozen(order=True)
+class Drop:
+    """The values of one field, class or timer method that a release drops."""
+
+    name: str
+    """As in "Order.note", or "Order" for a class."""
+    count: int
+    """How many holders have anything but the default in it."""
+    holder: str
+    """What holds the values, as in "Order actor" or "pending timer"."""
+    is_declared: bool
+    declaration: str
+    """What the author writes to declare it."""
+
+    def __str__(self) -> str:
+        return f"{self.name}, in {counted(self.count, self.holder)}"
+
+
+@define
+class ReleaseReport:
+    """The report of one activation. After a refusal, it has the drops that were found until then."""
+
+    drops: list[Drop] = Factory(list[Drop])
+    converted: list[str] = Factory(list[str])
+    """The classes whose version has changed, apart from actor classes without actors."""
+    warnings: list[str] = Factory(list[str])
+    """Whatever else the author should know, as sentences."""
+    changes_values: bool = False
+    """Whether the build took over, and has converted, migrated, dropped or given up anything."""
+
+    @property
+    def undeclared(self) -> list[Drop]:
+        """The drops that the build does not name."""
+        return [drop for drop in self.drops if not drop.is_declared]
+
+
+def counted(count: int, noun: str) -> str:
+    """A number with its noun, in the singular or the plural."""
+    return f"{count:,} {noun}{'s' * (count != 1)}"
