@@ -1,4 +1,5 @@
-"""How a replica votes after its journal has dropped an unreadable last batch.
+"""How a replica votes after its journal has dropped an unreadable last batch. A damaged block can
+take several with it, which count as one batch of unknown extent.
 
 Either a crash interrupted that write, and nobody was told of it, or it was acknowledged and damaged
 later. The replica cannot tell which, so its peers decide (Alagappan et al., "Protocol-Aware Recovery
@@ -17,7 +18,7 @@ after a power cut that tore the batch everywhere, the voters compare their logs:
 A voter that may not campaign could not restore the batch, so it shows an empty log. One that is down
 may have the only intact copy, and is waited for.
 
-Term and vote are never in doubt: the shell stores them twice before it reports them durable.
+Term and vote are never in doubt: the shell stores them in two files before it reports them durable.
 """
 
 from typing import Final

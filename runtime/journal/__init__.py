@@ -10,7 +10,8 @@ segments.py           the segment files, which are allocated and filled before t
 direct_io.py          writes whole blocks with O_DIRECT
 log_index.py          the positions of the entries on disk, and term, vote and commit
 reader.py             reads entries from disk
-dropped_batch.py      the record of an unreadable last batch, until the peers have decided it
+dropped_batch.py      the record of a log's unreadable end, until the peers have decided it
+vote_copy.py          a second copy of term and vote, which survives damage to the log's end
 salvage.py            recovers term, vote and the intact part of a damaged log
 snapshot_writer.py    the thread that stores the snapshot that logic's child streams
 snapshot_receiver.py  stores a snapshot received from the leader

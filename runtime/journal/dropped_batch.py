@@ -1,7 +1,7 @@
-"""The record of an unreadable last batch that recovery has dropped: `dropped.json`, next to the
+"""The record of a log's unreadable end, which recovery has dropped: `dropped.json`, next to the
 segments.
 
-The replica may have acknowledged that batch. The file is durable before the batch is dropped, and
+The replica may have acknowledged the batches there. The file is durable before they are dropped, and
 stays until the peers have decided the question (raft/doubt.py). A replica without peers has none.
 """
 
@@ -12,20 +12,42 @@ from attrs import asdict
 
 from ...raft.doubt import ANY_INDEX, LogEnd
 from ..replica.durable_files import replace
-from .records import RecordHeader
+from .records import (
+    RECORD_HEADER_BYTES,
+    SECTOR_BYTES,
+    TORN,
+    RecordHeader,
+    Scan,
+    decode_record_header,
+    is_blank,
+)
 
 FILE_NAME = "dropped.json"
 
 
-def doubted_end(header: RecordHeader | None, term: int) -> LogEnd | None:
-    """Return how far the log may have reached with a dropped batch, or None if it was certainly not
+def doubted_end(scan: Scan, term: int) -> LogEnd | None:
+    """Return how far a torn log may have reached, or None if the dropped part was certainly not
     acknowledged.
 
-    `header` is None if it is unreadable too. `term` is the newest term that is stored twice; the
-    replica has acknowledged nothing in a later one.
+    The replica has acknowledged nothing in a term after `term`.
     """
-    end = LogEnd(term, ANY_INDEX) if header is None else LogEnd(header.last_term, header.last)
+    assert scan.verdict == TORN
+    header = decode_record_header(scan.content, scan.bad_offset, scan.seed, scan.bad_offset)
+    if header is not None and _is_last_batch(scan, header):
+        end = LogEnd(header.last_term, header.last)
+    else:
+        end = LogEnd(term, ANY_INDEX)
     return end if 0 < end.term <= term else None
+
+
+def _is_last_batch(scan: Scan, header: RecordHeader) -> bool:
+    """Whether the damage spares the sector in which a further batch would begin, and none does.
+
+    That sector must hold some of this batch. If it is all zeros, it may have lost several batches.
+    """
+    end = scan.bad_offset + RECORD_HEADER_BYTES + header.body_bytes
+    in_last_sector = scan.content[end - end % SECTOR_BYTES : end]
+    return not is_blank(in_last_sector) and is_blank(scan.content[end:])
 
 
 def read(directory: Path) -> LogEnd | None:

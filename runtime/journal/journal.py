@@ -13,7 +13,7 @@ Recovery depends on how the previous process exited:
         the pages as clean. So recovery writes the batch again, into a new segment, whose header
         ends the old segment before the batch. If the batch is torn, it is dropped in the same way,
         and a replica with peers records that (dropped_batch.py).
-    Data that was synced is damaged.
+    Data that was synced is damaged or unreadable.
         `open` raises CorruptJournal with file and offset, and changes nothing. But if the replica
         has peers, it keeps the log up to the damage, and gets the rest from them (salvage.py).
 
@@ -42,13 +42,13 @@ from typing import Protocol
 
 from attrs import define, evolve, field, frozen
 
-from ...raft.doubt import LogEnd
+from ...raft.doubt import ANY_INDEX, LogEnd
 from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal, OperatorError
 from ..protocol import slots
 from ..protocol.snapshot_file import SnapshotHeader
 from ..replica.durable_files import create_directory
-from . import dropped_batch
-from .direct_io import BlockBuffer, huge_pages
+from . import dropped_batch, vote_copy
+from .direct_io import BlockBuffer
 from .log_index import Inconsistent, LogIndex
 from .reader import Extent, Reader
 from .records import (
@@ -61,7 +61,6 @@ from .records import (
     Record,
     Scan,
     SegmentHeader,
-    decode_record_header,
     encode_record_header,
 )
 from .salvage import NOTE_NAME, NOTHING_KNOWN, Note, salvage
@@ -78,8 +77,10 @@ from .segments import (
     filled_until,
     list_segments,
     read_header,
+    read_segment,
     segment_name,
 )
+from .vote_copy import Vote
 
 
 class Owner(Protocol):
@@ -116,13 +117,17 @@ class Journal:
     _buffer: BlockBuffer = field(factory=BlockBuffer, init=False)
     _opened: bool = field(default=False, init=False)
     torn: str | None = field(default=None, init=False)
-    """A description of the torn batch that recovery dropped, if any."""
+    """A description of the torn end that recovery dropped, if any."""
     note: Note | None = field(default=None, init=False)
     """The record of damage that the peers have not repaired yet (salvage.py)."""
     doubt: LogEnd | None = field(default=None, init=False)
     """Where a dropped batch may have ended, until the peers have decided it."""
-    _repeated_vote: tuple[int, int] = field(default=(0, 0), init=False)
-    """The newest term and vote that a batch before the last one is known to hold."""
+    _recovered_copy: Vote = field(default=Vote(), init=False)
+    """The second copy of term and vote, as recovery found it."""
+    _repeated_vote: Vote | None = field(default=None, init=False)
+    """That copy, once this process has synced it."""
+    _read_error: OSError | None = field(default=None, init=False)
+    """Why a block of the last segment that recovery has scanned was unreadable."""
     _has_peers: Callable[[bytes], bool] = field(default=lambda members: False, init=False)
     _first_entry_ns: int = field(default=0, init=False)
     _unsynced: bool = field(default=False, init=False)
@@ -242,15 +247,15 @@ class Journal:
             self._unsynced = False
 
     def repeat_vote(self) -> None:
-        """If the last batch has changed the term or the vote, store them again in another batch.
+        """Store term and vote a second time, unless this process has done so (vote_copy.py)."""
+        assert not self._unsynced, "the copy must never be newer than the log"
+        if self._vote != self._repeated_vote:
+            vote_copy.write(self.directory, self._vote, self.disk)
+            self._repeated_vote = self._vote
 
-        Recovery drops a damaged last batch, and a replica that forgot its vote could vote twice.
-        """
-        vote = self.log_index.term, self.log_index.voted_for
-        if vote != self._repeated_vote:
-            self.write(self.log_index.hard_state_slot())
-            self.sync()
-            self._repeated_vote = vote
+    @property
+    def _vote(self) -> Vote:
+        return Vote(self.log_index.term, self.log_index.voted_for)
 
     @property
     def is_marked(self) -> bool:
@@ -510,6 +515,7 @@ class Journal:
         self.log_index.begin(headers[0].first, headers[0].last_term, headers[0].last_time_ns)
         self.note = Note.read(self.directory)
         self.doubt = dropped_batch.read(self.directory)
+        self._recovered_copy = vote_copy.read(self.directory)
         try:
             for (_, path), header, following in zip(segments, headers, headers[1:], strict=False):
                 self._recover_segment(path, header, following.sealed)
@@ -525,6 +531,7 @@ class Journal:
             self._continue_from(covered)
         if self.note is not None:
             self._keep_promises(self.note, covered)
+        self._restore_vote()
 
     def _salvage(
         self,
@@ -536,10 +543,12 @@ class Journal:
         log_index = LogIndex()
         first = segments[0][1]
         log_index.begin(first.first, first.last_term, first.last_time_ns)
-        salvaged = salvage(segments, log_index)
+        salvaged = salvage(segments, log_index, self.disk)
         note = self.note if salvaged.note is None else salvaged.note.with_older(self.note)
         if note is None or not self._has_peers(_newest_members(salvaged.configurations, covered)):
             raise damage
+        if salvaged.is_torn and self.note is None:  # Under repair, it has acknowledged nothing.
+            self._record_doubt(LogEnd(max(note.term, self._recovered_copy.term), ANY_INDEX))
         self.note = note
         self.note.write(self.directory)
         self._remove([path for path, _ in reversed(segments[salvaged.at + 1 :])])
@@ -595,17 +604,27 @@ class Journal:
             self.disk.sync_directory(self.directory)
             self.doubt = None
 
-    def _record_doubt(self, scan: Scan, covered: SnapshotHeader | None) -> None:
-        """Record the torn batch at which the scan has stopped, if a commit may depend on it."""
-        if scan.bad_offset != scan.length:
-            return  # These bytes follow a mark, which a batch would have overwritten.
-        header = decode_record_header(scan.content, scan.bad_offset, scan.seed, scan.bad_offset)
-        end = dropped_batch.doubted_end(header, self.log_index.term)
-        if end is not None and self._has_peers(
-            _newest_members(self.log_index.configurations, covered)
-        ):
-            self.doubt = max(end, self.doubt or end)
-            dropped_batch.write(self.directory, self.doubt)
+    def _record_doubt(self, end: LogEnd) -> None:
+        self.doubt = max(end, self.doubt or end)
+        dropped_batch.write(self.directory, self.doubt)
+
+    def _drop_torn_end(self, path: Path, scan: Scan, covered: SnapshotHeader | None) -> None:
+        """Record that the log ends where the scan has stopped, in case a commit depends on more."""
+        if self._has_peers(_newest_members(self.log_index.configurations, covered)):
+            term = max(self.log_index.term, self._recovered_copy.term)
+            if end := dropped_batch.doubted_end(scan, term):
+                self._record_doubt(end)
+        elif self._read_error is not None:
+            raise self._read_error  # This is no unfinished write, and there is no other copy.
+        self.torn = f"{path} at offset {scan.bad_offset}: {scan.reason}; the rest was dropped"
+
+    def _restore_vote(self) -> None:
+        """If the log has lost the newest term or vote, it may have lost entries of that term too."""
+        copy, log_index = self._recovered_copy, self.log_index
+        if copy > self._vote:
+            self._record_doubt(LogEnd(copy.term, ANY_INDEX))
+            self.write(slots.pack_hard_state(copy.term, copy.voted_for, log_index.commit))
+            self.sync()
 
     def _refuse_gap(self, oldest: SegmentHeader, covered: SnapshotHeader | None) -> None:
         """Raise CorruptJournal if entries between the snapshot and the log are missing."""
@@ -674,11 +693,9 @@ class Journal:
             missing = path.with_name(segment_name(header.segment_id + 1))
             raise CorruptJournal(missing, 0, "it is missing, and with it the newest term and vote")
         if scan.verdict == TORN:
-            self._record_doubt(scan, covered)
-            self.torn = f"{path} at offset {scan.bad_offset}: {scan.reason}; the batch was dropped"
+            self._drop_torn_end(path, scan, covered)
         file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         size = os.fstat(file).st_size
-        self._repeated_vote = self.log_index.term, self.log_index.voted_for
         end = scan.synced
         current = self.current = Segment(path, file, header, size, self.disk, offset=end)
         current.filled = max(end, filled_until(file, size, end))
@@ -705,16 +722,16 @@ class Journal:
                 f"segment before it ends with entry {self.log_index.last} "
                 f"of term {self.log_index.last_term}",
             )
-        content = huge_pages(path.stat().st_size)  # Small pages would take as long as the disk.
-        with path.open("rb") as file:
-            scan = Scan(content[: file.readinto(content)], header.seed, sealed)
+        content, self._read_error = read_segment(path, self.disk)
+        scan = Scan(content, header.seed, sealed)
         waiting: list[Record] = []
         for record in scan:
             while waiting and waiting[0].end <= record.synced:
                 self._fold(path, header, waiting.pop(0))
             waiting.append(record)
         if scan.verdict == CORRUPT:
-            raise CorruptJournal(path, scan.bad_offset, scan.reason)
+            cause = f" ({self._read_error.strerror})" if self._read_error else ""
+            raise CorruptJournal(path, scan.bad_offset, scan.reason + cause)
         return scan, [record for record in waiting if record.body]
 
     def _fold(self, path: Path, header: SegmentHeader, record: Record) -> None:

@@ -28,11 +28,14 @@ If a record is invalid, `Scan` decides what that means:
     1  If the next segment's header says that the record was synced (`sealed`), it is corrupt.
     2  If a later record of the segment is valid, it is corrupt. Each batch is synced before the
        next is written, so the invalid one was durable. (`synced` of the later one says the same.)
-    3  Otherwise it is torn: it is the last batch, and no mark follows it. Either the process died
-       before the sync, and the batch was never acknowledged; or it was damaged later. A replica
-       with peers lets them decide (raft/doubt.py); a single one cannot tell. To make this
-       case rare, the journal writes a *mark* when it is idle and when it closes: a record with an
-       empty body, whose `synced` is its own offset. The next batch overwrites it.
+    3  If only zeros are left, the log ends here, unless this is the segment's first record.
+    4  Otherwise the end is torn. Either the process died before the sync, and the last batch was
+       never acknowledged; or a block was damaged later, with all the batches in it. A replica with
+       peers lets them decide (raft/doubt.py); a single one cannot tell. To make this case rarer,
+       the journal writes a *mark* when it is idle and when it closes: a record with an empty body,
+       whose `synced` is its own offset. The next batch overwrites it.
+
+A fault that leaves the file exactly as it was after an earlier batch passes for rule 3.
 """
 
 import struct
@@ -47,6 +50,7 @@ VERSION = 1
 SEGMENT_MAGIC = b"LFJOURNL"
 BLOCK_BYTES = 4096
 """The header has a block of its own, so that no later write changes its sectors."""
+SECTOR_BYTES = 512
 
 _SEGMENT = struct.Struct("<8sII16sQQQQqQ16sQ40x")
 _SEGMENT_CRC = slice(12, _SEGMENT.size)
@@ -252,14 +256,22 @@ class Scan:
                 offset, f"{reason}, and the records up to {self.sealed} were durable"
             )
             return
+        if offset > BLOCK_BYTES and is_blank(content[offset:]):
+            return
         later = _later_record(content, self.seed, offset)
         if later is not None:
             self._mark_corrupt(offset, f"{reason}, and the record after it at {later} is valid")
-        elif any(content[offset : offset + RECORD_HEADER_BYTES]):
+        else:
             self.verdict, self.bad_offset, self.reason = TORN, offset, reason
 
     def _mark_corrupt(self, offset: int, reason: str) -> None:
         self.verdict, self.bad_offset, self.reason = CORRUPT, offset, reason
+
+
+def is_blank(content: memoryview) -> bool:
+    """Return whether there are only zeros."""
+    starts = range(0, len(content), len(_ZEROS))
+    return all(_ZEROS.startswith(content[start : start + len(_ZEROS)]) for start in starts)
 
 
 def crc_of(body: memoryview) -> int:

@@ -32,7 +32,8 @@ from ...actors.protocol.slot_layout import EntryKind
 from ..protocol import slots
 from ..replica.durable_files import replace
 from .log_index import Inconsistent, LogIndex
-from .records import BLOCK_BYTES, Record, Scan, SegmentHeader, records_after
+from .records import BLOCK_BYTES, Record, Scan, SegmentHeader, is_blank, records_after
+from .segments import Disk, read_segment
 
 NOTE_NAME = "damaged.json"
 
@@ -89,11 +90,15 @@ class Salvage:
     """The offset in that segment up to which it is intact."""
     note: Note | None = None
     """The note to write, or None if term and vote are unknown."""
+    is_torn: bool = False
+    """Whether the log's end is unreadable too, so that it may have reached beyond the note."""
     configurations: list[tuple[int, bytes]] = Factory(list[tuple[int, bytes]])
     """The index and the body of each readable change of members, before and after the damage."""
 
 
-def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex) -> Salvage:
+def salvage(
+    segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex, disk: Disk
+) -> Salvage:
     """Index the records before the damage, and read term, vote and last entry from those after
     it."""
     result = Salvage(log_index)
@@ -101,7 +106,7 @@ def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex)
     gap = False
     for at, (path, header) in enumerate(segments):
         sealed = segments[at + 1][1].sealed if at + 1 < len(segments) else None
-        content = memoryview(path.read_bytes())
+        content, _ = read_segment(path, disk)
         if not gap:
             fits = (header.first, header.last_term) == (log_index.last + 1, log_index.last_term)
             result.at, result.end = at, BLOCK_BYTES
@@ -116,7 +121,10 @@ def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex)
             gap = result.end != sealed
         if gap:
             start = result.end if result.at == at else BLOCK_BYTES
-            rest.extend(records_after(content[:sealed], header.seed, start))
+            readable = list(records_after(content[:sealed], header.seed, start))
+            rest.extend(readable)
+            if sealed is None:
+                result.is_torn = not readable or not is_blank(content[readable[-1].end :])
     result.note = _note(result, segments, rest)
     result.configurations = _configurations(log_index, rest)
     return result

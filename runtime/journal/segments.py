@@ -34,7 +34,7 @@ from ..errors import (
     JournalFailed,
     NewerFormat,
 )
-from .direct_io import ZEROS, BlockBuffer, whole_blocks
+from .direct_io import ZEROS, BlockBuffer, huge_pages, whole_blocks
 from .records import BLOCK_BYTES, BadHeader, Buffer, LaterVersion, SegmentHeader
 
 SEGMENT_BYTES = 64 * 1024 * 1024
@@ -44,13 +44,16 @@ SHORT_LOG_FILLED_BYTES = 4 * 1024 * 1024
 """Until the log reaches SHORT_LOG_BYTES, only this much is zero-filled: most replicas started for a
 test or a trial never need two segments of zeros."""
 SPARE_NAME = "spare.tmp"
+BAD_BLOCKS_MAX = 16
+"""If more blocks of a segment are unreadable, the whole device has probably failed. It may come back
+with all its data, so nothing is dropped."""
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _Result = TypeVar("_Result")
 
 
 @frozen
 class Disk:
-    """The system calls that write to disk. Tests replace them."""
+    """The system calls that write to disk, or recover from it. Tests replace them."""
 
     write: Callable[[int, Sequence[Buffer], int], int] = os.pwritev
     sync: Callable[[int], None] = os.fdatasync
@@ -59,6 +62,7 @@ class Disk:
     unlink: Callable[[Path], None] = os.unlink
     rename_file: Callable[[Path, Path], None] = os.rename
     statvfs: Callable[[Path], os.statvfs_result] = os.statvfs
+    read: Callable[[int, Sequence[memoryview], int], int] = os.preadv
 
     def write_all(self, file: int, path: Path, parts: Sequence[Buffer], offset: int) -> None:
         """Write all parts at `offset`, usually in one system call."""
@@ -328,6 +332,34 @@ def list_segments(directory: Path) -> list[tuple[int, Path]]:
             missing = directory / segment_name(before + 1)
             raise CorruptJournal(missing, 0, f"the segment is missing, but {path.name} follows it")
     return segments
+
+
+def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
+    """Return a segment's content, and the error of its first unreadable block, if there is one.
+
+    Such blocks appear garbled, so that recovery treats them like any other damage.
+    """
+    content = huge_pages(path.stat().st_size)  # Small pages would take as long as the disk.
+    errors: list[OSError] = []
+    offset, step = 0, len(content)
+    with path.open("rb", buffering=0) as file:
+        while piece := content[offset : offset + step]:
+            try:
+                size = disk.read(file.fileno(), [piece], offset)
+            except OSError as error:
+                error.filename = path
+                if error.errno != errno.EIO or len(errors) == BAD_BLOCKS_MAX:
+                    raise
+                if step > BLOCK_BYTES:
+                    step = BLOCK_BYTES  # Find out which blocks are bad.
+                    continue
+                errors.append(error)
+                size = len(piece)
+                piece[:] = b"\xff" * size
+            if not size:
+                break
+            offset += size
+    return content[:offset], errors[0] if errors else None
 
 
 def read_header(

@@ -21,6 +21,8 @@ FINDINGS = {
     "emptied_member_counts_early": "counts toward a quorum",
     "sessions_left_out_of_snapshots": "I7|[Ss]ession",
     "slower_disk_never_ready": "is not ready after",
+    "block_taken_for_one_batch": "has lost committed entries",
+    "vote_lost_with_its_block": "recovers only",
 }
 PAYOUT_FINDINGS = {
     "slice_ends_by_count": "one slice of a preparation|has stopped preparing|a client waits",

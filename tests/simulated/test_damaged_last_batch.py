@@ -5,6 +5,7 @@ peers decide whether anything depends on it."""
 import pytest
 from counting import Add, Read
 from simulated_cluster import CLIENTS, Cluster
+from simulated_cluster.bad_blocks import BLOCK_BYTES, BadBlock
 
 
 def damage_last_batch(replica):
@@ -71,7 +72,7 @@ def test_entries_that_the_dropped_batch_had_overwritten_are_not_applied():
             cluster.run(0.005)
         cluster.network.cuts |= (no_clients := {(CLIENTS, replica.id) for replica in cluster})
         leader = cluster.leader(other_than=deposed).consensus.raft
-        # A batch that also changed the term would not be the last.
+        # The batch must not also change the term.
         cluster.network.cuts = no_clients | {(leader.id, deposed.id)}
         cluster.network.release()
         cluster.run_until(lambda: deposed.consensus.raft.term == leader.term)
@@ -135,6 +136,32 @@ def test_the_cluster_waits_for_the_member_with_the_only_intact_copy(in_header):
         cluster.converge()
         assert cluster.query("a", Read()).value == 11
         cluster.run_until(lambda: not damaged.is_in_doubt)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("kind", ["garbled", "zeroed", "unreadable"])
+def test_the_cluster_waits_for_the_only_intact_copy_of_a_block(kind):
+    """The member that is behind has the first batch of that block, but not the others."""
+    with Cluster("counting:app", idle_digest_ms=0) as cluster:
+        leader, (damaged, behind) = cluster.leader(), cluster.followers()
+        cluster.ask("a", Add(1))
+        while damaged.log_end[1] % BLOCK_BYTES > 64:
+            cluster.ask("a", Add(1))
+            cluster.run(0.01)
+        behind.cut_power()
+        totals = [cluster.ask("a", Add(1)).value for _ in range(8)]
+        leader.cut_power()
+        damaged.cut_power()
+        path, end = damaged.log_end
+        damaged.damage_block(BadBlock.draw(cluster.rng, path, kind, BLOCK_BYTES, end))
+        damaged.start()
+        behind.start()
+        cluster.run(3)
+        assert damaged.is_up and cluster.current_leader() is None
+
+        leader.start()
+        cluster.converge()
+        assert cluster.query("a", Read()).value == totals[-1]
 
 
 def test_a_member_that_has_the_batch_is_elected_while_the_leader_is_down():

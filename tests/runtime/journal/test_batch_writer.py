@@ -13,6 +13,7 @@ from samples.journal_samples import OWNER, entries, entry, heads
 
 from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.errors import DISK_FULL, FSYNC_FAILED, JournalFailed
+from leftfold.runtime.journal import vote_copy
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.records import BLOCK_BYTES, Scan, encode_record_header
 from leftfold.runtime.protocol import slots
@@ -67,7 +68,7 @@ def test_a_new_vote_is_written_twice(rings, journal, monkeypatch):
     rings.process.repeats_votes = True
     rings.persist.write(vote := slots.pack_hard_state(2, 3, 1))
     assert rings.process.work()
-    assert by_python == [vote, vote]
+    assert by_python == [vote] and vote_copy.read(journal.directory) == (2, 3)
 
 
 def test_c_writes_the_same_record_as_python(rings, journal, monkeypatch):

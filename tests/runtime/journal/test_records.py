@@ -183,7 +183,8 @@ def test_a_record_at_the_wrong_offset_is_not_read():
     content[length - 1024 : length - 1024 + len(third)] = third
     misplaced = content[: offsets[3]] + third + ZEROS
 
-    assert scan(content)[1].verdict == INTACT
+    assert scan(content)[0] == bodies()
+    assert scan(content)[1].verdict == TORN
     assert scan(misplaced)[0] == bodies()[:3]
     assert scan(misplaced)[1].verdict == TORN
 

@@ -29,6 +29,7 @@ loop.py        the clock, and the queue of events, which is also an asyncio loop
 network.py     connections, distances, bandwidth and partitions
 regions.py     clusters whose replicas are far apart
 disk.py        lost and torn writes, and a full disk
+bad_blocks.py  sectors and blocks that go bad after their sync
 checks.py      the invariants
 interpreter.py what it takes to run many replicas in one interpreter
 campaign.py    one seed of a campaign, and the rare paths that campaigns must reach

@@ -12,6 +12,7 @@ from functools import partial
 from attrs import evolve
 
 from .campaign import APPS, RARE_PATHS, run_seed
+from .faults import FAULTS
 from .planted import PLANTED
 
 
@@ -24,7 +25,7 @@ def seeds_in(text):
 def run(options, seed):
     """The outcome, with its error as text, so that another process can take it."""
     with PLANTED[options.plant]() if options.plant else contextlib.nullcontext():
-        outcome = run_seed(seed, options.app)
+        outcome = run_seed(seed, options.app, options.fault)
     if outcome.error is None:
         return outcome
     text = f"{outcome.error!r:.300}"
@@ -48,6 +49,8 @@ def main():
     parser.add_argument("--timeline", action="store_true", help="print each seed's whole timeline")
     parser.add_argument("--plant", choices=PLANTED, help="put this bug into the product first")
     parser.add_argument("--app", choices=APPS, help="default: the seeds take turns")
+    faults = [fault.__name__ for fault in FAULTS]
+    parser.add_argument("--fault", choices=faults, help="add much of this fault to every seed")
     parser.add_argument("--jobs", type=int, default=1, help="how many seeds run at once")
     parser.add_argument("--first", action="store_true", help="stop at the first seed that fails")
     options = parser.parse_args()

@@ -18,6 +18,7 @@ from generated_apps.open_bugs import OPEN_BUGS
 from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.runtime.replica.config import KIB
 
+from .bad_blocks import KINDS
 from .checks import require
 from .cluster import Cluster
 from .faults import FAULTS
@@ -50,6 +51,8 @@ REPORTED_PATHS = {
     "damaged journal": "The journal was damaged",
     "damaged last batch": "has a damaged last batch",
     "damaged snapshot": "has a damaged snapshot",
+    **{f"{kind} block": f"a block that is {kind}" for kind in KINDS},
+    "journal beyond repair": "refuses its journal",
     "connection reset": "has a connection to",
     "prepared build": "Preparing the state",
     "emptied disk": "loses its disk",
@@ -90,7 +93,8 @@ class Outcome:
         return not any(re.search(pattern, str(self.error)) for pattern in OPEN_BUGS)
 
 
-def run_seed(seed, app=None):
+def run_seed(seed, app=None, fault=None):
+    """`fault` names one that strikes as often as all that the seed draws."""
     began_s = time.process_time()
     rng = random.Random(f"campaign {seed}")
     app = app or TURNS[seed % len(TURNS)]
@@ -100,7 +104,7 @@ def run_seed(seed, app=None):
     small_actors = (0, preparation.SMALL_ACTORS)[seed % 2]  # 0: every upgrade is prepared.
     try:
         with cluster, mock.patch.object(preparation, "SMALL_ACTORS", small_actors):
-            history = _run(cluster, rng, trial)
+            history = _run(cluster, rng, trial, fault)
     except Exception as raised:  # noqa: BLE001 - it is the finding
         error = raised
     for name, text in REPORTED_PATHS.items():
@@ -130,9 +134,10 @@ def _draw_cluster(seed, rng, trial):
     return Cluster(trial.build, size, seed=seed, start=False, hardware=hardware, **settings)
 
 
-def _run(cluster, rng, trial):
+def _run(cluster, rng, trial, fault):
     actions = rng.sample(FAULTS, rng.randint(1, 5))
     actions += rng.sample(trial.operations, rng.randint(0, 3))
+    actions += [action for action in FAULTS if action.__name__ == fault] * len(actions)
     cluster.costs = trial.costs
     cluster.note(f"{len(cluster.replicas)} replicas, with {[a.__name__ for a in actions]}")
     cluster.note(f"a commit takes up to {cluster.hardware.commit_ns // MS} ms; {trial.costs}")

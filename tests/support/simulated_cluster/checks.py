@@ -64,6 +64,10 @@ class Checks:
         """The longest log that each replica has ever had on disk."""
         self._owed = defaultdict(int)
         """The committed entries that each replica has held, and must hold while it counts."""
+        self._lost = {}
+        """The same, as of the moment at which its disk was damaged."""
+        self._promised = defaultdict(lambda: (0, 0))
+        """The newest term and vote on which each replica has acted."""
         self._committed_at_start = {}
         self._applied = {}
         self._leaders = {}
@@ -83,11 +87,25 @@ class Checks:
 
     def emptied(self, replica):
         self._durable.pop(replica.id, None)
+        self._promised.pop(replica.id, None)
+        self._lost.pop(replica.id, None)
 
     def lost_unnoticed(self, replica):
         """It may vote while it lacks entries, for a candidate that has them."""
-        self.emptied(replica)
-        self._owed.pop(replica.id, None)
+        self._durable.pop(replica.id, None)
+        self._lost[replica.id] = self._owed.pop(replica.id, 0)
+
+    def recovered(self, replica, journal):
+        """A member knows its vote, and knows of each committed entry that it no longer has."""
+        id, log, note, doubt = replica.id, journal.log_index, journal.note, journal.doubt
+        vote, promised = (log.term, log.voted_for), self._promised[id]
+        require(vote >= promised, f"replica {id} votes for {promised}, but recovers only {vote}")
+        known = max(log.last, note.last if note else 0, doubt.index if doubt else 0)
+        lost = self._lost.pop(id, 0)
+        require(
+            known >= lost,
+            f"replica {id} has lost committed entries up to {lost}, but knows of none after {known}",
+        )
 
     def ready(self, replica, index):
         committed, consensus = self._committed_at_start[replica.id], replica.generation.consensus
@@ -193,6 +211,7 @@ class Checks:
                     (durable.term, durable.last) >= (term, index),
                     f"I4: replica {id} acknowledges entry {index} in term {term}, with {durable}",
                 )
+                self._promised[id] = max(self._promised[id], (term, 0))
                 if repairing:
                     self.reached["acknowledgement under repair"] += 1
                 else:
@@ -206,6 +225,7 @@ class Checks:
             durable.term > term or (durable.term, durable.voted_for) == (term, candidate),
             f"I4: replica {id} votes for {candidate} in term {term}, with {durable}",
         )
+        self._promised[id] = max(self._promised[id], (term, candidate))
         self._counts(id)
 
     def _counts(self, id):

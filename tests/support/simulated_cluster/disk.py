@@ -9,12 +9,12 @@ import errno
 import os
 from pathlib import Path
 
+from leftfold.runtime.journal.records import BLOCK_BYTES, SECTOR_BYTES
 from leftfold.runtime.journal.segments import Disk
 
+from . import bad_blocks
 from .loop import US
 
-SECTOR_BYTES = 512
-BLOCK_BYTES = 4096
 BLOCKS = 1 << 20
 
 
@@ -42,7 +42,7 @@ class SimulatedDisk:
         self._removed = 0
         self.calls = Disk(
             self._write, self._sync, self._sync_all, self._allocate, self._unlink, self._rename,
-            self._statvfs,
+            self._statvfs, bad_blocks.preadv,
         )  # fmt: skip
 
     def cut_power(self):

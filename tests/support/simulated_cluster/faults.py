@@ -9,6 +9,7 @@ import contextlib
 
 from leftfold.tools.history.log_reader import open_history
 
+from .bad_blocks import KINDS, SIZES, BadBlock
 from .cluster import Refused
 from .hardware import HOSTS
 from .loop import MS, SECOND
@@ -274,16 +275,20 @@ async def full_disk(chaos):
 @fault
 async def lost_disk(chaos):
     replica = chaos.victim()
-    is_founder = replica.identity.founders and not replica.identity.joining
-    if chaos.may_lose_a_disk() and is_founder:
+    if chaos.may_lose_a_disk() and _is_founder(replica):
         replica.empty_disk()
         await chaos.start_later(replica)
+
+
+def _is_founder(replica):
+    """Only such a member can start again with an empty disk."""
+    return replica.identity.founders and not replica.identity.joining
 
 
 @fault
 async def damaged_journal(chaos):
     replica = chaos.victim()
-    if chaos.may_lose_a_disk():
+    if chaos.may_lose_a_disk() and replica.when_journal_is_refused is None:
         replica.damage_journal()
         await chaos.start_later(replica)
 
@@ -310,9 +315,38 @@ async def damaged_last_batch(chaos):
         return
     replica.kill()
     await chaos.a_while()
-    if chaos.may_lose_a_disk() and not replica.is_up and replica.may_drop_last_batch:
+    is_untouched = replica.has_served and not replica.is_up
+    if chaos.may_lose_a_disk() and is_untouched and replica.may_drop_last_batch:
         replica.damage_last_batch(in_header=chaos.rng.random() < 0.3)
     await chaos.start_later(replica)
+
+
+@fault
+async def bad_block(chaos):
+    """It shows after a power cut, which may have reached the other replicas too, one by one."""
+    cluster, rng, replica = chaos.cluster, chaos.rng, chaos.victim()
+    others = [other for other in cluster.running if other is not replica and rng.random() < 0.4]
+    for victim in (*others, replica):
+        await asyncio.sleep(0.2 * rng.random())
+        victim.cut_power()
+    if chaos.may_lose_a_disk() and replica.has_served and _is_founder(replica):
+        block = _draw_bad_block(rng, replica)
+        if not block.leaves_no_trace:
+            replica.damage_block(block)
+            replica.when_journal_is_refused = lambda: (replica.empty_disk(), replica.start())
+    await asyncio.gather(*map(chaos.start_later, (*others, replica)))
+
+
+def _draw_bad_block(rng, replica):
+    """Half of them are at the end of the log, which is the hardest place."""
+    path, position = replica.log_end
+    if rng.random() < 0.5:
+        patterns = ("journal/*.log", "journal/vote", "snapshots/*.lfs")
+        path = rng.choice(
+            sorted(path for each in patterns for path in replica.directory.glob(each))
+        )
+        position = rng.randrange(len(path.read_bytes().rstrip(b"\0")) or 1)
+    return BadBlock.draw(rng, path, rng.choice(KINDS), rng.choice(SIZES), position)
 
 
 # The operator

@@ -9,7 +9,10 @@ from types import SimpleNamespace
 from unittest import mock
 
 from leftfold.actors.machine.machine import Machine
+from leftfold.runtime.protocol.snapshot_file import _Reader
 from leftfold.shm import Counters
+
+from .bad_blocks import FallibleFile
 
 _views = {}
 host = {}
@@ -22,7 +25,7 @@ logic = None
 @contextlib.contextmanager
 def shared(loop):
     """Keep logic from freezing and collecting all objects, from mapping files for good, and from
-    forking to try an import."""
+    forking to try an import. Let reads of snapshots fail at bad sectors."""
     attach, clock = Counters.attach, SimpleNamespace(monotonic=loop.time)
     _freeze_once()
     try:
@@ -32,6 +35,7 @@ def shared(loop):
             mock.patch.object(Counters, "attach", lambda path, role, **_: attach(path, role)),
             mock.patch("leftfold.runtime.logic.process.in_child", lambda trial: trial()),
             mock.patch("leftfold.runtime.client.cluster_client.time", clock),
+            mock.patch.object(_Reader, "open", lambda path: _Reader(path, FallibleFile(path))),
         ):
             yield
     finally:

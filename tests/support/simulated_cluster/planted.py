@@ -12,6 +12,7 @@ from leftfold.raft import core, repair
 from leftfold.runtime.consensus.fast_path.leader import LeaderLoop
 from leftfold.runtime.consensus.leader_commit import LeaderCommit
 from leftfold.runtime.consensus.readiness import Readiness
+from leftfold.runtime.journal import dropped_batch, vote_copy
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.logic import preparer
 from leftfold.runtime.protocol import slots
@@ -117,6 +118,18 @@ def timers_inherit_no_causes():
     return mock.patch.object(Context, "_is_repeated_by_restore", lambda _: False)
 
 
+# Bugs of release 0.4.0
+
+
+def block_taken_for_one_batch():
+    """The header of the first unreadable batch says where the log ended."""
+    return mock.patch.object(dropped_batch, "_is_last_batch", lambda *_: True)
+
+
+def vote_lost_with_its_block():
+    return mock.patch.object(vote_copy, "read", lambda _: vote_copy.Vote())
+
+
 PLANTED = {
     bug.__name__: bug
     for bug in (
@@ -134,5 +147,7 @@ PLANTED = {
         effect_keys_depend_on_the_job,
         timers_forget_their_causes,
         timers_inherit_no_causes,
+        block_taken_for_one_batch,
+        vote_lost_with_its_block,
     )
 }

@@ -227,6 +227,7 @@ class JournalProcess(Process):
             self.process = start_journal(wiring, self._packets, self.disk.calls, threaded=False)
             self.disk.on_sync = self._synced
             self._synced(None)
+            self.replica.cluster.checks.recovered(self.replica, self.process.journal)
         process = self.process
         is_waiting = self._work(process)
         writer = process.snapshot_writer

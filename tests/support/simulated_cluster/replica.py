@@ -11,7 +11,7 @@ import socket
 
 from attrs import evolve
 
-from leftfold.runtime.errors import JournalFailed, OperatorError
+from leftfold.runtime.errors import CorruptJournal, JournalFailed, OperatorError
 from leftfold.runtime.journal import dropped_batch
 from leftfold.runtime.journal.records import BLOCK_BYTES, TORN, Scan, SegmentHeader
 from leftfold.runtime.journal.segments import list_segments
@@ -67,6 +67,8 @@ class Replica:
         self.has_served = False
         """Whether it has been ready since its disk was new, or last damaged."""
         self.is_damaged_on_purpose = False
+        self.when_journal_is_refused = None
+        """If set, it is called in place of a report that the journal is beyond repair."""
         self.reports = []
         """What its processes have told the supervisor, in all generations."""
         self.generation = None
@@ -208,6 +210,20 @@ class Replica:
         self.note("has a damaged last batch")
         self.cluster.checks.lost_unnoticed(self)
 
+    def damage_block(self, block):
+        """Let a BadBlock strike while it is down."""
+        assert not self.is_up, f"{self} is running"
+        block.strike()
+        self.note(f"has {block}")
+        self.has_served, self.is_damaged_on_purpose = False, True
+        self.cluster.checks.lost_unnoticed(self)
+
+    @property
+    def log_end(self):
+        """Its newest segment, and the offset of the last byte of the last batch there."""
+        path, records = self._newest_segment()
+        return path, [record for record in records if record.body][-1].end - 1
+
     @property
     def may_drop_last_batch(self):
         """Whether damage to it would look like a torn write: no mark or snapshot shows its sync."""
@@ -327,6 +343,10 @@ class Generation:
             replica.reached["crash in a disk call"] += 1
             replica._interruption()
         except (OperatorError, JournalFailed) as error:
+            if isinstance(error, CorruptJournal) and replica.when_journal_is_refused:
+                replica.end(f"refuses its journal: {error.why}")
+                replica.when_journal_is_refused()
+                return 0
             replica.failure = error.sentence if isinstance(error, JournalFailed) else str(error)
             self.report({"fatal": replica.failure})
             replica.end("exits", state="failed")
@@ -341,6 +361,7 @@ class Generation:
         replica.cluster.reported(replica, fields)
         if "ready" in fields:
             replica.state, replica.has_served = "ready", True
+            replica.when_journal_is_refused = None
         elif "settled" in fields:
             self._is_settled = True
             self._soon(self._close_if_drained)

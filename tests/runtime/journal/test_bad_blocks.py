@@ -1,0 +1,150 @@
+"""Whichever sector or block goes bad, a member refuses to start, or knows its vote and how far its log
+may have reached."""
+
+import errno
+import random
+import shutil
+from collections import Counter
+
+import pytest
+from attrs import evolve
+from samples.journal_samples import OWNER, entries
+from simulated_cluster.bad_blocks import KINDS, SIZES, BadBlock, preadv
+
+from leftfold.raft.doubt import ANY_INDEX, LogEnd
+from leftfold.runtime.errors import CorruptJournal, OperatorError
+from leftfold.runtime.journal import vote_copy
+from leftfold.runtime.journal.journal import Journal
+from leftfold.runtime.journal.records import BLOCK_BYTES, RECORD_HEADER_BYTES
+from leftfold.runtime.journal.segments import Disk
+from leftfold.runtime.protocol import slots
+
+DISK = Disk(sync=lambda _: None, sync_all=lambda _: None, read=preadv)
+
+
+def opened(directory, *, has_peers=True, disk=DISK, blocks=3):
+    size = blocks * BLOCK_BYTES
+    return Journal.open(
+        directory, OWNER, segment_bytes=size, disk=disk, has_peers=lambda _: has_peers
+    )
+
+
+def append(journal, body_bytes=64):
+    """Write one entry, with a new term and vote for every seventh. Return the batch's offset."""
+    index, offset = journal.log_index.last + 1, journal.current.offset
+    term = 1 + index // 7
+    run = entries(index, index, term=term, body_bytes=body_bytes)
+    journal.write(run + slots.pack_hard_state(term, 1 + term % 3, index - 1))
+    journal.sync()
+    journal.repeat_vote()
+    return offset
+
+
+def written(directory, batches, **options):
+    journal = opened(directory, **options)
+    offsets = [append(journal) for _ in range(batches)]
+    journal.abandon()
+    return journal, offsets
+
+
+def overwrite(path, offset, content):
+    with path.open("r+b") as file:
+        file.seek(offset)
+        file.write(content)
+
+
+def recovered(directory, **options):
+    journal = opened(directory, **options)
+    journal.abandon()
+    return journal
+
+
+def outcome_of_recovery(directory, before):
+    try:
+        recovered(directory)
+    except CorruptJournal:
+        return "refused"
+    journal = recovered(directory)  # What it knows must survive another start.
+    log, note = journal.log_index, journal.note
+    assert (log.term, log.voted_for) == (before.term, before.voted_for)
+    known = LogEnd(note.last_term, note.last) if note else LogEnd(log.last_term, log.last)
+    assert max(known, journal.doubt or known) >= LogEnd(before.last_term, before.last)
+    return "started"
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 25))]
+)
+def test_no_promise_is_forgotten(tmp_path, kind, seed):
+    rng, outcomes = random.Random(f"{kind} {seed}"), Counter()
+    journal = opened(tmp_path / "intact")
+    for _ in range(rng.randrange(30, 60)):
+        append(journal, rng.choice((8, 64, 64, 600)))
+    rng.choice((journal.close, journal.abandon))()
+    places = [
+        (path.name, size, offset)
+        for path in sorted(journal.directory.iterdir())
+        for size in SIZES
+        for offset in range(0, path.stat().st_size, size)
+    ]
+    for name, size, offset in places:
+        copy = shutil.copytree(journal.directory, tmp_path / "damaged")
+        block = BadBlock.draw(rng, copy / name, kind, size, offset)
+        if not block.leaves_no_trace:
+            block.strike()
+            outcomes[outcome_of_recovery(copy, journal.log_index)] += 1
+        shutil.rmtree(copy)
+    assert outcomes["started"] > 2 * outcomes["refused"]
+
+
+def test_a_last_batch_whose_header_reads_as_zeros_is_doubted(tmp_path):
+    journal, offsets = written(tmp_path, 5)
+    overwrite(journal.current.path, offsets[-1], bytes(RECORD_HEADER_BYTES))
+    assert recovered(tmp_path).doubt == LogEnd(1, ANY_INDEX)
+
+
+def test_a_log_that_ends_cleanly_before_its_newest_vote_is_doubted(tmp_path):
+    journal, offsets = written(tmp_path, 9)
+    overwrite(journal.current.path, offsets[3], bytes(BLOCK_BYTES))
+    journal = recovered(tmp_path)
+    assert (journal.log_index.last, journal.doubt) == (3, LogEnd(2, ANY_INDEX))
+
+
+def test_damage_in_the_middle_does_not_hide_damage_at_the_end(tmp_path):
+    journal, offsets = written(tmp_path, 6)
+    for offset in (offsets[1], offsets[-1]):
+        overwrite(journal.current.path, offset, b"garbled!")
+    journal = recovered(tmp_path)
+    assert (journal.note.last, journal.doubt) == (5, LogEnd(1, ANY_INDEX))
+
+
+@pytest.mark.parametrize("has_older_copy", [False, True])
+def test_the_log_decides_after_a_release_that_kept_no_copy_of_the_vote(tmp_path, has_older_copy):
+    written(tmp_path, 9)
+    (tmp_path / vote_copy.FILE_NAME).unlink()
+    if has_older_copy:
+        vote_copy.write(tmp_path, vote_copy.Vote(1, 2), DISK)
+    journal = recovered(tmp_path)
+    journal.repeat_vote()
+    assert journal.doubt is None and vote_copy.read(tmp_path) == (2, 3)
+
+
+@pytest.mark.parametrize("batch", [0, -1])
+def test_a_lone_replica_drops_no_unreadable_block(tmp_path, batch):
+    journal, offsets = written(tmp_path, 30)
+    block = BadBlock.draw(None, journal.current.path, "unreadable", BLOCK_BYTES, offsets[batch])
+    block.strike()
+    with pytest.raises(OperatorError, match="Input/output error"):
+        opened(tmp_path, has_peers=False)
+    assert block.path.read_bytes() == block.content
+
+
+def test_nothing_is_dropped_while_the_whole_device_fails(tmp_path):
+    def fail(*_):
+        raise OSError(errno.EIO, "Input/output error")
+
+    written(tmp_path, 5, blocks=32)
+    with pytest.raises(OperatorError, match=r"Input/output error \(.*00000001.log"):
+        opened(tmp_path, disk=evolve(DISK, read=fail))
+    assert recovered(tmp_path).log_index.last == 5
