@@ -21,6 +21,10 @@ HOLDS_MAX = SOURCES_MAX = 64
 HOLDS_RESERVE = 16
 """For posts that cannot be refused (machine/legacy/shared_limits.py)."""
 SENDERS_MAX = 1_024
+RETURNS_KEPT_MAX = 10_000
+"""How many returned posts are remembered for each other cluster."""
+TERMS_KEPT_MAX = 1_000
+"""For this many terms after a restore, the posts that it has forgotten are recognized."""
 STREAM_NAME_BYTES_MAX = 128
 CLUSTER_NAME_MAX = 48
 DEAD_LETTERS_MAX = 100

@@ -7,7 +7,7 @@ and the sender's `@on_returned` method gets it.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Literal
 
 import msgspec
@@ -17,6 +17,7 @@ from .codec.field_types import FIELD_TYPES
 from .fields.text_keys import Key
 from .limits import CLUSTER_NAME_MAX
 from .message import message_id, message_names
+from .protocol.slot_layout import RawEvent
 
 POST = 0
 """The message id and the actor type of an event that holds a post."""
@@ -76,6 +77,9 @@ class Post:
     posted: tuple[Int63, Int63] | msgspec.UnsetType = msgspec.UNSET
     """On the way back, the position of the command that posted it, in the sender's log. The stamp is
     then the other cluster's. Clusters before version 6 neither write nor read it."""
+    original: Stamp | msgspec.UnsetType = msgspec.UNSET
+    """On the way back, the stamp with which it was sent. Unlike `posted`, it tells apart the posts
+    of one command, and those before and after a restore. It exists from cluster version 10 on."""
 
 
 _decoder = msgspec.msgpack.Decoder(Post)
@@ -99,6 +103,17 @@ def by_id(command: EncodedCommand, ids: Mapping[str, int]) -> EncodedCommand:
     name, _, body = command.body.partition(b"\0") if not command.message_id else (b"", b"", b"")
     id = ids.get(name.decode(errors="replace")) if name else None
     return command if id is None else evolve(command, message_id=id, body=body)
+
+
+def is_hold_of_posts(name: str) -> bool:
+    """Whether `hold_name` made this name."""
+    return name.startswith(hold_name(""))
+
+
+def posts_in(events: Iterable[RawEvent], hold: str) -> Iterator[Post]:
+    """The posts among these events that the hold with this name keeps."""
+    posts = (decode_post(event.body) for event in events if event.message_id == POST)
+    return (post for post in posts if hold_name(post.to) == hold)
 
 
 def hold_name(cluster: str) -> str:

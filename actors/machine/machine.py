@@ -228,6 +228,7 @@ class Machine:
         assert time_ns >= state.time_ns, f"log time goes back at entry {index}"
         if kind == EntryKind.TERM_START:
             sweeps.note_jump(state, index, time_ns)
+            state.streams.note_term(index, time_ns, self.active_rules)
             state.jumps_ns += time_ns - state.time_ns
         state.index = index
         state.time_ns = time_ns
@@ -267,8 +268,7 @@ class Machine:
             self.drop_holds()
         run = self._slots.run()
         if run:
-            # The CRC-32 of the whole run equals the chained CRC-32 of its slots, and takes one
-            # call.
+            # One call suffices: the CRC-32 of a run equals the chained CRC-32 of its slots.
             state.digest = crc32(run, state.digest)
         return run
 

@@ -9,13 +9,15 @@ A source's position changes in the same step as the command that its message bec
 (machine/requests/imports.py), so each message is applied exactly once.
 """
 
-from attrs import Factory, define, evolve, frozen
+from attrs import Factory, define, evolve, field, frozen
 from msgspec import UNSET, UnsetType
 
 from ..limits import HOLD_AGE_NS, HOLD_BYTES, HOLDS_MAX, HOLDS_RESERVE, SECOND_NS
 from ..post import Stamp
+from ..protocol.rules import Rules
 from ..protocol.slot_layout import EVENT
 from .retained_events import Position, RetainedEvents
+from .returned_posts import ReturnedPosts
 
 RETRY_MARK = "#"
 
@@ -107,6 +109,19 @@ class Streams:
     with new keys."""
     tracking: dict[str, Tracking] | UnsetType = UNSET
     """By source. While unset it is left out of snapshots, as cluster versions before 6 require."""
+    returns: ReturnedPosts | UnsetType = field(default=UNSET, repr=False)
+    """Unset before cluster version 10, for the same reason."""
+
+    def returned_posts(self) -> ReturnedPosts:
+        """Return `returns`, which is set by its first use."""
+        if self.returns is UNSET:
+            self.returns = ReturnedPosts()
+        return self.returns
+
+    def note_term(self, index: int, time_ns: int, rules: Rules) -> None:
+        """A term starts, which may be the first after a restore."""
+        if rules.posts_returned_once:
+            self.returned_posts().note_term(index, time_ns)
 
     def tracking_of(self, source: str) -> Tracking | None:
         """None unless an importer of this source stores dead letters."""

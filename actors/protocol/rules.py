@@ -223,6 +223,9 @@ class Rules:
     those that needed more than one."""
     effect_keys_named = Rule(10)
     """`context.start` takes the name of the effect's key. Before, that raised `TypeError`."""
+    posts_returned_once = Rule(10)
+    """A post comes back at most once, and not at all if a restore has forgotten that it was sent
+    (machine_state/returned_posts.py). Before, every return reached the sending actor."""
 
 
 def __getattr__(name: str) -> int:

@@ -5,6 +5,7 @@ and entries it is zero-padded to a multiple of 8 bytes. All integers are little-
 statuses, entry kinds and layouts are all imported from this file, so the numbers agree everywhere.
 """
 
+from collections.abc import Iterator
 from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
@@ -204,3 +205,11 @@ def reply_slot(
     length = REPLY.size + len(body)
     head = REPLY.pack(length, type_, tag, session, request, index, ordinal, status, version)
     return head + body + PADDINGS[length & 7]
+
+
+def events_of(run: bytes) -> Iterator[RawEvent]:
+    """The events in a run of slots."""
+    at = 0
+    while at < len(run):
+        yield parse_event(run, at)
+        at += (HEADER.unpack_from(run, at)[0] + 7) & ~7

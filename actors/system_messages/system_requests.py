@@ -386,6 +386,8 @@ class KeepHold(Command[HoldPosition]):
 @system_message(10)
 class ReleaseHold(Command[Done]):
     name: str
+    checked: Position | None = added(since=10, default=None)
+    """The sender has found no unsent post up to here. Refuse if the hold has one after that."""
 
 
 # Import

@@ -21,6 +21,7 @@ from attrs import define, field
 
 from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES
 from ...actors.machine_state.streams import Hold, SinkEnd
+from ...actors.post import is_hold_of_posts
 from ...actors.system_messages.system_requests import (
     Events,
     KeepHold,
@@ -223,14 +224,25 @@ class Exporter:
         event = next(events_of(events.run), None)
         is_ours = event and event.position == end.position and end.time_ns in (0, event.time_ns)
         if events.floor < end.position and not is_ours:
-            release = f"`leftfold streams --release {quote(self.hold_name)}`"
             raise OperatorError(
                 f"{self.sink.location} ends with an event {position_text(end.position)} that this cluster "
                 "never emitted: it is another cluster's, or this one was restored to an earlier "
                 "time. Keep it as it is, and export to a new stream or file."
-                + ("" if hold is None else f" Its hold still keeps events: end it with {release}.")
+                + self._advice_on(hold)
             )
         return end.position
+
+    def _advice_on(self, hold: Hold | None) -> str:
+        """What else it takes to move to a new stream."""
+        if is_hold_of_posts(self.hold_name):
+            return (
+                " That one gets the posts that are waiting. Let the other cluster import all of the "
+                "old stream first."
+            )
+        if hold is None:
+            return ""
+        release = f"`leftfold streams --release {quote(self.hold_name)}`"
+        return f" Once that export has started, end the old one's hold with {release}."
 
     async def _count_to(self, end: SinkEnd, hold: Hold) -> Position | None:
         """The position of a sink whose last message is gone, as in a work queue.
@@ -271,6 +283,13 @@ class Exporter:
     async def _gap(self) -> OperatorError:
         overview = await self.cluster.query(ReadOverview())
         hold, floor = overview.holds.get(self.hold_name), position_text(overview.floor)
+        has_all_unsent = hold is not None and hold.position >= overview.floor
+        if has_all_unsent and self._end is None and is_hold_of_posts(self.hold_name):
+            return OperatorError(
+                f"{self.sink.location} is empty, and the posts up to {floor} are no longer kept. They "
+                "were all exported before, so none is lost if the other cluster has imported all of "
+                "the earlier stream. Then add --accept-gap, for this start only."
+            )
         cause = f": its hold was dropped, since {hold.dropped}" if hold and hold.dropped else ""
         return OperatorError(
             f"{self.sink.location} lacks the events after {position_text(self.position)}, and those "

@@ -76,6 +76,8 @@ class Importer:
                 messages, requests = await self._read(position)
                 continue
             await poll.wait(found_work=True)
+            if not position and requests[0].post is not None:
+                self._check_first_post(messages[0])
             count = self._before_gap(messages, position)
             taking = asyncio.create_task(self._take(messages[:count], requests[:count]))
             gap = messages[count : count + 1]
@@ -172,10 +174,20 @@ class Importer:
             problem = (
                 f"Messages of {self.source.location} after {position}, up to {end}, have expired"
             )
-            if not self.accept_gap:
-                raise OperatorError(f"{problem}, and were not imported. --accept-gap continues.")
-            self.cluster.report("warning", f"{problem}: continuing without them.")
+            self._pass_gap(problem)
         self._lost_end = end
+
+    def _check_first_post(self, first: Message) -> None:
+        """Another import may begin anywhere in its stream, but every post is owed to this cluster,
+        which may have been restored to before its first one."""
+        ordinal = first.ordinal or numbers_of(first.position)[0]
+        if ordinal > 1:
+            self._pass_gap(f"The first {ordinal - 1} posts of {self.source.location} have expired")
+
+    def _pass_gap(self, problem: str) -> None:
+        if not self.accept_gap:
+            raise OperatorError(f"{problem}, and were not imported. --accept-gap continues.")
+        self.cluster.report("warning", f"{problem}: continuing without them.")
 
     def _describe_gap(self, after: str, before: str) -> str:
         return f"Messages of {self.source.location} between {after} and {before} have expired"

@@ -11,7 +11,7 @@ out none. A post carries its command as msgpack, which keeps every value as it i
 
 import codecs
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from typing import Any, NamedTuple, cast
@@ -34,7 +34,8 @@ from ...actors.machine_state.streams import SinkEnd
 from ...actors.message import message_names, message_versions
 from ...actors.post import KEY_TYPES, POST, EncodedCommand, Post, by_name, decode_post
 from ...actors.protocol.failure import describe_error, shortened
-from ...actors.protocol.slot_layout import HEADER, RawEvent, parse_event
+from ...actors.protocol.slot_layout import RawEvent
+from ...actors.protocol.slot_layout import events_of as events_of  # noqa: PLC0414 (released here)
 from ...actors.schema.routes import Route, decode_key, encode_body, encode_key
 from ...actors.system_messages.system_requests import NO_KEY, FormerClasses
 from ..client.codec import Event
@@ -62,14 +63,6 @@ def parse_position(text: str) -> Position:
     if not (0 <= index < 1 << 63 and 0 <= ordinal < 1 << 32 and 0 <= number < 1 << 32):
         raise ValueError(f"{text} is not a valid position")
     return index, ordinal, number
-
-
-def events_of(run: bytes) -> Iterator[RawEvent]:
-    """The events in a run of slots."""
-    at = 0
-    while at < len(run):
-        yield parse_event(run, at)
-        at += (HEADER.unpack_from(run, at)[0] + 7) & ~7
 
 
 class Record(NamedTuple):

@@ -1,25 +1,34 @@
 """`leftfold streams`: show the progress of exports and imports; release a hold; forget a source."""
 
 import json as json_module
+import sys
 
 import msgspec
 
+from ...actors.machine_state.retained_events import Position
+from ...actors.post import is_hold_of_posts, posts_in
 from ...actors.protocol.plain_text import one_line
+from ...actors.protocol.slot_layout import events_of
 from ...actors.system_messages.system_requests import (
     NO_KEY,
     ForgetSource,
     NameCluster,
+    ReadEvents,
     ReadOverview,
     ReadSource,
     ReleaseHold,
 )
 from ...runtime.errors import OperatorError
+from ...runtime.streams.records import position_text
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import (
+    SystemClient,
     overview_fields,
     overview_lines,
     system_client,
 )
+from ..terminal.plurals import counted
+from ..terminal.progress_bar import progress
 from ..terminal.spellings import Directory
 
 
@@ -30,6 +39,7 @@ def streams(
     release: str = "",
     forget: str = "",
     rename: str = "",
+    drop_posts: bool = False,
     json: bool = False,
 ) -> int:
     """Show exporters' retention holds, importers' sources, and dead-lettered messages.
@@ -47,15 +57,20 @@ def streams(
         beginning.
     rename
         Correct the name that `export --as` has given this cluster.
+    drop_posts
+        With --release: go on even if posts are waiting in the hold. They are neither delivered nor
+        returned.
     json
         Print one JSON object.
     """
+    if drop_posts and not release:
+        raise OperatorError("--drop-posts needs --release, with the name of a hold.")
     connect = find_cluster(directory, connect).address_list(
         changes=bool(release or forget or rename)
     )
     with system_client(connect) as client:
-        if release and not client.ask(NO_KEY, ReleaseHold(release)).changed:
-            raise OperatorError(f"There is no hold {release!r}: see `leftfold streams`.")
+        if release:
+            _release(client, release, drop_posts=drop_posts)
         if forget and not client.ask(NO_KEY, ForgetSource(forget)).changed:
             raise OperatorError(f"There is no source {forget!r}: see `leftfold streams`.")
         if rename:
@@ -77,3 +92,45 @@ def streams(
             for letter in source.dead_letters:
                 print(f"    {letter.position}: {one_line(letter.reason)}")
     return 0
+
+
+def _release(client: SystemClient, name: str, *, drop_posts: bool) -> None:
+    overview = client.query(NO_KEY, ReadOverview())
+    hold = overview.holds.get(name)
+    if hold is None:
+        raise OperatorError(f"There is no hold {name!r}: see `leftfold streams`.")
+    if not is_hold_of_posts(name):
+        client.ask(NO_KEY, ReleaseHold(name))
+        return
+    count, checked = _count_posts(client, name, hold.position, overview.held_bytes[name])
+    loss = f"{counted(count, 'unsent post')} after {position_text(hold.position)}"
+    has_gap = hold.position < overview.floor
+    if has_gap:
+        loss += f", besides any up to {position_text(overview.floor)}, which are no longer kept"
+    if (count or has_gap) and not drop_posts:
+        raise OperatorError(
+            f"The hold {name!r} has {loss}. Released posts are neither delivered nor returned. "
+            "Export them first; a new stream uses this same hold. To lose them, add --drop-posts."
+        )
+    client.ask(NO_KEY, ReleaseHold(name, None if drop_posts else checked))
+    if count or has_gap:
+        print(f"leftfold: Gave up {loss}.", file=sys.stderr)
+
+
+def _count_posts(
+    client: SystemClient, hold: str, position: Position, held_bytes: int
+) -> tuple[int, Position]:
+    """Return how many posts of a hold follow a position, and up to where they were counted. It reads
+    only what was held at the start, since a busy cluster's events never end."""
+    count = read_bytes = 0
+    with progress("looking for posts", held_bytes, "bytes") as advance:
+        while read_bytes < held_bytes:
+            run = client.query(NO_KEY, ReadEvents(position, private=True)).run
+            if not run:
+                break
+            events = list(events_of(run))
+            count += sum(1 for _ in posts_in(events, hold))
+            position = events[-1].position
+            read_bytes += len(run)
+            advance(read_bytes)
+    return count, position

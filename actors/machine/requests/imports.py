@@ -8,6 +8,7 @@ letters are kept, so if an importer stores them, no message is accepted that cou
 not stored yet.
 
 Posts are also counted by their sender, so one that arrives again through another stream is skipped.
+So is the second return of one post (machine_state/returned_posts.py).
 """
 
 from zlib import crc32
@@ -180,6 +181,9 @@ class Imports:
         has_lifetimes = self.executor.context._rules.transactions  # pyright: ignore[reportPrivateUsage]
         if not has_lifetimes:
             post = evolve(post, posted=UNSET)
+        has_originals = self.executor.rules.posts_returned_once
+        if not has_originals:
+            post = evolve(post, original=UNSET)
         if len(encode_body(post)) > POST_BYTES_MAX:
             return f"a post has at most {POST_BYTES_MAX} bytes"
         if reason := self._misdirected(post):
@@ -197,13 +201,15 @@ class Imports:
         cause = request.sender, post.stamp
         post = evolve(post, to=request.sender)
         if post.failure is not None:
-            return self._return_post(post, cause)
+            return self._return_once(post, cause, source, is_retry=type(request) is RetryDeadLetter)
         failure = self._run(post.command, cause)
         if failure is not None:
             self.executor.note_failure(Status.BAD_REQUEST, failure)
             source.returned += 1
             posted = post.stamp[1:3] if has_lifetimes else UNSET
-            self.executor.emit_post(evolve(post, failure=shortened(failure), posted=posted), 1)
+            original = post.stamp if has_originals else UNSET
+            returned = evolve(post, failure=shortened(failure), posted=posted, original=original)
+            self.executor.emit_post(returned, 1)
         return None
 
     def _misdirected(self, post: Post) -> str:
@@ -226,6 +232,25 @@ class Imports:
             return None
         reason = reason_in(text)
         return reason if status == Status.REJECTED else f"{Status(status).name}: {reason}"
+
+    def _return_once(
+        self, post: Post, cause: object, source: Source, *, is_retry: bool
+    ) -> str | None:
+        """Like `_return_post`, unless this return is only the consequence of a restore."""
+        if post.original is UNSET:
+            return self._return_post(post, cause)
+        returns = self.state.streams.returned_posts()
+        if returns.is_handled(post.to, post.original):
+            source.repeated += 1
+            return None
+        if returns.is_forgotten(post.original):
+            return "a restore has forgotten that this returned post was sent: discard it"
+        if returns.is_too_old(post.to, post.original) and not is_retry:
+            return "this old post may have been returned before: discard it if so, or else retry it"
+        failure = self._return_post(post, cause)
+        if failure is None:  # A dead letter is handled when it is retried.
+            returns.note_handled(post.to, post.original)
+        return failure
 
     def _return_post(self, post: Post, cause: object) -> str | None:
         """Return a failed post to its sender. Returns the reason if that is impossible."""

@@ -14,13 +14,13 @@ from attrs import evolve, fields, frozen
 
 from ...app import App
 from ...errors import Rejected
-from ...limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX
+from ...limits import ANSWER_BYTES_MAX, HOLD_BYTES, HOLDS_MAX, OUTSIDE_BYTES_MAX
 from ...machine_state.state import State
 from ...machine_state.streams import Hold
-from ...post import EncodedCommand, by_id
+from ...post import EncodedCommand, by_id, posts_in
 from ...protocol.assigned_ids import ACTOR, Claim, assign
 from ...protocol.failure import shortened
-from ...protocol.slot_layout import Status
+from ...protocol.slot_layout import Status, events_of
 from ...schema.routes import encode_body
 from ...system_messages import job_requests, operator_requests, web_requests
 from ...system_messages import system_requests as requests
@@ -141,6 +141,10 @@ def _keep_hold(state: State, request: requests.KeepHold) -> requests.HoldPositio
 
 
 def _release_hold(state: State, request: requests.ReleaseHold) -> Done:
+    if request.checked is not None:
+        newer = events_of(state.events.read(request.checked, HOLD_BYTES))
+        if any(posts_in(newer, request.name)):
+            raise Rejected("a post has just been added to this hold, so it is still in use")
     hold = state.streams.holds.pop(request.name, None)
     state.streams.protect(state.events)
     return Done(hold is not None)

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from enum import Enum, Flag, auto
 
 from attrs import evolve, frozen
+from msgspec import UNSET
 
 from ...app import App
 from ...clock.schedules import follow_new_zones
@@ -178,6 +179,10 @@ def _forget_timer_causes(switch: Switch) -> None:
     switch.state.timers.forget_causes()
 
 
+def _forget_returned_posts(switch: Switch) -> None:
+    switch.state.streams.returns = UNSET
+
+
 def _forget_admissions(switch: Switch) -> None:
     switch.state.wills.forget_admissions()
 
@@ -211,6 +216,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("stored_values_checked", When.BEGINS, _give_up_outdated_timers),
         ("stored_values_checked", When.IS_OFF, _forget_notes_on_builds),
         ("timer_causes_kept", When.ENDS, _forget_timer_causes),
+        ("posts_returned_once", When.ENDS, _forget_returned_posts),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

@@ -196,3 +196,67 @@ def test_holds_are_limited_in_number_and_cannot_be_in_the_future():
         hold(fold, name=str(number))
     with pytest.raises(Rejected, match="release one"):
         hold(fold)
+
+
+def return_to_east(bank, *posts):
+    """Have a west that remembers nothing, as after a restore, return these posts."""
+    west = Folded(bank.app)
+    bank.west.advance(seconds=1)
+    west.time_ns = bank.west.time_ns
+    bank.east.posts[:] = posts
+    carry({"east": bank.east, "west": west})
+    return bank.east.actor(bank.Account, "east/ann").cents
+
+
+def test_a_restored_receiver_returns_each_post_once_even_one_that_it_had_accepted(bank):
+    bank.east.ask("east/ann", bank.Wire("west/nobody", 50))
+    accepted, refused = bank.east.posts
+    carry(bank.both)
+
+    assert return_to_east(bank, accepted, refused) == 100
+    assert return_to_east(bank, accepted, refused) == 100
+    assert overview(bank.east).sources["west"].repeated == 3
+    bank.east.check_replay()
+
+
+def test_a_restored_sender_gets_back_only_the_posts_that_it_remembers(bank):
+    (kept,) = bank.east.posts
+    time_ns, index, ordinal, number = kept.stamp
+    forgotten = evolve(kept, stamp=(time_ns + 1, index + 2, ordinal, number))
+    bank.east.time_ns += SECOND_NS
+    bank.east.apply(EntryKind.TERM_START, b"")
+    bank.east.ask("east/ann", bank.Wire("west/bob", 5))
+    new = bank.east.posts[-1]
+    assert new.stamp[1:] == forgotten.stamp[1:]
+
+    assert return_to_east(bank, kept, forgotten, new) == 100
+    assert "restore has forgotten" in overview(bank.east).sources["west"].dead_letters[0].reason
+    bank.east.check_replay()
+
+
+def test_a_return_that_is_too_old_to_recognize_is_left_to_an_operator(bank, monkeypatch):
+    monkeypatch.setattr("leftfold.actors.machine_state.returned_posts.RETURNS_KEPT_MAX", 2)
+    for cents in (1, 2):
+        bank.east.ask("east/ann", bank.Wire("west/bob", cents))
+    posts = list(bank.east.posts)
+
+    assert return_to_east(bank, *posts) == return_to_east(bank, *posts) == 100
+    source = overview(bank.east).sources["west"]
+    assert source.repeated == 2 and "may have been returned" in source.dead_letters[0].reason
+
+
+def test_cluster_version_9_neither_stores_nor_recognizes_returns(bank):
+    (post,) = bank.east.posts
+    assert return_to_east(bank, post) == 100
+    bank.east.apply(EntryKind.UPGRADE, BuildRecord("", 9).encode())
+
+    assert return_to_east(bank, post) == 130
+    assert b"term_starts" not in b"".join(bank.east.machine.snapshot())
+
+
+def test_a_hold_is_not_released_if_a_post_has_arrived_since_its_check(bank):
+    (post,) = bank.east.posts
+    with pytest.raises(Rejected, match="still in use"):
+        bank.east.ask_system(requests.ReleaseHold("posts to west", (0, 0, 0)))
+
+    assert bank.east.ask_system(requests.ReleaseHold("posts to west", post.stamp[1:])).changed
