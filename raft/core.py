@@ -177,6 +177,8 @@ class Raft:
         self.leader_id = 0
         self.commit = max(min(hard_state.commit, log.last), applied)
         self._repair = None if damage is None else Repair(damage)
+        # Where each voter's log ended when it last asked for a vote. This is only for operators.
+        self.log_ends: dict[int, LogEnd] = {}
         self._doubt = None if doubt is None else Doubt(doubt)
         # While the log has no entry of this term: how far an AppendEntries of this term has shown,
         # since this start, that it agrees with the leader's.
@@ -1236,6 +1238,8 @@ class Raft:
 
     def _compare_logs(self, message: RequestVote) -> None:
         """Take part in the comparison that decides a batch which this replica or the sender dropped."""
+        if message.source in self.membership.electors:
+            self.log_ends[message.source] = LogEnd(message.last_term, message.last_index)
         if message.pre_vote and message.last_index and not self._may_campaign():
             self._send(RequestVote(self.id, message.source, self.term + 1, 0, 0, pre_vote=True))
         if self._doubt is not None:

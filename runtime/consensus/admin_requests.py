@@ -37,6 +37,7 @@ from .peer_messages import PeerMessages
 from .preparations import Preparations
 from .skips import Skips
 from .snapshot_schedule import SnapshotSchedule
+from .standstill import wait_for_batch
 from .upgrades import Upgrades
 
 
@@ -275,6 +276,8 @@ class AdminRequests:
             "term": raft.term,
             "commit": raft.commit,
             "last": raft.log.last,
+            "last_term": raft.log.last_term,
+            "damaged_batch": wait_for_batch(raft, self.peers.serves),
             "settled": not membership.outgoing
             and not membership.joining
             and raft.commit >= raft.membership_index,

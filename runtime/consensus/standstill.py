@@ -12,18 +12,43 @@ from typing import Any
 from attrs import define, field
 
 from ...raft import Raft, Role
+from ...raft.doubt import LogEnd
 
 STANDSTILL_NS = 10_000_000_000
 """This is far longer than an election, or a restart of all replicas, takes."""
 REMEDY = (
     "A majority of the voters ({}) must be up with their logs: start those that have theirs. "
-    "If too few do, `leftfold restore` creates a new cluster from one of them."
+    'If too few do, follow "Quorum loss" in the manual, which begins with `leftfold survivors`.'
 )
 DOUBT = (
-    "No leader can be elected. The last batch of this replica's journal was unreadable, and may have "
+    "No leader can be elected. The last batch in the journal of replica {} was unreadable, and may have "
     "held acknowledged commands. The only intact copy may be on replica {}, which cannot be reached: "
-    'start it. If it is lost for good, follow "Quorum loss" in the manual, which uses `leftfold restore`.'
+    'start it. If it is lost for good, follow "Quorum loss" in the manual, which begins with '
+    "`leftfold survivors`."
 )
+BEST_SURVIVOR = (
+    " Of the replicas {}, the one to restore from is replica {}, whose log ends at entry {}."
+)
+
+
+def wait_for_batch(raft: Raft, linked: Collection[int]) -> str:
+    """Say which members the cluster waits for because this one has dropped a batch, if it does."""
+    absent = [id for id in sorted(raft.membership.electors) if id != raft.id and id not in linked]
+    if not raft.is_in_doubt or not absent or raft.leader_id:
+        return ""
+    return DOUBT.format(raft.id, " or ".join(map(str, absent))) + _best_survivor(raft, linked)
+
+
+def _best_survivor(raft: Raft, linked: Collection[int]) -> str:
+    """Compare this log with those of the peers that are looking for a leader too. One that may not
+    campaign shows an empty log, whatever it has."""
+    ends = {id: end for id, end in raft.log_ends.items() if id in linked and end.index}
+    if raft.leader_id or not ends:
+        return ""
+    ends[raft.id] = LogEnd(raft.log.last_term, raft.log.last)
+    ids = sorted(ends)
+    best = max(ids, key=ends.__getitem__)
+    return BEST_SURVIVOR.format(" and ".join(map(str, ids)), best, ends[best].index)
 
 
 @define(eq=False)
@@ -52,12 +77,10 @@ class Standstill:
 
     def _warning(self, cause: str) -> str:
         raft = self.raft
-        voters = sorted(raft.membership.electors)
-        absent = [id for id in voters if id != raft.id and id not in self.linked]
-        if raft.is_in_doubt and absent and not raft.leader_id:
-            return DOUBT.format(" or ".join(map(str, absent)))
-        listed = ", ".join(map(str, voters))
-        return f"{cause} {REMEDY.format(listed)}"
+        if waiting := wait_for_batch(raft, self.linked):
+            return waiting
+        voters = ", ".join(map(str, sorted(raft.membership.electors)))
+        return f"{cause} {REMEDY.format(voters)}{_best_survivor(raft, self.linked)}"
 
     def _cause(self) -> str:
         """Why progress is blocked, as far as this replica knows; empty if it is not."""

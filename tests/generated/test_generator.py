@@ -30,7 +30,7 @@ from leftfold.tools.sql.formats import WRITERS
 SHOW_NO_VALUES = {
     "demo new bench": "they run apps of their own",
     "dev up": "they print what `run` and `upgrade --check` do",
-    "kill pause members join transfer skip": "they manage replicas",
+    "kill pause members join survivors transfer skip": "they manage replicas",
     "config deploy certificates doctor": "they deal with settings and machines",
     "top stat metrics profile": "they show numbers, and the failures that `status` does",
     "quarantined": "no generated app diverges",

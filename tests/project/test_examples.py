@@ -495,7 +495,7 @@ def test_operations(reader: Reader, tmp_path: Path, monkeypatch):
     with mock_bucket(tmp_path, monkeypatch):
         reader.follow(until="leftfold backup leftfold-data now.tar")
     reader.stop(1)
-    reader.follow(until="leftfold backup data last.tar")
+    reader.follow(until="leftfold survivors")
     shutil.rmtree("restored")
     reader.actual |= {"data": "leftfold-data", "10.0.0.1": "127.0.0.1"}
     reader.follow()

@@ -7,6 +7,8 @@ from counting import Add, Read
 from simulated_cluster import CLIENTS, Cluster
 from simulated_cluster.bad_blocks import BLOCK_BYTES, BadBlock
 
+from leftfold.tools.commands.survivors import survivors
+
 
 def damage_last_batch(replica):
     """Returns whether the batch was marked as synced."""
@@ -162,6 +164,28 @@ def test_the_cluster_waits_for_the_only_intact_copy_of_a_block(kind):
         leader.start()
         cluster.converge()
         assert cluster.query("a", Read()).value == totals[-1]
+
+
+@pytest.mark.campaign
+def test_the_operator_learns_whom_the_cluster_waits_for_and_which_survivor_is_better(capsys):
+    with Cluster("counting:app", idle_digest_ms=0) as cluster:
+        lost = cluster.leader()
+        damaged, intact = cluster.followers()
+        cluster.ask("a", Add(1))
+        cluster.run(0.002)
+        lost.kill()
+        intact.kill()
+        damaged.damage_last_batch(in_header=True)
+        damaged.start()
+        intact.start()
+        cluster.run_until(lambda: damaged.said("Quorum loss") and intact.said("Quorum loss"))
+
+        advice = f"the one to restore from is replica {intact.id},"
+        assert damaged.said(advice) and intact.said(advice)
+        waiting = cluster.control(damaged, "members", operation="list")["damaged_batch"]
+        assert f"intact copy may be on replica {lost.id}," in waiting
+        assert survivors(str(damaged.directory), str(intact.directory)) == 0
+        assert f"Use {intact.directory} " in capsys.readouterr().out
 
 
 def test_a_member_that_has_the_batch_is_elected_while_the_leader_is_down():

@@ -10,6 +10,7 @@ stores.py           the folder or the bucket: list, put, get, remove
 schedule.py         when a backup is due, and on which replica
 sidecar.py          runs the schedule as a child of `leftfold run`
 
+opening.py          opens a backup or a log, whatever its form
 restore_target.py   the directory that a restore fills
 
 One backup is written by tools/commands/backup.py, and read by tools/commands/restore.py.

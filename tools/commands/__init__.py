@@ -3,6 +3,7 @@
 run.py  up.py  dev.py  demo.py               start replicas, and show what they do
 config.py  deploy.py                         settings, and files for machines and containers
 join.py  members.py  transfer.py  skip.py    change a cluster
+survivors.py                                 compare the replicas that are left of one
 upgrade.py  certificates.py                  new code, new certificates
 web.py  types.py                             serve browsers
 fix.py                                       accept FIX connections

@@ -38,6 +38,7 @@ from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..backups.encryption import SUFFIX, encrypt, encryption_text, parse_recipients
 from ..backups.manifest import NAME, Blocks, Manifest, Member
+from ..backups.opening import ENCRYPTED_NAME, unpacked
 from ..backups.remembered_keys import remembered_keys, split_keys
 from ..backups.schedule import Schedule, UnverifiedBackup
 from ..backups.series import Retention, StoredBackup, backups_among, describe_backup
@@ -56,7 +57,7 @@ from ..terminal.option_ranges import Pid
 from ..terminal.periods import parse_period
 from ..terminal.progress_bar import Advance, progress
 from ..terminal.sigterm import sigterm_as_interrupt
-from .restore import ENCRYPTED_NAME, restore_history, unpacked
+from .restore import restore_history
 
 CHUNK_BYTES = 1 << 20
 SCRATCH = "leftfold-backup"

@@ -12,21 +12,16 @@ The new replica checks its replay when it starts. If Python or a library has cha
 was written, the restore replays it too, so that the operator learns of a difference at once.
 """
 
-import io
 import os
-import re
 import shlex
-import shutil
 import sys
-import tarfile
-import tempfile
 import time
 import zlib
-from collections.abc import Generator, Sequence
+from collections.abc import Generator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, Any, BinaryIO
+from typing import Annotated
 
 import attrs
 import msgspec
@@ -52,10 +47,10 @@ from ...runtime.replica import acknowledged
 from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.durable_files import sync_directory, write_new
 from ...runtime.replica.identity import IDENTITY_NAME, Identity
-from ..backups.encryption import decrypt, is_encrypted
-from ..backups.manifest import MEMBER, NAME, damaged, verify
+from ..backups.manifest import verify
+from ..backups.opening import is_series, list_series, unpacked
 from ..backups.restore_target import move_into_place, require_empty, scratch_directory
-from ..backups.series import StoredBackup, backups_among, choose, local_text
+from ..backups.series import choose, local_text
 from ..backups.stores import open_store
 from ..history.builds import recorded_builds
 from ..history.digest_worker import digest_log
@@ -65,13 +60,7 @@ from ..history.open_files import DIRECTORY
 from ..history.start_point import snapshot_content
 from ..terminal.progress_bar import progress
 
-CHUNK_BYTES = 1 << 20
 REPLICA_ID = 1
-STDIN = "-"
-COMPRESSORS = {"gzip": b"\x1f\x8b", "bzip2": b"BZh", "xz": b"\xfd7zXZ", "zstd": b"\x28\xb5\x2f\xfd"}
-"""How the files of each program begin."""
-ENCRYPTED_NAME = "backup.tar.age"
-"""The only file in the directory of an encrypted backup."""
 
 
 def restore(
@@ -108,7 +97,7 @@ def restore(
     """
     moment = parse_moment(to) if to is not None else None
     if directory is None:
-        if to or not _is_series(backup):
+        if to or not is_series(backup):
             raise OperatorError(
                 f"Name the new replica's directory: leftfold restore {backup} DIRECTORY. Without "
                 "it and --to, only a folder or bucket with a series of backups is listed."
@@ -187,31 +176,8 @@ def _restore_index(history: History, moment: int | datetime | None) -> int:
 # A series
 
 
-def _is_series(location: str) -> bool:
-    if "://" in location:
-        return True
-    try:
-        return location != STDIN and bool(backups_among(os.listdir(location)))
-    except OSError:
-        return False
-
-
-def _list_series(location: str, cluster: str) -> dict[StoredBackup, int]:
-    """The backups of a series with their sizes, oldest first."""
-    sizes = open_store(location).sizes()
-    backups = {stored: sizes[stored.name] for stored in backups_among(sizes, cluster)}
-    if not backups:
-        remedy = (
-            "leave out --cluster to list them all"
-            if cluster
-            else "name the target of `leftfold backup`"
-        )
-        raise OperatorError(f"{location} holds no such backup: {remedy}.")
-    return backups
-
-
 def _list(location: str, cluster: str, json: bool) -> None:
-    backups = _list_series(location, cluster)
+    backups = list_series(location, cluster)
     if json:
         rows = [
             attrs.asdict(stored) | {"name": stored.name, "bytes": size}
@@ -232,10 +198,10 @@ def _fetch_backup(
 ) -> Generator[tuple[str, str]]:
     """The backup at `location`; for a series, the one that covers `moment`, as a local file, and
     with the name that it has there."""
-    if not _is_series(location):
+    if not is_series(location):
         yield location, ""
         return
-    stored = choose(list(_list_series(location, cluster)), moment)
+    stored = choose(list(list_series(location, cluster)), moment)
     if isinstance(moment, datetime) and moment > stored.taken:
         print(
             f"leftfold: No backup covers {local_text(moment)}: using the last one before it, from "
@@ -420,88 +386,3 @@ def _compare(history: History, index: int, directory: Path, identity: Identity) 
         raise OperatorError(
             f"What was written to {directory} reads back differently: check the disk."
         )
-
-
-# Archives
-
-
-@contextmanager
-def unpacked(
-    backup: str, directory: Path, key_files: Sequence[Path] = (), name: str = ""
-) -> Generator[tuple[Path, str]]:
-    """Yield the backup as a directory, and its name for messages."""
-    if backup != STDIN and os.path.isfile(encrypted := os.path.join(backup, ENCRYPTED_NAME)):
-        backup = encrypted
-    if backup != STDIN and Path(backup).is_dir():
-        yield Path(backup), backup
-        return
-    name = name or ("stdin" if backup == STDIN else backup)
-    try:
-        with scratch_directory(directory, "unpacked") as scratch:
-            with _open_tar(backup) as file:
-                _refuse_compressed(file.peek(1), name)
-                if is_encrypted(file.peek(1)):
-                    # Without a name, so that no kill leaves plain text that was not authenticated.
-                    with tempfile.TemporaryFile(dir=scratch) as plain:
-                        decrypt(file, plain, name, key_files)
-                        plain.seek(0)
-                        _unpack(plain, name, scratch)
-                else:
-                    _unpack(file, name, scratch)
-            yield scratch, name
-    except OSError as error:
-        parent = directory if directory.is_dir() else directory.absolute().parent
-        raise OperatorError(f"Cannot unpack {name} in {parent}: {error.strerror}.") from None
-
-
-@contextmanager
-def _open_tar(backup: str) -> Generator["io.BufferedReader[Any]"]:
-    if backup == STDIN:
-        stdin: Any = sys.stdin.buffer
-        yield stdin if isinstance(stdin, io.BufferedReader) else io.BufferedReader(stdin)
-        return
-    try:
-        file = io.BufferedReader(io.FileIO(backup))
-    except OSError as error:
-        raise OperatorError(
-            f"Cannot read {backup}: {error.strerror}. Name what `leftfold backup` wrote."
-        ) from None
-    with file:
-        yield file
-
-
-def _refuse_compressed(start: bytes, name: str) -> None:
-    """A backup that was compressed afterwards is intact, and must not be reported as damaged."""
-    for program, magic in COMPRESSORS.items():
-        if start.startswith(magic):
-            raise OperatorError(
-                f"{name} is compressed. Restore it with: "
-                f"{program} -dc FILE | leftfold restore - DIRECTORY"
-            )
-
-
-def _unpack(file: BinaryIO, name: str, directory: Path) -> None:
-    """Write the files of a tar to a directory. Refuse a tar that holds anything but a backup."""
-    offset = 0
-    try:
-        with tarfile.open(fileobj=file, mode="r|") as archive:
-            for info in archive:
-                offset = info.offset
-                if info.isdir():
-                    raise OperatorError(
-                        f"{name} was not written by `leftfold backup`. If it is an archive of a "
-                        f"backup, unpack it with tar, and restore the directory that holds {NAME}."
-                    )
-                if not info.isfile() or MEMBER.fullmatch(info.name) is None:
-                    raise damaged(name, offset, f"no backup has a member {info.name!r}")
-                target = directory / info.name
-                target.parent.mkdir(exist_ok=True)
-                if target.exists():
-                    raise damaged(name, offset, f"{info.name} is there twice")
-                source: Any = archive.extractfile(info)
-                with target.open("xb") as out:
-                    shutil.copyfileobj(source, out, CHUNK_BYTES)
-                offset += info.size
-    except (tarfile.TarError, EOFError, ValueError) as error:
-        reason = re.sub(r"\s+", " ", str(error)) or type(error).__name__
-        raise damaged(name, offset, f"it is not a complete tar file ({reason})") from None

@@ -33,6 +33,7 @@ from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.event_text import quarantine_lines
 from ..replicas.find_cluster import find_cluster
+from ..replicas.find_leader import damaged_batch
 from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import health_of, lag_line, memory_line
 from ..replicas.member_address import advertised
@@ -204,14 +205,17 @@ def ask_replica(directory: Path) -> dict[str, Any]:
 
 
 def _ask_cluster(directory: Path) -> dict[str, Any]:
-    """The members' releases according to the replica, and effects, holds and sources according to
-    its leader. The values are None if there is no answer."""
-    fields: dict[str, Any] = dict.fromkeys(("members", "effects", "holds", "sources"))
+    """The members' releases and any damaged batch according to the replica, and effects, holds and
+    sources according to its leader. The values are None if there is no answer."""
+    fields: dict[str, Any] = dict.fromkeys(
+        ("members", "damaged_batch", "effects", "holds", "sources")
+    )
     address = address_of(directory)
     if address is not None:
         with suppress(OperatorError):
             with AdminClient(address, REPLY_TIMEOUT_S) as client:
                 members = json_module.loads(client.control(CONTROL_MEMBERS).body)
+            fields["damaged_batch"] = damaged_batch(members) or None
             add_releases(members)
             fields["members"] = [
                 {name: member[name] for name in ("id", "release", "python")}
@@ -313,8 +317,8 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(expiry)
     if report["unanswered"]:
         lines.append(f"its build, disk and clock are unknown: {report['unanswered']}")
-    if state == "ready" and report["counters"].get("consensus", {}).get("leader") == 0:
-        lines.append("no leader is known: a majority of the replicas must run and reach each other")
+    if leaderless := _leaderless_line(report, state):
+        lines.append(leaderless)
     if report["alive"] and (lag := lag_line(report["counters"].get("consensus", {}))):
         lines.append(lag)
     if report["refusing"]:
@@ -348,6 +352,14 @@ def _headline(report: dict[str, Any]) -> Text:
             + ", ".join(f"{rate:.0f} {name}/s" for name, rate in report["rates_per_s"].items())
         )
     return Text("\n".join(lines))
+
+
+def _leaderless_line(report: dict[str, Any], state: str) -> str:
+    if waiting := report.get("damaged_batch"):
+        return waiting
+    if state == "ready" and report["counters"].get("consensus", {}).get("leader") == 0:
+        return "no leader is known: a majority of the replicas must run and reach each other"
+    return ""
 
 
 def _retention_line(log: dict[str, int]) -> str:

@@ -128,10 +128,30 @@ class _Search:
                     f"reached from here at {reply['leader_serves']}. Through a tunnel or a proxy, "
                     f"give --connect an address that leads to that replica. {self.last_error}"
                 ).rstrip()
+        for reply in self.replies.values():
+            if waiting := damaged_batch(reply, self.credentials):
+                return waiting
         return (
             "The cluster has no leader: a majority must be running and able to reach each other. "
             f"{''.join(map(_missing_links, self.replies.values()))}{self.last_error}".rstrip()
         )
+
+
+def damaged_batch(membership: dict[str, Any], credentials: Credentials | None = None) -> str:
+    """Say which members the cluster waits for because of a damaged batch, if it does. Only the
+    replica with that batch knows, so the peers in this member list are asked too."""
+    if membership["leader"]:
+        return ""
+    if waiting := membership.get("damaged_batch"):  # Older releases do not say.
+        return waiting
+    for member in membership["members"]:
+        if member["serves"] and member["id"] != membership["id"]:
+            with suppress(OperatorError):
+                address = advertised(membership, member["id"])
+                reply = ask(address, CONTROL_MEMBERS, credentials=credentials)
+                if waiting := reply.get("damaged_batch"):
+                    return waiting
+    return ""
 
 
 def _missing_links(reply: dict[str, Any]) -> str:
