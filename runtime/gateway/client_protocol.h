@@ -50,6 +50,8 @@ struct client_protocol {
     enum client_wait (*waits)(const struct gateway *gateway, const struct connection *connection);
     /* Called after output of an open connection may have been sent. NULL: nothing to do. */
     void (*output_sent)(struct gateway *gateway, struct connection *connection);
+    /* Another replica has taken over the lead from this one. NULL: the client finds it by itself. */
+    void (*deposed)(struct gateway *gateway, struct connection *connection);
     /* The connection has ended, and its sessions will be removed next. NULL: nothing to do. */
     void (*closed)(struct gateway *gateway, struct connection *connection);
     /* Free connection->client, which may be NULL. NULL: there is never one. */

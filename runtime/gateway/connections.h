@@ -251,6 +251,8 @@ struct gateway {
     uint32_t parts_generation;
     uint8_t roster[WIRE_ROSTER_BYTES_MAX];  /* the last ROSTER; zeros until there is one */
     uint64_t roster_ns;       /* when consensus last sent it */
+    uint8_t led_last;         /* the last leader that a roster named was this replica */
+    uint64_t dismiss_ns;      /* when to dismiss a former leader's clients once more; 0: never */
     int epoll;
 };
 

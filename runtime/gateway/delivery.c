@@ -4,6 +4,9 @@
 #include "connections.h"
 
 enum { ROSTER_STALE_NS = 1000000000 }; /* Consensus repeats it five times a second. */
+enum { WELCOME_REPLICA_AT = 32 };
+/* A proxy's health checks may take this long to notice a new leader. */
+static const uint64_t PROXY_LAG_NS = 10000000000;
 
 static void sample_end(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
@@ -111,6 +114,33 @@ static void publish_roster(struct gateway *gateway, const uint8_t *slot)
     }
 }
 
+static void dismiss_clients(struct gateway *gateway)
+{
+    for (uint32_t number = 0; number < gateway->used; number++) {
+        struct connection *connection = &gateway->connections[number];
+        if (connection->state == CONNECTION_OPEN && connection->protocol->deposed)
+            connection->protocol->deposed(gateway, connection);
+    }
+}
+
+/* Dismiss the clients once this replica has a successor. Some reconnect at once, and a proxy sends
+ * them here again, so they are dismissed a second time. */
+static void note_leader(struct gateway *gateway, uint64_t leader)
+{
+    if (!leader)
+        return;
+    if (leader == wire_u64(gateway->limits.welcome + WELCOME_REPLICA_AT)) {
+        gateway->led_last = 1;
+    } else if (gateway->led_last) {
+        gateway->led_last = 0;
+        gateway->dismiss_ns = gateway->now_ns + PROXY_LAG_NS;
+        dismiss_clients(gateway);
+    } else if (gateway->dismiss_ns && gateway->now_ns >= gateway->dismiss_ns) {
+        gateway->dismiss_ns = 0;
+        dismiss_clients(gateway);
+    }
+}
+
 void gateway_expire_roster(struct gateway *gateway)
 {
     if (!wire_length(gateway->roster) || gateway->now_ns < gateway->roster_ns + ROSTER_STALE_NS)
@@ -158,6 +188,7 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
                 return -1;
             gateway->roster_ns = now_ns;
             publish_roster(gateway, slot);
+            note_leader(gateway, wire_u64(gateway->roster + WIRE_ROSTER_LEADER_AT));
             break;
         case WIRE_DRAIN:
             gateway->report.drained = 1;

@@ -24,7 +24,9 @@
  * A request too large for one slot is sent as consecutive Pieces. The rest of a long reply is
  * fetched with More, as fast as the client reads it.
  *
- * INFO, ROLE and SENTINEL ask the replica whether it leads (resp_status.c).
+ * INFO, ROLE and SENTINEL ask the replica whether it leads (resp_status.c). Redis clients
+ * look for the leader only when they connect, so a former leader closes their connections, and so
+ * does a follower that has refused a command.
  *
  * Each client has a leftfold session. It is opened with the first COMMAND and closed when the
  * client disconnects. A request is sent again, under a new number, only if the answer says that it
@@ -171,6 +173,7 @@ struct resp_server {
 /* resp_replies.c */
 void resp_deliver(struct gateway *gateway, struct connection *connection, const uint8_t *slot);
 void resp_output_sent(struct gateway *gateway, struct connection *connection);
+void resp_deposed(struct gateway *gateway, struct connection *connection);
 /* Send the replies up to the first part without one. When all parts are answered, the batch
  * ends. */
 void resp_send_replies(struct gateway *gateway, struct connection *connection);

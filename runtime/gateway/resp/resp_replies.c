@@ -14,6 +14,10 @@ enum {
     STATUS_NO_SUCH_ACTOR = 10
 };
 
+/* Some libraries send commands as soon as they connect. If a follower hung up on those, they would
+ * reconnect in a loop. */
+enum { HANDSHAKE_NS = 1000000000 };
+
 /* Remove the first commands from the part. */
 static void drop(struct resp_part *part, uint64_t commands)
 {
@@ -91,6 +95,8 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
                            0);
         return;
     }
+    if (reason == REFUSED_NOT_LEADER && gateway->now_ns > connection->since_ns + HANDSHAKE_NS)
+        client->close_after_reply = 1;
     if (reason == REFUSED_NOT_LEADER && length == 0)
         reason_text = (const uint8_t *)"not known", length = 9;
     else if (reason == REFUSED_NOT_LEADER)
@@ -327,6 +333,13 @@ void resp_output_sent(struct gateway *gateway, struct connection *connection)
     const struct resp_client *client = connection->client;
     if (client->paused && connection->state == CONNECTION_OPEN && resp_may_read(connection))
         resume(gateway, connection);
+}
+
+void resp_deposed(struct gateway *gateway, struct connection *connection)
+{
+    struct resp_client *client = connection->client;
+    client->close_after_reply = 1;
+    resp_send_replies(gateway, connection);
 }
 
 void resp_send_replies(struct gateway *gateway, struct connection *connection)

@@ -584,6 +584,7 @@ int resp_open(struct gateway *gateway, const struct resp_limits *limits)
         .may_read = resp_may_read,
         .waits = waits,
         .output_sent = resp_output_sent,
+        .deposed = resp_deposed,
         .closed = close_session,
         .release = free_client,
         .free = free_server,
