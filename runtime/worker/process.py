@@ -6,6 +6,7 @@ cluster decides on backoff and on giving up (actors/machine/requests/effects.py)
 """
 
 import asyncio
+import decimal
 import inspect
 import random
 import time
@@ -209,7 +210,9 @@ class Worker:
             lease_s + OVERDUE_S, self._report_overdue, pending, attempt, lease_s
         )
         try:
-            return await self._outcome(pending, attempt)
+            # Tasks and threads inherit the same mutable context, which a function may change.
+            with decimal.localcontext():
+                return await self._outcome(pending, attempt)
         except BaseException as error:
             task = asyncio.current_task()
             if task is None or task.cancelling():  # The worker is ending.

@@ -212,6 +212,24 @@ def test_a_plain_function_has_the_decimal_context_of_the_app():
     assert worker.cluster.fold.actor(Order, "a").results == ["0." + "3" * 50]
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_functions_decimal_settings_reach_no_later_effect(is_async):
+    def divide(*_):
+        quotients.append(str(decimal.Decimal(10000) / 3))
+        decimal.getcontext().prec = 2
+        return Charged("")
+
+    async def divide_later(*_):
+        return divide()
+
+    quotients = []
+    worker = worker_with(divide_later if is_async else divide, 3)
+    with decimal.localcontext(prec=6):
+        run_until(worker, lambda: worker.finished == 3)
+
+    assert quotients == ["3333.33"] * 3
+
+
 @message(id=1)
 class Call(Command[None]):
     url: str
