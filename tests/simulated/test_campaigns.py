@@ -21,9 +21,12 @@ FINDINGS = {
     "emptied_member_counts_early": "counts toward a quorum",
     "sessions_left_out_of_snapshots": "I7|[Ss]ession",
     "slower_disk_never_ready": "is not ready after",
+}
+BLOCK_FINDINGS = {
     "block_taken_for_one_batch": "has lost committed entries",
     "vote_lost_with_its_block": "recovers only",
 }
+"""These bugs need many bad blocks."""
 PAYOUT_FINDINGS = {
     "slice_ends_by_count": "one slice of a preparation|has stopped preparing|a client waits",
     "batch_sized_by_the_last_one": "waiting for one entry|a client waits",
@@ -75,5 +78,8 @@ def test_five_hundred_seeds_take_every_rare_path():
 @pytest.mark.parametrize("bug", PLANTED)
 def test_a_planted_bug_is_found(bug):
     app = "payouts" if bug in PAYOUT_FINDINGS else "tallies"
-    done = campaign("--plant", bug, "--app", app, "--seeds", f"0-{SEEDS_FOR_A_BUG_MAX}", "--first")
-    assert re.search(f"FAILED: .*({(FINDINGS | PAYOUT_FINDINGS)[bug]})", done.stdout), done.stdout
+    options = ["--plant", bug, "--app", app, "--seeds", f"0-{SEEDS_FOR_A_BUG_MAX}", "--first"]
+    if bug in BLOCK_FINDINGS:
+        options += ["--fault", "bad_block"]
+    finding, done = (FINDINGS | BLOCK_FINDINGS | PAYOUT_FINDINGS)[bug], campaign(*options)
+    assert re.search(f"FAILED: .*({finding})", done.stdout), done.stdout
