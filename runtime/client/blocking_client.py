@@ -34,9 +34,9 @@ from ..protocol.client_frames import OLDEST_RETAINED, Position
 from . import failover
 from .batch import CHUNK, Item
 from .blocking_socket import ScoutThreads, Wait, open_socket, waiter
-from .cluster_client import NOT_SENT, ClusterClient, Link
+from .cluster_client import ClusterClient, Link
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
-from .errors import ClientClosed, Disconnected, NotApplied, TimedOut, Unknown
+from .errors import ClientClosed, NotApplied, TimedOut, Unknown
 from .liveness import SILENCE_S
 from .outcomes import attach
 from .pickling import shared_copy
@@ -207,7 +207,7 @@ class BlockingClient(ClusterClient):
         return turns.run(
             lambda: self._ask_many(pairs, deadline, caller),
             deadline,
-            lambda: [Disconnected(NOT_SENT) for _ in pairs],
+            lambda: [self._unsent_error() for _ in pairs],
         )
 
     def _ask_many(

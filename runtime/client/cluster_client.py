@@ -346,12 +346,25 @@ class ClusterClient:
 
     def _overdue(self, request: Request) -> ClientError:
         """The deadline of a call has passed."""
+        cause = self._why_unserved()
         if request.is_query:
-            cause = "" if self.session.opened else f". {self._unopened()}"
-            return TimedOut(f"the query was not answered in time{cause}")
+            return TimedOut("the query was not answered in time" + (f". {cause}" if cause else ""))
         if request.number:
-            return Unknown(request.number, request.reason)
-        return Disconnected(NOT_SENT)
+            return Unknown(request.number, request.reason or cause)
+        return self._unsent_error()
+
+    def _unsent_error(self) -> Disconnected:
+        """The deadline of a command has passed before it was sent."""
+        cause = self._why_unserved()
+        return Disconnected(f"the command was not sent. {cause}" if cause else NOT_SENT)
+
+    def _why_unserved(self) -> str:
+        """Why the client has no session or no connection; empty if it has both."""
+        if not self.session.opened:
+            return str(self._unopened())
+        if not self.session.connected_now:
+            return f"No replica answers at {self._addresses.report()}"
+        return ""
 
     def _resolved(self, number: int, key: Key | None, command: Command[Any] | None) -> Any:
         """How a request of an earlier process ended. Raises NotApplied if it was not applied."""

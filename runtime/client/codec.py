@@ -44,7 +44,7 @@ from ...actors.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
-from .errors import KeyOutOfRange, UnencodableText, Unreadable, failure_of
+from .errors import KeyOutOfRange, UnencodableText, Unreadable, failure_of, unknown_message
 from .key_checks import NAMED
 from .positions import ClusterPosition, position_class, position_in
 from .request import Request
@@ -123,12 +123,7 @@ class Call:
     def result(self, reply: "frames.Reply | frames.Answer") -> Any:
         """Return the reply object, or raise the error that the reply reports."""
         if reply.status == Status.UNKNOWN_MESSAGE:
-            is_command = isinstance(reply, frames.Reply)
-            kind, verb = ("a query", "query") if is_command else ("a command", "ask")
-            hint = f"; if {self.message.__qualname__} is {kind}, send it with `{verb}`"
-            if hasattr(self.message, "__is_query__"):  # A plain method.
-                hint += "; only actors may call internal methods and timers"
-            raise failure_of(reply, hint)
+            raise unknown_message(reply, self.message)
         if reply.status == Status.REJECTED:
             raise decode_rejection(reply.body, self.message)
         if reply.status:

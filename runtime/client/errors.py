@@ -520,6 +520,31 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
 
 
 def failure_of(reply: Reply | Answer, hint: str = "") -> Exception:
-    """The exception for a frame whose status is not OK. A query follows all commands of its entry."""
-    ordinal = reply.ordinal if isinstance(reply, Reply) else END_OF_INDEX
-    return failure(reply.status, reply.body + hint.encode(), reply.index, ordinal)
+    """The exception for a frame whose status is not OK."""
+    return failure(reply.status, reply.body + hint.encode(), reply.index, _ordinal_of(reply))
+
+
+def unknown_message(reply: Reply | Answer, message: type) -> Exception:
+    """The exception for a message that no actor takes. The replica may know it only by its id."""
+    if not reply.body.startswith(b"no actor takes"):
+        return failure_of(reply)
+    name, is_sent_as_query = message.__qualname__, isinstance(reply, Answer)
+    kind, other_kind = ("query", "command") if is_sent_as_query else ("command", "query")
+    other_call = "ask" if is_sent_as_query else "query"
+    lacking = (
+        f"the cluster's active build has no {kind} {name} that clients may send: "
+        "`leftfold upgrade` shows which build that is"
+    )
+    is_query: bool | None = getattr(message, "__is_query__", None)  # Only plain methods have it.
+    if is_query is None:
+        cause = f"{lacking}; if it is a {other_kind}, send it with `{other_call}`"
+    elif is_query != is_sent_as_query:
+        cause = f"{name} is a {other_kind}: send it with `{other_call}`"
+    else:
+        cause = f"{lacking}; only actors may call internal methods and timers"
+    return failure(reply.status, cause.encode(), reply.index, _ordinal_of(reply))
+
+
+def _ordinal_of(reply: Reply | Answer) -> int:
+    """A query follows all commands of its entry."""
+    return reply.ordinal if isinstance(reply, Reply) else END_OF_INDEX

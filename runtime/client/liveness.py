@@ -16,6 +16,9 @@ connection itself:
   machine that has restarted reset it.
 - Neither holds once nothing has arrived for PING_S + SILENCE_S, as after a blocking client's long
   pause. A NAT may have dropped that connection, and a call may not last long enough to find out.
+
+A PONG that is overdue by `patience_s` makes the connection *suspect*, and lookout.py tries a second
+one. A PING can also be stuck behind requests, so that happens only once until one of them is answered.
 """
 
 from math import inf
@@ -42,6 +45,8 @@ class Liveness:
     """How long the replica may take before the client is in doubt; inf if nobody could be asked."""
     vouched_s: float = field(default=-inf, init=False)
     """When another replica last named this one as its leader."""
+    was_replaced: bool = field(default=False, init=False)
+    """Whether a suspect connection has been replaced since the last answer."""
     _heard_s: float = field(default=0.0, init=False)
     _arrived_s: float = field(default=inf, init=False)
     """When data last arrived. Unlike `_heard_s`, it stays when the client resumes listening."""
@@ -63,6 +68,12 @@ class Liveness:
         """A request was answered."""
         self._waiting_s = None
         self._stalled_s = 0.0
+        self.was_replaced = False
+
+    def is_suspect(self, now_s: float) -> bool:
+        """Whether the fault may be in this connection alone."""
+        is_silent = self._pinged_s is not None and now_s >= self._pinged_s + self.patience_s
+        return is_silent and not self.was_replaced
 
     def is_in_doubt(self, now_s: float) -> bool:
         """Whether an answer or a PONG is overdue."""

@@ -6,6 +6,9 @@ the members' addresses. A client that is in doubt (liveness.py) sends *scouts* t
 connections that only receive rosters, and cost the cluster nothing while no leader changes. It moves
 as soon as one names a leader that its own replica does not know of, and stays while they name its own.
 
+A proxy or a NAT can drop a connection without a trace. So a client whose connection is suspect sends a
+scout to the same address, and reconnects if that one is greeted.
+
 A client that has lost its connection sends scouts to its spare addresses (reconnect.py). Nothing
 ever waits for a scout, so an unreachable address delays nothing. A scout verifies certificates as any
 connection does, and accepts only the cluster from which its address was learned.
@@ -107,6 +110,8 @@ class Lookout:
     _orphaned_s: float = field(default=inf, init=False)
     """From when on the current replica has been without a leader for too long."""
     _scouts: dict[Address, Scout] = field(factory=dict[Address, Scout], init=False)
+    _second: Scout | None = field(default=None, init=False)
+    """The scout to the current address, while the connection is suspect."""
 
     @property
     def is_leaderless(self) -> bool:
@@ -167,6 +172,9 @@ class Lookout:
                 return redirect, False, 0.0
             others = (each for each in addresses.known if each != addresses.current)
             self._send_scouts((*others, *addresses.spare), now_s)
+        if self._is_dropped(now_s):
+            liveness.was_replaced = True
+            return TryNext("the connection was dropped on the way"), False, 0.0
         liveness.several = addresses.several
         reason, ping, check_s = liveness.check(now_s, waiting=waiting, listening=listening)
         return TryNext(reason, timed_out=True) if reason else None, ping, check_s
@@ -174,6 +182,7 @@ class Lookout:
     def depart(self, departure: Departure, now_s: float) -> None:
         """The connection has ended, or could not be made."""
         self.roster, self.is_scouting = None, False
+        self._recall_second()
         depart(self.addresses, departure, now_s)
         if isinstance(departure, TryNext):
             self._send_scouts(self.addresses.spare, now_s)
@@ -183,6 +192,22 @@ class Lookout:
         for scout in self._scouts.values():
             scout.end()
         self._scouts = {}
+        self._recall_second()
+
+    def _recall_second(self) -> None:
+        if self._second is not None:
+            self._second.end()
+            self._second = None
+
+    def _is_dropped(self, now_s: float) -> bool:
+        """Whether the address greets a second connection, while this one stays silent."""
+        if not self.liveness.is_suspect(now_s):
+            self._recall_second()
+            return False
+        if self._second is None:
+            assert self.addresses.current is not None
+            self._second = self._dispatch(self.addresses.current, now_s)
+        return self._second.welcome is not None
 
     def _consult_scouts(self, now_s: float) -> Redirect | None:
         """The way to a leader that the current replica does not know of, if a scout has one."""
@@ -218,7 +243,6 @@ class Lookout:
                 addresses.learn(scout.roster, is_from_leader=False)
 
     def _send_scouts(self, targets: Iterable[Address], now_s: float) -> None:
-        addresses = self.addresses
         scouts = self._scouts = {
             address: scout
             for address, scout in self._scouts.items()
@@ -226,7 +250,11 @@ class Lookout:
         }
         for address in targets:
             if address not in scouts and len(scouts) < SCOUTS_MAX:
-                is_given = address in addresses.given
-                scout = Scout(address, addresses.cluster_id, now_s, is_given, addresses.trust)
-                self.io.dispatch(scout)
-                scouts[address] = scout
+                scouts[address] = self._dispatch(address, now_s)
+
+    def _dispatch(self, address: Address, now_s: float) -> Scout:
+        addresses = self.addresses
+        is_given = address in addresses.given
+        scout = Scout(address, addresses.cluster_id, now_s, is_given, addresses.trust)
+        self.io.dispatch(scout)
+        return scout

@@ -13,6 +13,8 @@ The addresses in a replica's roster may be unreachable from here, as behind NAT.
 *spare*, and join the known ones once a scout has been greeted there (lookout.py). The address of a
 member that has left becomes spare if the client was given it, and is otherwise forgotten.
 
+A member whose address has failed may have moved, so the one that it advertises becomes spare too.
+
 The clients own the sockets, and pass the time to each call.
 """
 
@@ -80,6 +82,8 @@ class Addresses:
     """Each member's address, according to the rosters."""
     _reached: dict[Address, int] = field(factory=dict[Address, int], init=False)
     """The replica that last answered at each address, or else that advertises it."""
+    _failed: set[Address] = field(factory=set[Address], init=False)
+    """The known addresses that have failed since a replica last greeted there."""
     _is_last_round: bool = field(default=False, init=False)
     """Whether all given addresses were just banned. The others then get one try each."""
 
@@ -88,8 +92,8 @@ class Addresses:
 
     @property
     def spare(self) -> list[Address]:
-        """The addresses that may lead to a member that no known address leads to."""
-        reached = {self._reached.get(address) for address in self.known}
+        """The addresses that may lead to a member that no working address leads to."""
+        reached = {self._reached.get(each) for each in self.known if each not in self._failed}
         learned = (address for id, address in self._advertised.items() if id not in reached)
         taken = {*self.known, *self._banned}
         return [each for each in dict.fromkeys((*learned, *self.given)) if each not in taken]
@@ -139,8 +143,15 @@ class Addresses:
         """A replica of this cluster answers at this address."""
         self._cold.pop(address, None)
         self.reasons.pop(address, None)
-        if address not in self.known and len(self.known) < ADDRESSES_MAX:
-            self.known.append(address)
+        if address not in self.known:
+            self._forget_former_addresses(self._reached.get(address))
+            if len(self.known) < ADDRESSES_MAX:
+                self.known.append(address)
+
+    def _forget_former_addresses(self, id: int | None) -> None:
+        """This member has moved. A given address stays, since it may be a proxy's."""
+        former = {each for each in self._failed - {*self.given} if self._reached.get(each) == id}
+        self.known = [each for each in self.known if each not in former]
 
     def greeted(self, address: Address, welcome: Welcome) -> None:
         """Note which replica is at this address. Only the web server accepts another cluster, and
@@ -150,6 +161,7 @@ class Addresses:
             for table in (self._advertised, self._reached, self._banned):
                 table.clear()
         self.cluster_id, self._reached[address] = welcome.cluster_id, welcome.replica_id
+        self._failed.discard(address)
         self._trim()
 
     def learn(self, roster: Roster, *, is_from_leader: bool) -> None:
@@ -170,8 +182,9 @@ class Addresses:
 
     def address_of(self, id: int) -> Address | None:
         """Where this member has answered, or else where it says that it serves."""
-        answered = (address for address in self.known if self._reached.get(address) == id)
-        return next(answered, self._advertised.get(id))
+        answered = [address for address in self.known if self._reached.get(address) == id]
+        working = [address for address in answered if address not in self._failed]
+        return next(iter(working or answered), self._advertised.get(id))
 
     def failed(self, reason: str, now_s: float, *, timed_out: bool = False) -> None:
         """The current address cannot be reached, or hung up, or fell silent."""
@@ -179,6 +192,7 @@ class Addresses:
         assert address is not None
         if address in self.known or self._attempts:
             self.reasons[address] = reason
+        self._failed.add(address)
         if timed_out:
             wait_s = self._cold[address].next_s if address in self._cold else COLD_S[0]
             self._cold[address] = _Cold(now_s + wait_s, min(2 * wait_s, COLD_S[1]))
@@ -228,13 +242,10 @@ class Addresses:
 
     def report(self) -> str:
         """Each address's last failure, as part of an error message."""
-        addresses = [
-            *self.known,
-            *(address for address in self.reasons if address not in self.known),
-        ]
+        reasons = dict.fromkeys(self.known, "") | self.reasons  # Another thread may change them.
         return "; ".join(
-            f"{address_text(address)}{': ' + self.reasons[address] if address in self.reasons else ''}"
-            for address in addresses
+            address_text(address) + (f": {reason}" if reason else "")
+            for address, reason in reasons.items()
         )
 
     def _next_available(self, now_s: float) -> Address:
@@ -257,6 +268,7 @@ class Addresses:
 
     def _trim(self) -> None:
         """Hints may name any number of addresses; the tables about them are bounded (I10)."""
+        self._failed.intersection_update(self.known)
         tables: list[dict[Any, Any]] = [self.reasons, self._cold, self._advertised, self._reached]
         for table in tables:
             while len(table) > 2 * ADDRESSES_MAX:

@@ -11,7 +11,7 @@ from leftfold import WrongCluster
 from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.actors.system_messages.system_requests import ReadIds
 from leftfold.runtime.client.credentials import Credentials
-from leftfold.runtime.client.liveness import SILENCE_S
+from leftfold.runtime.client.liveness import PATIENCE_S
 from leftfold.runtime.client.reconnect import Addresses, parse
 from leftfold.runtime.client.service_client import ServiceClient
 from leftfold.runtime.protocol import client_frames as frames
@@ -158,11 +158,48 @@ def test_a_slow_cluster_causes_no_reconnects_and_few_connections(process):
         assert [r.generation.gateway.state.connections for r in cluster.followers()] == [0, 0]
 
 
-def test_a_connection_that_fails_silently_is_replaced_although_the_leader_is_fine():
-    with Cluster(tallies()) as cluster:
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_connection_that_fails_silently_is_replaced_although_the_leader_is_fine(size):
+    with Cluster(tallies(), size) as cluster:
         client = cluster.open_client()
-        client._link.transport._end.other.receive = lambda data: None
-        assert SILENCE_S < timed_s(cluster, client.ask(0, add())) < SILENCE_S + 2
+        for _ in range(2):
+            client._link.transport._end.other.receive = lambda data: None
+            assert PATIENCE_S < timed_s(cluster, client.ask(0, add())) < 3 * PATIENCE_S + 0.1
+
+
+def test_the_connection_to_the_only_replica_outlasts_its_pause():
+    with Cluster(tallies(), 1) as cluster:
+        client = cluster.open_client()
+        link = client._link
+        cluster[1].pause()
+        call = cluster.spawn(client.ask(0, add()))
+        cluster.run(10)
+        cluster[1].resume()
+        assert cluster.complete(call) == 1 and client._link is link
+
+
+@pytest.mark.parametrize("is_old_address_silent", [False, True])
+def test_clients_follow_a_member_to_each_new_address(is_old_address_silent):
+    async def connect(protocol, address):
+        if is_old_address_silent and all(replica.address != address for replica in cluster):
+            await asyncio.Event().wait()
+        return await cluster._connect(protocol, address)
+
+    with Cluster(tallies()) as cluster:
+        moved, cluster.loop.connect = cluster.leader(), connect
+        clients, pages = [cluster.open_client(), cluster.open_client(moved)], Pages(cluster)
+        cluster.complete(pages.ask())
+        for port in (7701, 7702, 7703):
+            cluster.run(0.5)
+            moved.kill()
+            moved.address = f"127.0.0.{moved.id}:{port}"
+            moved.start()
+            cluster.wait_until_ready(moved)
+            cluster.transfer(moved)
+            for client in clients:
+                assert timed_s(cluster, client.ask(0, add())) < 4
+            assert timed_s(cluster, pages.ask()) < 4
+        assert {port for _, port in clients[0]._addresses.known} == {7700, 7703}
 
 
 @pytest.mark.parametrize("is_learner", [False, True])

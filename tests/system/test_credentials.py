@@ -165,6 +165,20 @@ def test_a_client_without_the_right_certificate_or_token_gets_the_reason(
     assert_times_out(connect, Disconnected, pattern)
 
 
+def test_a_call_outside_of_a_with_block_names_the_missing_token(secured, authority):
+    client = BlockingClient(secured.host, secured.port, authority=authority.certificate)
+
+    def ask(deadline_s):
+        client.ask("alice", Deposit("alice", 1), deadline_s=deadline_s)
+
+    def ask_many(deadline_s):
+        raise client.ask_many([("alice", Deposit("alice", 1))], deadline_s=deadline_s)[0]
+
+    for send in (ask, ask_many):
+        assert_times_out(send, Disconnected, "was not sent.*requires a valid token")
+    client.close()
+
+
 def test_a_certificate_for_another_host_is_not_accepted(authority: Authority) -> None:
     files = authority.issue("elsewhere", "127.0.0.9")
     with RunningGateway(Fold(app), tls=client_context(files), linger_ns=10**8) as served:

@@ -47,6 +47,8 @@ def test_the_blocking_client_looks_up_ids_and_survives_a_kill(tmp_path):
                 client.at(Stranger, "x").greet()
             with pytest.raises(UnknownMessage, match="has no Stranger"):
                 next(client.events(actor=Stranger, silence_s=30))
+            with pytest.raises(UnknownMessage, match="deposit is a command: send it with `ask`"):
+                client.query("alice", Account.deposit(1))
             with pytest.raises(Rejected, match="insufficient funds"):
                 alice.transfer("bob", 101)
             assert alice.transfer("bob", 30) is None
