@@ -18,6 +18,7 @@ from urllib.request import urlopen
 
 import psycopg
 import pytest
+import sharded_shop
 from browsers.chromium import browser
 from documentation.manual import PAGE, Reader, Step, assert_same, steps_of
 from fix_engines.peers import SocketPeer
@@ -101,7 +102,7 @@ def reader(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch) -> Itera
     monkeypatch.setenv("BROWSER", "true")
     # A command that has replayed an old build leaves its importer installed, as it expects to exit.
     monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
-    for name in {*MODULES, "alarm", "helpers"}:  # Other tests have apps of the same names.
+    for name in {*MODULES, "alarm", "helpers", "shop"}:  # Other tests have apps of the same names.
         monkeypatch.delitem(sys.modules, name, raising=False)
     steps = [step for page in request.param for step in STEPS[page] if not is_exempt(step)]
     reader = Reader(tmp_path, deque(steps))
@@ -472,6 +473,65 @@ def test_sharding(reader: Reader):
         ann.wire("west/nobody", 50)
     wait_until(lambda: state(reader, "Account", "east/ann", "east")["cents"] == 70, "the refund")
     assert state(reader, "Account", "west/bob", "west")["cents"] == 30
+
+
+@pytest.mark.campaign
+@follows("restoring")
+def test_the_runbook_of_a_restore(reader: Reader, tmp_path: Path):
+    def call(port: str, words: str) -> str:
+        return reader.run(f"leftfold call Account {words} --connect 127.0.0.1:{port}")
+
+    def carry(sender: str, receiver: str, *ports: str) -> None:
+        out, back = (f"shop:app --once --connect 127.0.0.1:{port}" for port in ports)
+        reader.run(f"leftfold export {out} --to {nats.url} --as {sender} --posts-to {receiver}")
+        reader.run(f"leftfold import {back} --from {nats.url} --stream {sender}_to_{receiver}")
+
+    def streams(port: str) -> dict:
+        return json.loads(reader.run(f"leftfold streams --json --connect 127.0.0.1:{port}"))
+
+    shutil.copy(sharded_shop.__file__, "shop.py")
+    bank = Path("bank.txt")
+    bank.touch()
+    with Nats(tmp_path) as nats:
+        reader.actual |= {
+            "nats://127.0.0.1": nats.url,
+            nats.url: nats.url,
+            "/mnt/backups": "backups",
+        }
+        reader.run("leftfold run shop:app --dir west --port 7702")
+        reader.run("leftfold run shop:app --dir east --port 7701")
+        reader.run("leftfold work shop:app --connect 127.0.0.1:7701")
+        call("7701", "east/ann open cents=100")
+        call("7702", "west/bob open cents=100")
+        reader.run("leftfold export shop:app --connect 127.0.0.1:7701 --to events.jsonl --once")
+        (reader.actual["OLD-HOLD"],) = streams("7701")["holds"]
+        reader.actual["14:00"] = str(open_history(Path("east")).last)
+        reader.run("leftfold backup east backups --keep all")
+
+        call("7701", "east/ann refund order=A17")
+        call("7701", "east/ann wire to=west/bob cents=30")
+        call("7702", "west/bob wire to=east/nobody cents=5")
+        release = "leftfold streams --connect 127.0.0.1:7701 --release 'posts to west'"
+        reader.run(release, must_succeed=False)
+        assert "posts to west" in streams("7701")["holds"]
+        carry("west", "east", "7702", "7701")
+        carry("east", "west", "7701", "7702")
+        wait_until(bank.read_text, "the refund is paid")
+        reader.stop(2)
+
+        reader.follow(until="leftfold streams")
+        wait_until(lambda: len(streams("7701")["holds"]) == 3, "the new export has begun")
+        reader.follow()
+        wait_until(lambda: len(bank.read_text().split()) == 2, "the refund is sent again")
+        wait_until(
+            lambda: any(each["repeated"] for each in streams("7702")["sources"].values()),
+            "the second return is skipped",
+        )
+        assert len(set(bank.read_text().split())) == 1
+        assert bank.read_text().split()[0] in Path("forgotten.jsonl").read_text()
+        assert call("7701", "east/ann balance").strip() == "70"
+        assert call("7702", "west/bob balance").strip() == "130"
+        reader.stop()
 
 
 @pytest.mark.campaign

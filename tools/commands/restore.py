@@ -10,6 +10,9 @@ into place once it is complete and verified.
 
 The new replica checks its replay when it starts. If Python or a library has changed since the log
 was written, the restore replays it too, so that the operator learns of a difference at once.
+
+What the restore forgets is listed last (tools/backups/forgotten.py), so that a slow or failing replay
+of the later log never keeps the operator from the new replica.
 """
 
 import os
@@ -18,10 +21,10 @@ import sys
 import time
 import zlib
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import attrs
 import msgspec
@@ -47,8 +50,10 @@ from ...runtime.replica import acknowledged
 from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.durable_files import sync_directory, write_new
 from ...runtime.replica.identity import IDENTITY_NAME, Identity
+from ..backups.forgotten import Summary, list_forgotten, summary_lines
+from ..backups.later_logs import LaterLogs
 from ..backups.manifest import verify
-from ..backups.opening import is_series, list_series, unpacked
+from ..backups.opening import SCRATCH, is_series, list_series, unpacked
 from ..backups.restore_target import move_into_place, require_empty, scratch_directory
 from ..backups.series import choose, local_text
 from ..backups.stores import open_store
@@ -58,6 +63,7 @@ from ..history.log_reader import History, open_history, open_segments, read_hist
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.open_files import DIRECTORY
 from ..history.start_point import snapshot_content
+from ..replicas.temporary_directory import sibling_file, temporary_directory
 from ..terminal.progress_bar import progress
 
 REPLICA_ID = 1
@@ -69,11 +75,16 @@ def restore(
     /,
     *,
     to: str | None = None,
+    later: tuple[str, ...] = (),
+    forgotten: Path | None = None,
     cluster: str = "",
     identity: tuple[Path, ...] = (),
     json: bool = False,
 ) -> None:
     """Create a new replica, with a new cluster id, from a backup; or list a series of backups.
+
+    It then says what the restore forgets, as far as a later log shows that: the effects, the posts,
+    the positions of streams and the number of commands.
 
     Parameters
     ----------
@@ -82,11 +93,16 @@ def restore(
         stdin. For a series of backups: its directory, or s3://BUCKET/PREFIX.
     directory
         The new replica's data directory, which must be empty or not exist yet. Without it, the
-        backups in the series are listed.
+        backups in the series are listed; or with --later or --forgotten, what a restore would forget.
     to
         The point to restore to: the INDEX of an entry, or a time such as '2026-12-23 14:00', in
         this machine's time zone unless you specify one. A bare 14:00 means its most recent
         occurrence. Default: the last entry in the backup.
+    later
+        A later log of the same cluster: a surviving data directory, a newer backup or a series. May
+        be repeated. The rest of the backup and of its series is always used.
+    forgotten
+        Write the whole list of what is forgotten to this new file, as JSON lines.
     cluster
         If the series has backups of several clusters: the id of one, or a prefix of it.
     identity
@@ -96,7 +112,7 @@ def restore(
         Print the result as one JSON object.
     """
     moment = parse_moment(to) if to is not None else None
-    if directory is None:
+    if directory is None and not later and forgotten is None:
         if to or not is_series(backup):
             raise OperatorError(
                 f"Name the new replica's directory: leftfold restore {backup} DIRECTORY. Without "
@@ -104,40 +120,82 @@ def restore(
             )
         _list(backup, cluster, json)
         return
-    require_empty(directory)
-    with (
-        _fetch_backup(backup, cluster, moment, directory) as (chosen, name),
-        unpacked(chosen, directory, identity, name) as (source, label),
-    ):
+    if directory is not None:
+        require_empty(directory)
+    if forgotten is not None and (forgotten.exists() or not os.access(forgotten.parent, os.W_OK)):
+        raise OperatorError(
+            f"--forgotten {forgotten}: name a new file in a directory that you may write to."
+        )
+    with ExitStack() as stack:
+        place = directory or stack.enter_context(temporary_directory(SCRATCH))
+        chosen, name = stack.enter_context(_fetch_backup(backup, cluster, moment, place))
+        source, label = stack.enter_context(unpacked(chosen, place, identity, name))
         history = _open_backup(source, label)
         index = _restore_index(history, moment)
+        logs = LaterLogs(history, index, identity, stack)
+        for location in (backup, *later) if is_series(backup) else later:
+            logs.add(location)
         time_ns = time_ns_of(history, index)
-        with _moved_when_complete(directory) as staging:
-            restored = restore_history(history, index, staging)
-    difference = _difference(directory)
-    fields = {
-        "directory": str(directory),
-        "cluster_id": restored.cluster_id.hex(),
-        "app": restored.app,
-        "index": index,
-        "time": datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds"),
-        "difference": difference or None,
-    }
-    if difference:
+        at = datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds")
+        fields: dict[str, Any] = {"index": index, "time": at}
+        if directory is not None:
+            fields |= _create_replica(history, index, directory, is_quiet=json)
+        summary = _write_forgotten(logs, time_ns, forgotten)
+    if json:
+        print(msgspec.json.encode(fields | {"forgotten": summary.fields()}).decode())
+        return
+    print(*summary_lines(summary), sep="\n")
+    if summary.is_known and forgotten is None:
+        print("For the whole list, repeat this with --forgotten FILE in place of the directory.")
+
+
+def _create_replica(
+    history: History, index: int, directory: Path, *, is_quiet: bool
+) -> dict[str, Any]:
+    """Restore, say how to go on, and return the fields for --json."""
+    with _moved_when_complete(directory) as staging:
+        restored = restore_history(history, index, staging)
+    if difference := _difference(directory):
         print(
             f"leftfold: {difference} The restored replica will not start until it has the "
             "libraries and version of Python that the app ran with, or --accept-difference.",
             file=sys.stderr,
         )
-    if json:
-        print(msgspec.json.encode(fields).decode())
-        return
-    start = shlex.join(["leftfold", "run", restored.app, "--dir", str(directory)])
-    print(
-        f"Restored to entry {index}, of {time_text(time_ns)}, as cluster "
-        f"{restored.cluster_id.hex()}. Start it with: {start}"
-        "\nTo inspect it beside a running cluster, add --alone and another --port."
-    )
+    if not is_quiet:
+        start = shlex.join(["leftfold", "run", restored.app, "--dir", str(directory)])
+        print(
+            f"Restored to entry {index}, of {time_text(time_ns_of(history, index))}, as cluster "
+            f"{restored.cluster_id.hex()}. Start it with: {start}"
+            "\nTo inspect it beside a running cluster, add --alone and another --port.",
+            flush=True,
+        )
+    return {
+        "directory": str(directory),
+        "cluster_id": restored.cluster_id.hex(),
+        "app": restored.app,
+        "difference": difference or None,
+    }
+
+
+def _write_forgotten(logs: LaterLogs, time_ns: int, path: Path | None) -> Summary:
+    """The file holds the app's values, so it is private. It gets its name once it is complete."""
+    try:
+        if path is None:
+            return list_forgotten(logs, time_ns, lambda _: None)
+        temporary, file = sibling_file(path)
+        logs.stack.callback(temporary.unlink, missing_ok=True)
+        with file:
+            summary = list_forgotten(
+                logs, time_ns, lambda line: file.write(msgspec.json.encode(line) + b"\n")
+            )
+            file.flush()
+            temporary.rename(path)
+    except OSError as error:
+        raise OperatorError(
+            f"Cannot list what is forgotten: {error.strerror}. This does not affect the restore. Make "
+            "room, also in TMPDIR, and repeat this with --forgotten FILE in place of the directory."
+        ) from None
+    return summary
 
 
 def _difference(directory: Path) -> str:

@@ -16,6 +16,8 @@ import subprocess
 import sys
 import tempfile
 from collections import Counter
+from collections.abc import Generator
+from contextlib import contextmanager
 from pathlib import Path
 from struct import Struct
 from typing import Any
@@ -26,7 +28,7 @@ from ...actors.machine.machine import Outputs
 from ...actors.post import POST
 from ...actors.protocol.slot_layout import EntryKind, SlotType
 from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import slots_of
+from ...runtime.protocol.slots import EntryHeader, slots_of
 from .builds import builds_of
 from .fold import apply, begin, entries_between, environment_of
 from .log_reader import open_history
@@ -93,6 +95,17 @@ def main() -> int:
     return 0
 
 
+@contextmanager
+def time_limit(entry: EntryHeader, limit_s: int) -> Generator[None]:
+    """End this process by SIGALRM if the block takes too long to apply the entry."""
+    # The signal's default action also ends compiled code. An upgrade may rightly take long.
+    signal.alarm(limit_s if entry.kind in (EntryKind.COMMANDS, EntryKind.TIME) else 0)
+    try:
+        yield
+    finally:
+        signal.alarm(0)
+
+
 def _fold(directory: Path, wanted: list[int]) -> dict[str, Any]:
     history = open_history(directory)
     builds = builds_of(history)
@@ -106,10 +119,8 @@ def _fold(directory: Path, wanted: list[int]) -> dict[str, Any]:
     events: Counter[str] = Counter()
     commands = 0
     for entry, body in entries_between(history, machine.state.index + 1, last):
-        # The signal's default action also ends compiled code. An upgrade may rightly take long.
-        signal.alarm(limit_s if entry.kind in (EntryKind.COMMANDS, EntryKind.TIME) else 0)
-        apply(machine, entry, body, outputs)
-        signal.alarm(0)
+        with time_limit(entry, limit_s):
+            apply(machine, entry, body, outputs)
         if entry.kind == EntryKind.COMMANDS:
             commands += sum(kind == SlotType.COMMAND for kind, _, _ in slots_of(body))
         for kind, tag, _ in slots_of(memoryview(bytes(outputs.egress))):

@@ -12,6 +12,7 @@ from attrs import define, field
 from ...actors import App
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.context import CancelTimer, Output, SetTimer
+from ...actors.effect import is_named_key
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.witness import Position, Witness
 from ...actors.machine_state.pending_effects import (
@@ -100,6 +101,8 @@ class LaterWork(Witness):
             kind, id, body, version = "effect", effect.message_id, effect.body, effect.version
             within_s = (effect.give_up_ns - now_ns) / NS_PER_S
             when = {} if effect.give_up_ns == NEVER_NS else {"within_s": within_s}
+            if is_named_key(effect.key):
+                when["effect_key"] = effect.key
         elif isinstance(timer, SetTimer) and (schedule := timer.schedule) is not None:
             cron = f"{schedule.cron} in {schedule.zone}"
             when["repeats"] = cron if schedule.cron else f"{schedule.every_ns / NS_PER_S:.9g} s"
@@ -123,6 +126,8 @@ def _raw(timer: Timer | SetTimer, is_cancelled: bool) -> bytes:
     if timer.message_id == EFFECT:
         effect = decode_effect(timer.body)
         what = effect.message_id, effect.body, effect.give_up_ns
+        if is_named_key(effect.key):  # Under another name, a payment may be made again.
+            what += (effect.key,)
     elif isinstance(timer, SetTimer) and (schedule := timer.schedule) is not None:
         what += schedule.every_ns, schedule.cron, schedule.zone, schedule.catch_up
     return repr((timer.actor_type, timer.key, is_cancelled, what)).encode()

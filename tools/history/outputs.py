@@ -138,6 +138,8 @@ def output_text(output: Line | None) -> str:
 def _later_work_text(line: Line) -> str:
     kind = "effect" if "effect" in line else "timer"
     text = f"{kind} {line[kind]}({arguments(line['fields'])})"
+    if "effect_key" in line:
+        text += f" with key {line['effect_key']}"
     for word in ("after", "within"):
         if f"{word}_s" in line:
             text += f" {word} {line[f'{word}_s']:.12g} s"

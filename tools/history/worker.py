@@ -48,13 +48,14 @@ def start(
     *arguments: str,
     stdin: int = subprocess.DEVNULL,
     inherited: Sequence[int] = (),
+    folder: str = "history",
 ) -> "subprocess.Popen[bytes]":
-    """Start one of the modules in this folder as a program, in the directory of the sources.
+    """Start a module in a folder of tools/ as a program, in the directory of the sources.
 
     `errors` is a file descriptor, or subprocess.PIPE.
     """
     return subprocess.Popen(
-        [*command_for(module), *arguments],
+        [*command_for(module, folder), *arguments],
         env=environment_of(identity) | {"PYTHONDONTWRITEBYTECODE": "1"},
         cwd=sources,
         stdin=stdin,

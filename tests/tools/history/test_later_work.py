@@ -72,6 +72,13 @@ def check(directory, tmp_path, old, new):
     ("old", "new", "position", "was", "would_be"),
     [
         ("Charge(cents)", "Charge(cents * 100)", "3.0", "Charge(cents=5)", "Charge(cents=500)"),
+        (
+            "Charge(cents)",
+            "Charge(cents), key='a'",
+            "3.0",
+            "(cents=5) within",
+            "(cents=5) with key",
+        ),
         ("seconds=1", "seconds=0.5", "3.0", "Order.remind() after 1 s", "remind() after 0.5 s"),
         ("days=1", "days=2", "4.0", "repeating (86400 s", "repeating (172800 s"),
     ],

@@ -1,0 +1,142 @@
+"""Finds the logs that go on after a restored point, and replays what they have beyond it.
+
+A log may end in entries that a later leader has replaced. So the most up-to-date log is read first,
+and each of the others only for what precedes it. A backup of a series is fetched only if it is needed,
+and only one is on disk at a time. A log that cannot be read or replayed leaves a gap and a warning.
+"""
+
+import heapq
+import signal
+import tempfile
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import BinaryIO
+
+import msgspec
+from attrs import define, field
+
+from ...runtime.errors import OperatorError
+from ..history import worker
+from ..history.decoding import Line
+from ..history.digest_worker import STUCK_S
+from ..history.log_reader import History
+from ..terminal.progress_bar import progress
+from .opening import is_series, list_series, logs_at, open_log
+from .series import StoredBackup
+
+ENTRY_LINE = b'{"kind":"entry"'
+
+
+@define(eq=False)
+class LaterLogs:
+    """The logs of the cluster whose backup is restored to entry `index`."""
+
+    backup: History
+    index: int
+    key_files: Sequence[Path]
+    stack: ExitStack
+    """Closes the logs and the temporary files."""
+    last: int = field(default=0, init=False)
+    """The last entry that any of them is known to have."""
+    warnings: list[str] = field(factory=list[str], init=False)
+    _opened: list[History] = field(factory=list[History], init=False)
+    _stored: dict[StoredBackup, str] = field(factory=dict[StoredBackup, str], init=False)
+    """The newer backups, each with the location of its series."""
+
+    def add(self, location: str) -> None:
+        """Use a data directory, a backup or a series too. Raises OperatorError."""
+        cluster = self.backup.identity.cluster_id
+        if is_series(location):
+            series = list_series(location, cluster.hex())
+            self._stored |= {
+                stored: location for stored in series if stored.last > self.backup.last
+            }
+            return
+        for path in logs_at(location):
+            history = self.stack.enter_context(open_log(path, self.key_files))
+            if history.identity.cluster_id != cluster:
+                raise OperatorError(
+                    f"{path} is of cluster {history.identity.cluster_id.hex()}, and the backup of "
+                    f"{cluster.hex()}. Give --later only logs of the backup's cluster."
+                )
+            self._opened.append(history)
+
+    def lines(self) -> Iterator[Line]:
+        """The lines of forgotten_worker.py, in the order of the log."""
+        parts: list[BinaryIO] = []
+        listed_after: int | None = None
+        with closing(self._fetch_each()) as fetched:
+            opened = sorted([*self._opened, self.backup], key=_end_of, reverse=True)
+            for history in heapq.merge(opened, fetched, key=_end_of, reverse=True):
+                last = history.last if listed_after is None else min(history.last, listed_after)
+                self.last = max(self.last, last)
+                if history.earliest is None:
+                    continue
+                after = max(history.earliest, self._last_shared(history))
+                if after < last:
+                    parts.append(self._replay(history, after, last))
+                listed_after = after if listed_after is None else min(after, listed_after)
+                if listed_after <= self.index:
+                    break
+        for part in reversed(parts):
+            part.seek(0)
+            yield from map(msgspec.json.decode, part)
+
+    def _fetch_each(self) -> Generator[History]:
+        """The newer backups, newest first. Each is removed when the next is asked for."""
+        for stored in sorted(self._stored, key=lambda stored: stored.last, reverse=True):
+            try:
+                with open_log(self._stored[stored], self.key_files, stored) as history:
+                    yield history
+            except (OperatorError, OSError) as error:
+                self.last = max(self.last, stored.last)
+                self.warnings.append(f"The backup {stored.name} was not read: {error}")
+
+    def _last_shared(self, history: History) -> int:
+        """The restored point, unless the backup has entries before it that this log has replaced."""
+        index = min(self.index, history.last)
+        while _differ_at(index, self.backup, history):
+            index -= 1
+        return index
+
+    def _replay(self, history: History, after: int, last: int) -> BinaryIO:
+        """Return a file with the lines of these entries, as far as they can be replayed."""
+        assert after < last <= history.last
+        part = self.stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - the stack closes it.
+        arguments = str(history.directory), str(after), str(last)
+        done = 0
+        with (
+            tempfile.TemporaryFile() as errors,
+            worker.start(
+                "forgotten_worker",
+                history.identity,
+                Path(),
+                errors.fileno(),
+                *arguments,
+                folder="backups",
+            ) as process,
+            progress("listing what is forgotten", last - after, "entries") as advance,
+        ):
+            assert process.stdout is not None
+            for line in process.stdout:
+                if line.endswith(b"\n"):  # The worker may die at any byte.
+                    part.write(line)
+                    done += line.startswith(ENTRY_LINE)
+                    advance(done)
+            if process.wait():
+                errors.seek(0)
+                reason = worker.error_text(process, errors.read()).splitlines()[-1]
+                if process.returncode == -signal.SIGALRM:
+                    reason = f"a handler has not returned within {STUCK_S} s"
+                self.warnings.append(f"Entry {after + done + 1} cannot be replayed: {reason}")
+        return part
+
+
+def _differ_at(index: int, *logs: History) -> bool:
+    terms = {entry.term for log in logs for entry, _ in log.entries(index, index)}
+    return len(terms) > 1
+
+
+def _end_of(history: History) -> tuple[int, int]:
+    return history.log_index.last_term, history.last
