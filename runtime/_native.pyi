@@ -100,6 +100,7 @@ class Lib:
     WIRE_JOBS: Final[int]
     WIRE_FORGETTING: Final[int]
     WIRE_NEW_SEGMENT: Final[int]
+    WIRE_KEEP_STATE: Final[int]
     WIRE_DAMAGED: Final[int]
     CONTROL_SNAPSHOT: Final[int]
     CONTROL_TRANSFER: Final[int]

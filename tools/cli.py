@@ -93,6 +93,7 @@ TASKS = {
         "call": "Send a command or a query to an actor, or list the methods of its class.",
         "set": "Correct a field of an actor, in one logged transaction.",
         "sql": "Query actors, commands and events with SQL: now, or at any position in the log.",
+        "kept": "List the states that are kept from before releases, or delete one.",
         "snapshot": "Take a snapshot of a running replica now, and wait until it is written.",
         "backup": "Back up a running or stopped replica to a directory, a tar file or S3.",
         "restore": "Create a new replica from a backup, at any point in time that it covers.",

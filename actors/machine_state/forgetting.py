@@ -72,3 +72,8 @@ class Forgetting:
     """The parked timer or the job that did; no id belongs to both."""
     absent: dict[int, int] = Factory(dict[int, int])
     """The date of the oldest copy on each absent member."""
+
+    def oldest_ns_in(self, index: int) -> int:
+        """The date of the oldest copy in a snapshot of this entry."""
+        earlier = (mark for mark in reversed(self.marks) if mark.index <= index)
+        return next(earlier, self.marks[0]).oldest_ns

@@ -8,6 +8,7 @@ lose the change, and its successor would then give the same id to another replic
 """
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
 from attrs import asdict, define, field, frozen
@@ -71,6 +72,8 @@ class AdminRequests:
     forgetting: ForgettingSchedule | None = None
     election_timeout: ElectionTimeout | None = None
     network: Network | None = None
+    kept_indexes: Sequence[int] = field(default=(), kw_only=True)
+    """The journal's words with the entry of each kept state's release, or 0."""
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
@@ -115,6 +118,7 @@ class AdminRequests:
             "rules": active.rules,
             "needs_earlier_build": active.since > self.snapshots.taken,
             "clock": self.log_clock.status(),
+            "kept": [index for index in self.kept_indexes if index],
             "forgetting": self.forgetting and self.forgetting.status(),
         }
 

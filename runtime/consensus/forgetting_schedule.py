@@ -179,6 +179,8 @@ class ForgettingSchedule:
         elif state.parked_timer:
             keeper, detail = Keeper.PARKED_TIMER, f"id {state.parked_timer}"
         copies = [Copy(state.swept.oldest_ns, keeper, detail), *self._files()]
+        if kept_ms := self.journal_counters["kept_begin_ms"].value:
+            copies.append(Copy(kept_ms * (NS_PER_S // 1_000), Keeper.KEPT_STATE))
         if keeper is Keeper.STALLED_LOG:  # Then the files cannot be replaced either.
             return [min(copies)._replace(keeper=keeper)]
         return copies
@@ -187,9 +189,7 @@ class ForgettingSchedule:
         failure = self.compaction.snapshots.failure and "the last snapshot failed"
         copies = [Copy(self._log_begin_ns(), Keeper.LOG, failure)]
         if index := self.journal_counters["oldest_snapshot_index"].value:
-            marks = self.state.marks
-            mark = next((mark for mark in reversed(marks) if mark.index <= index), marks[0])
-            copies.append(Copy(mark.oldest_ns, Keeper.SNAPSHOT, failure))
+            copies.append(Copy(self.state.oldest_ns_in(index), Keeper.SNAPSHOT, failure))
         return copies
 
     def _log_begin_ns(self) -> int:

@@ -317,6 +317,7 @@ class Startup:
                 forgetting,
                 election_timeout,
                 network,
+                kept_indexes=journal_counters.words["kept"],
             ),
             skips=skips,
             repair=peers.repair,

@@ -17,6 +17,8 @@ snapshot_writer.py    the thread that stores the snapshot that logic's child str
 snapshot_receiver.py  stores a snapshot received from the leader
 snapshot_sender.py    reads the snapshots that are sent to peers
 snapshot_store.py     the directory of snapshots: which are valid, and which are kept
+kept_states.py        keeps the state from before a release, and decides when it goes
+kept_files.py         the directory of such a state
 disk_space.py         decides when the disk is too full for commands
 crc32.[ch]            the checksum of records
 """

@@ -68,6 +68,15 @@ class DiskSpace:
     low: bool = field(default=False, init=False)
     message: str = field(default="", init=False)
     """Why space is low, for the clients whose commands are refused."""
+    _disk_room_bytes: int = field(default=0, init=False)
+    """At the last poll, how much more could be written before the file system is low."""
+    _used_bytes: int = field(default=0, init=False)
+
+    def is_short(self, needed_bytes: int, kept_bytes: int) -> bool:
+        """Whether writing `needed_bytes` would make space low, if the files of the kept states
+        counted toward the limit."""
+        total_bytes = self._used_bytes + kept_bytes + needed_bytes
+        return self._disk_room_bytes < needed_bytes or 0 < self.limits.disk_bytes_max < total_bytes
 
     def poll(self) -> bool:
         """Check the disk. Return whether `low` has changed."""
@@ -79,6 +88,8 @@ class DiskSpace:
         limit = self.limits.disk_bytes_max
         margin = reserve // HYSTERESIS_SHARE if self.low else 0
         required = reserve + margin + use.next_bytes
+        self._disk_room_bytes = free - required
+        self._used_bytes = use.used_bytes + use.next_bytes
         message = ""
         if free < required:
             message = (

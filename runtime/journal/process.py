@@ -3,7 +3,8 @@
 It reads two rings and writes three:
 
     persist     in: batches of entries to write, and requests such as READ, RESTORE and DISCARD
-    snapshot    in: logic has started a child that writes a snapshot; the child has ended
+    snapshot    in: logic has started a child that writes a snapshot; the child has ended; the
+                state from before a release is to be kept; the log's period of forgetting
     persisted   out: which entries are durable (I4), whether a snapshot is complete or has failed,
                 and whether the disk has enough space
     read        out: first the summary of what was recovered, then the entries for each READ
@@ -21,12 +22,15 @@ import socket
 import struct
 from collections import deque
 from collections.abc import Iterator
+from functools import partial
 
 from attrs import define, evolve, field
 
 from ...shm import Consumer, Counters, Inputs, Producer, Waiter
 from ..errors import OTHER_FAILURE, CorruptJournal, CorruptSnapshot, JournalFailed
 from ..protocol import slots
+from ..protocol.forgetting_slots import unpack_forgetting
+from ..protocol.kept_slots import unpack_keep_state
 from ..protocol.snapshot_file import contents as snapshot_contents
 from ..protocol.transfer_slots import (
     ReadChunk,
@@ -44,6 +48,7 @@ from ..replica.duty_cycle import SLEEP_NS_MAX, Ends
 from .batch_writer import QUIET_NS, BatchWriter
 from .disk_space import DiskLimits, DiskSpace, DiskUse
 from .journal import Journal
+from .kept_states import KeptStates
 from .snapshot_receiver import SnapshotReceiver
 from .snapshot_sender import SnapshotSender
 from .snapshot_store import SnapshotStore
@@ -132,6 +137,7 @@ class JournalProcess:
     """Whether the snapshot writer has its own thread. A simulation steps it instead."""
     repeats_votes: bool = False
     """Whether term and vote are stored twice, as a member of a cluster needs."""
+    kept_states: KeptStates | None = None
     more: bool = field(default=True, init=False)
     """Whether there may be work that no ring shows: more pieces of an answer, or files to
     prepare."""
@@ -522,7 +528,7 @@ class JournalProcess:
         return 1
 
     def _take_snapshot(self) -> int:
-        """Read logic's reports on the child that writes a snapshot."""
+        """Read logic's reports on the child that writes a snapshot, and on what is to be kept."""
         run = self.snapshot.peek()
         if not run:
             return 0
@@ -531,6 +537,10 @@ class JournalProcess:
                 self._writing, _ = slots.unpack_snapshot_begun(slot)
                 self._undecided += 1
                 self.snapshot_writer.begin(self._writing)
+            elif kind == slots.KEEP_STATE and self.kept_states:
+                self.kept_states.keep(unpack_keep_state(slot), self.journal, self.snapshot_writer)
+            elif kind == slots.FORGETTING and self.kept_states:
+                self.kept_states.forgetting = unpack_forgetting(slot)
             else:
                 assert kind == slots.SNAPSHOT_ENDED, f"snapshot carried a slot of type {kind}"
                 index, status = slots.unpack_snapshot_ended(slot)
@@ -606,6 +616,12 @@ class JournalProcess:
             self.counters.counters["disk_bytes"].set(self._use().used_bytes)
             self.counters.counters["snapshot_written_bytes"].set(self.snapshot_writer.written_bytes)
         self._publish_oldest_files()
+        if self.kept_states:
+            # Room for another segment and another snapshot.
+            snapshot_bytes = max((each.file_bytes for each in self.store.kept), default=0)
+            needed_bytes = self.journal.segment_bytes + snapshot_bytes
+            is_short = partial(self.disk_space.is_short, needed_bytes)
+            self.kept_states.poll(self.snapshot_writer, is_short)
 
     def _use(self) -> DiskUse:
         spare = self.journal.spare

@@ -15,6 +15,7 @@ another:
     adopt(index, path)     This file is a complete snapshot of another replica: add it to the store.
     remove(paths)          Remove these segments, oldest first. Each removal is durable before the
                            next.
+    run(chore)             Call this function, which works on the kept states (kept_states.py).
 
 If a write fails, only the snapshot is lost: the thread removes the temporary file, and the log
 continues.
@@ -154,7 +155,12 @@ class _Remove:
     paths: Sequence[Path]
 
 
-_Request = _Begin | _Ended | _Adopt | _Remove | None
+@frozen
+class _Run:
+    chore: Callable[[], None]
+
+
+_Request = _Begin | _Ended | _Adopt | _Remove | _Run | None
 
 
 @define(eq=False)
@@ -215,6 +221,10 @@ class SnapshotWriter:
     def remove(self, paths: Sequence[Path]) -> None:
         """Remove files of one directory, in this order."""
         self._request(_Remove(paths))
+
+    def run(self, chore: Callable[[], None]) -> None:
+        """Call a function in the thread, after all earlier requests."""
+        self._request(_Run(chore))
 
     def outcome(self) -> Outcome | None:
         """Return the next outcome, if there is one. If an exception ended the thread, raise it."""
@@ -292,6 +302,8 @@ class SnapshotWriter:
                     self._adopt(index, path)
                 case _Remove(paths):
                     self._remove(paths)
+                case _Run(chore):
+                    chore()
                 case None:
                     self._stopped = True
                     return

@@ -4,10 +4,12 @@ damage. It does not start without a log that has once existed."""
 import socket
 
 from ...raft import Membership
+from ..replica.config import NS_PER_S
 from ..replica.identity import Identity, mark_begun, refuse_lost_journal
 from ..replica.wiring import Wiring
 from .disk_space import DiskLimits
 from .journal import Journal
+from .kept_states import KeptStates
 from .process import JournalProcess
 from .segments import Disk, list_segments
 from .snapshot_store import SnapshotStore
@@ -58,6 +60,14 @@ def start_journal(
         wiring.counters,
         threaded,
         repeats_votes=bool(config.peer_address),
+        kept_states=KeptStates(
+            config.directory,
+            config.keep_before_release_s * NS_PER_S,
+            (config.forget_after_s or 0) * NS_PER_S,
+            wiring.clock,
+            wiring.counters,
+            report,
+        ),
     )
 
 

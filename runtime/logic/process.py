@@ -31,6 +31,7 @@ from attrs import Factory, define, evolve, field
 from ...actors.errors import ActorsError
 from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
+from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.comparison import Group
@@ -54,6 +55,7 @@ from ..protocol.digests import (
     unpack_ask_ordinals,
 )
 from ..protocol.forgetting_slots import pack_forgetting
+from ..protocol.kept_slots import AppRelease, pack_keep_state
 from ..protocol.memory_slots import pack_memory
 from ..protocol.preparation import pack_progress, unpack_request
 from ..protocol.replay_verdict import Finding, ReplayVerdict
@@ -270,6 +272,7 @@ class Logic:
                 self.swept = forgetting.swept.index
                 self.failure_reports.expire(forgetting.expired.index)
                 self._progress += pack_forgetting(forgetting, self.applied.capacity // 8)
+                self._write_to_journal(pack_forgetting(forgetting, self.snapshot.capacity // 8))
             deadline_ns = machine.next_deadline_ns
             self._progress += slots.pack_applied(last_index, machine.digest, deadline_ns)
         return 1
@@ -348,6 +351,7 @@ class Logic:
             self.acknowledged[0] = Acknowledged.pack(entry.index, self.machine.digest)
         if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             if self.machine.state is not state:
+                self._keep_former_state(state)
                 self._preparer.retire(state, indexes)
             self._build_changed(build, entry, body, replayed=bool(tag & slots.REPLAY))
             if self.machine.app is not app and not tag & slots.REPLAY:
@@ -444,6 +448,14 @@ class Logic:
             self.report(
                 {"notice": f"From entry {entry.index} on, the app reads its new data files."}
             )
+
+    def _keep_former_state(self, former: State) -> None:
+        """Have the journal keep the state from before this release, if values may have changed."""
+        state, build = self.machine.state, self.machine.build
+        if build is not None and self.machine.release.changes_values:
+            release = AppRelease(state.index, state.time_ns, build.name, former.events.oldest_ns)
+            self._write_to_journal(pack_forgetting(state.forgetting, self.snapshot.capacity // 8))
+            self._write_to_journal(pack_keep_state(release))
 
     def _active_build(self) -> ActiveBuild:
         is_refused = self.offered.is_called(self.machine.refused_name)

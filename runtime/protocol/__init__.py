@@ -18,6 +18,7 @@ build_slots.py            what logic tells consensus about builds
 memory_slots.py           how consensus learns what logic has freed
 job_slots.py              how logic offers the next batch of jobs
 forgetting_slots.py       the messages of a replica that forgets old data
+kept_slots.py             how logic asks the journal to keep the state from before a release
 oldest_copy.py            what keeps the oldest copy of deleted data
 log_line.py               a handler's log record, from logic to the supervisor
 release.py                the number of this release, and how a replica reports it

@@ -8,8 +8,8 @@ from .slots import FORGETTING, HEADER, HEADER_BYTES, NEW_SEGMENT, pack_text
 
 
 def pack_forgetting(forgetting: Forgetting, bytes_max: int) -> bytes:
-    """Logic tells consensus how far the state has been cleared. If not all marks fit, every other
-    one is left out, which can only make a snapshot seem older than it is."""
+    """Logic tells consensus and the journal how far the state has been cleared. If not all marks fit,
+    every other one is left out, which can only make a snapshot seem older than it is."""
     marks = forgetting.marks
     while True:
         body = msgspec.msgpack.encode(evolve(forgetting, marks=marks))

@@ -13,6 +13,7 @@ class Keeper(IntEnum):
     PARKED_TIMER = 4
     ABSENT_MEMBER = 5
     STALLED_LOG = 6
+    KEPT_STATE = 7
 
     @property
     def label(self) -> str:

@@ -78,7 +78,8 @@ enum wire_type {
     WIRE_JOBS = 90,
     WIRE_FORGETTING = 73,
     WIRE_NEW_SEGMENT = 74,
-    WIRE_DAMAGED = 75
+    WIRE_DAMAGED = 75,
+    WIRE_KEEP_STATE = 76
 };
 
 /* Why a request is refused: the low byte of a REFUSED slot's tag. */

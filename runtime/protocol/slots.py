@@ -70,6 +70,7 @@ MEMORY = lib.WIRE_MEMORY
 JOBS = lib.WIRE_JOBS
 FORGETTING = lib.WIRE_FORGETTING
 NEW_SEGMENT = lib.WIRE_NEW_SEGMENT
+KEEP_STATE = lib.WIRE_KEEP_STATE
 
 REPLAY, SILENT = lib.ENTRY_REPLAY, lib.ENTRY_SILENT
 """Flags in an ENTRY's tag: it was in the journal when this replica started, or this replica is not

@@ -212,6 +212,8 @@ class ReplicaConfig:
     snapshot_stop_s: float = 600.0
     forget_after_s: int | None = None
     """The period after which deleted data is gone: 0 for none, None to keep that of the log."""
+    keep_before_release_s: int = 7 * 86_400
+    """How long the state from before a release is kept (journal/kept_states.py); 0: not at all."""
     disk_bytes_max: int = 0
     """The maximum combined size of journal and snapshots; 0 means limited only by the disk."""
     disk_reserve_bytes: int | None = None

@@ -59,7 +59,7 @@ RINGS = (
         True,
         "builds, index, digest, next deadline, next batch of jobs",
     ),
-    RingRow("snapshot", LOGIC, JOURNAL, True, "the start and the outcome of a snapshot"),
+    RingRow("snapshot", LOGIC, JOURNAL, True, "a snapshot's start and outcome, what to keep"),
     RingRow("restore", JOURNAL, LOGIC, False, "the content of a snapshot"),
 )
 

@@ -34,7 +34,7 @@ SHOW_NO_VALUES = {
     "config deploy certificates doctor": "they deal with settings and machines",
     "top stat metrics profile": "they show numbers, and the failures that `status` does",
     "quarantined": "no generated app diverges",
-    "streams": "it shows positions",
+    "streams kept": "they show positions",
 }
 USED_BY_HISTORIES = ("run", "snapshot", "backup", "restore", "work", "import", "fix", "call")
 

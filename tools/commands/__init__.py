@@ -18,6 +18,7 @@ status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does
 log.py  trace.py  state.py  replay.py  diff.py        inspect a log
 console.py                                   the same in a browser
 call.py  set.py                              send a command, and correct a value
+kept.py                                      the states that are kept from before releases
 sql.py                                       reports over state and log
 snapshot.py  backup.py  restore.py  schema.py         preserve data
 bench.py  doctor.py                          measure and check this machine

@@ -16,7 +16,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import IDENTITY_NAME
 from ...shm import die_with_parent
 from ..console.server import ConsoleServer
-from ..history.cluster_log import choose_replica
+from ..history.kept_state import choose_log
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import sigterm_as_interrupt
@@ -30,6 +30,7 @@ def console(
     /,
     *,
     port: Port | None = None,
+    before: str | None = None,
     app: str | None = None,
     open_: Annotated[bool, Parameter(name="--open")] = False,
     json: bool = False,
@@ -44,6 +45,9 @@ def console(
         to it. Default: the project's.
     port
         The port to listen on, at 127.0.0.1; 0 picks a free one. Default: 7780 if it is free.
+    before
+        Browse the state that is kept from before this release: its build, its entry, or `last`.
+        `leftfold kept` lists them.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.
@@ -57,7 +61,7 @@ def console(
         identity = find_cluster(directory).directory / IDENTITY_NAME
         while not identity.exists():  # The parent has just started the replica.
             time.sleep(POLL_S)
-    directory = choose_replica(directory)
+    directory = choose_log(directory, before)
     with (
         suppress(KeyboardInterrupt),
         sigterm_as_interrupt(),

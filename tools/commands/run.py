@@ -42,7 +42,7 @@ from ..terminal.option_ranges import (
     Seconds,
     between,
 )
-from ..terminal.periods import parse_forget_after
+from ..terminal.periods import parse_forget_after, parse_period_or_never
 from .run_display import Display
 from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
@@ -99,6 +99,7 @@ def run(
     backup_max_age: Annotated[str | None, DATA] = None,
     backup_encrypt_to: Annotated[tuple[str, ...], DATA] = (),
     forget_after: Annotated[str | None, DATA] = None,
+    keep_before_release: Annotated[str, DATA] = "7d",
     snapshot_log_mib: Annotated[float, between(0.001, TIB / MIB), DATA] = SNAPSHOT_LOG_BYTES / MIB,
     snapshot_at_stop: Annotated[bool, Parameter(negative="--no-snapshot-at-stop"), DATA] = True,
     memory_max_gib: Annotated[
@@ -194,6 +195,9 @@ def run(
         Remove deleted and overwritten data from every replica's files within this period, such as
         14d. The leader writes it to the log, where it stays in effect until you set another period,
         or `never`.
+    keep_before_release
+        How long to keep the state from before a release that converts, migrates or drops stored
+        values. With `never`, none is kept.
     peer_address
         Listen for other replicas on HOST:PORT, and advertise that address to them. HOST is an IP
         address, or a name that is resolved on every connection. Without it, the replica runs
@@ -339,6 +343,7 @@ def run(
         disk_bytes_max=int((disk_max_gib or 0) * GIB),
         memory_bytes_max=int((memory_max_gib or 0) * GIB),
         forget_after_s=parse_forget_after(forget_after),
+        keep_before_release_s=parse_period_or_never(keep_before_release),
         peer_address=options.peer_address or "",
         members=members,
         any_build=any_build,

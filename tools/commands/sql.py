@@ -14,7 +14,7 @@ from cyclopts import Parameter
 
 from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
-from ..history.cluster_log import choose_replica
+from ..history.kept_state import choose_log
 from ..history.moment import time_text
 from ..replicas.temporary_directory import sibling_file
 from ..sql.runner import (
@@ -42,6 +42,7 @@ def sql(
     *,
     directory: Directory = None,
     at: str | None = None,
+    before: str | None = None,
     from_: Annotated[str | None, Parameter(name="--from")] = None,
     format: Literal["table", "json", "csv", "parquet"] | None = None,
     json: bool = False,
@@ -81,6 +82,9 @@ def sql(
         How long the statement may run, not counting the replay.
     memory_mib
         How much memory the statement and its result may use, not counting the state.
+    before
+        Query the state that is kept from before this release: its build, its entry, or `last`.
+        `leftfold kept` lists them.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.
@@ -88,7 +92,7 @@ def sql(
     if json and format not in (None, "json"):
         raise OperatorError(f"--json contradicts --format {format}: omit one of them.")
     chosen = "json" if json else format or (FORMATS.get(output.suffix.lower()) if output else None)
-    directory = choose_replica(directory)
+    directory = choose_log(directory, before)
     limits = SqlLimits(timeout_s, memory_mib * MIB)
     if chosen is None or chosen == "table":
         if output is not None:

@@ -29,6 +29,7 @@ from ..history.builds import builds_of
 from ..history.cluster_log import choose_replica
 from ..history.decoding import Line
 from ..history.fold import check_index, fold, restart_in_environment_of
+from ..history.kept_state import choose_log
 from ..history.log_position import POSITION
 from ..history.log_reader import open_history
 from ..history.moment import position_at
@@ -52,6 +53,7 @@ def state(
     directory: Directory = None,
     address: Connect = None,
     at: str | None = None,
+    before: str | None = None,
     app: str | None = None,
 ) -> None:
     """Print the state of one actor as JSON, from a running replica or at any position in a log.
@@ -71,14 +73,20 @@ def state(
     at
         Show the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or '2026-12-23
         14:00'. Default: the end of the log.
+    before
+        Read the state that is kept from before this release: its build, its entry, or `last`.
+        `leftfold kept` lists them.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.
     """
-    if address is not None and at is not None:
-        raise OperatorError(
-            "--at needs the log of a directory: use --dir instead of --connect, or omit --at."
-        )
+    for flag, value in (("--at", at), ("--before", before)):
+        if address is not None and value is not None:
+            raise OperatorError(
+                f"{flag} needs the log of a directory: use --dir instead of --connect, or omit {flag}."
+            )
+    if before is not None:
+        directory = choose_log(directory, before)
     target = find_cluster(directory, address)
     # A replica that is starting or stuck cannot answer, but its log can be read.
     is_unready = not address and is_running(target.directory) and not address_of(target.directory)

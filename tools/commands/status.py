@@ -36,6 +36,7 @@ from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import damaged_batch
 from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import health_of, lag_line, memory_line
+from ..replicas.kept_record import kept_lines, kept_status
 from ..replicas.member_address import advertised
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.oldest_copies import forgetting_lines
@@ -154,6 +155,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         **ask_replica(directory),
         **_ask_cluster(directory),
         "backup": backup_status(directory, time.time()),
+        "kept": kept_status(directory),
         "fix": fix_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
         "processes": {name: {"pid": pid, "alive": alive[name]} for name, pid in pids.items()},
@@ -337,6 +339,7 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append("indices: " + ", ".join(indices))
     lines.extend(overview_lines(report))
     lines.extend(forgetting_lines(report.get("forgetting")))
+    lines.extend(kept_lines(report.get("kept", [])))
     lines.extend(backup_lines(report["backup"]))
     lines.extend(fix_lines(report["fix"]))
     if report["log"]:

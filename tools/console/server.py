@@ -22,6 +22,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from ...runtime.errors import OperatorError
+from ...runtime.journal.kept_files import read_kept
 from ...runtime.replica.identity import load_identity
 from ..history.fold import environment_of
 from ..history.fold_worker import FROM_LOG
@@ -72,7 +73,9 @@ class ConsoleServer(ThreadingHTTPServer):
         self._indexer_flags = ["--json"] if as_json else []
         self.directory, self.app = directory.resolve(), app
         self.identity = load_identity(directory)
-        self.live = Live(self.directory)
+        self.kept = read_kept(directory)
+        # The metrics are those of the replica that keeps the state.
+        self.live = Live(self.directory.parents[1] if self.kept else self.directory)
         self.generation = 0
         """Counts how often indexing has started. Step numbers are valid in one generation only."""
         self.request_slots = threading.BoundedSemaphore(REQUESTS_MAX)
@@ -120,15 +123,18 @@ class ConsoleServer(ThreadingHTTPServer):
                 )
             about = {"app": self.identity.app, "directory": str(self.directory)}
             response |= about | {"generation": generation}
+            if self.kept:
+                note = f"This is the {self.kept}, not today's."
+                response["warning"] = f"{note} {response.get('warning') or ''}".strip()
         return response
 
     def _live(self) -> Row:
         cluster: list[Path] = []
-        for identity in sorted(self.directory.parent.glob("*/identity.json")):
+        for identity in sorted(self.live.directory.parent.glob("*/identity.json")):
             with suppress(OperatorError):
                 if load_identity(identity.parent).cluster_id == self.identity.cluster_id:
                     cluster.append(identity.parent)
-        return self.live.report(cluster or [self.directory])
+        return self.live.report(cluster or [self.live.directory])
 
     def _sql(self, statement: str | None = None, at: str | None = None) -> Row:
         """Without a statement, the columns of all tables."""

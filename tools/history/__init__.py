@@ -14,6 +14,7 @@ steps.py             what each position of an entry ran, however it arrived, and
 later_work.py        the effects and timers that each position started or cancelled
 batches.py           the steps and events of many entries in columns
 cluster_log.py       which replica's log to read in the directory of a local cluster
+kept_state.py        the state that is kept from before a release, by the release's name
 condition.py         the expression of `replay --until`
 value_names.py       the types that it can name
 search.py            the first command after which it holds

@@ -14,6 +14,7 @@ from attrs import define, field
 
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import CorruptJournal, JournalFailed, OperatorError
+from ...runtime.journal.kept_files import read_kept
 from ...runtime.journal.log_index import Inconsistent, LogIndex
 from ...runtime.journal.reader import Extent, Reader
 from ...runtime.journal.records import (
@@ -57,6 +58,8 @@ class History:
     """The replica's digest of its newest applied entry, which no entry may record yet."""
     has_warned: bool = field(default=False, init=False)
     """Whether the user has been told that a replay of this log differs."""
+    end: int | None = field(default=None, init=False)
+    """In a kept state, the entry before the release. Its segments hold a few later ones."""
 
     @property
     def first(self) -> int:
@@ -66,7 +69,7 @@ class History:
     @property
     def last(self) -> int:
         """The index of the last entry; first - 1 while the log is empty."""
-        return self.log_index.last
+        return self.log_index.last if self.end is None else self.end
 
     @property
     def earliest(self) -> int | None:
@@ -146,6 +149,10 @@ def open_history(directory: Path) -> History:
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
     history = read_history(directory, identity, open_segments(directory / "journal"))
     history.acknowledged = acknowledged
+    if kept := read_kept(directory):
+        if history.last < kept.release.index:
+            raise OperatorError(f"The log in {directory} is incomplete: use another member's copy.")
+        history.end = kept.release.index - 1
     history.snapshots = {
         index: file for index, file in snapshots.items() if history.first - 1 <= index
     }

@@ -5,6 +5,7 @@ run_settings.py       the options of `leftfold run` from leftfold.toml and LEFTF
 shared_interpreter.py lets its supervisor share the imports of the four processes
 configured_app.py     imports an app with its settings, and finds unused ones
 backup_record.py      the last good backup and failed attempts, for status and metrics
+kept_record.py        the states that a replica and its peers keep from before releases
 oldest_copies.py      the date of the oldest copy of deleted data, for status
 replica_tokens.py     where the tokens of a replica come from
 token_refusals.py     when a command gives up because its token is refused

@@ -18,6 +18,7 @@ REMEDIES = {
     Keeper.EXPORTER: "run it, or release its hold with `leftfold streams`",
     Keeper.PARKED_TIMER: "retry or discard it with `leftfold parked`, or a job with `leftfold jobs`",
     Keeper.ABSENT_MEMBER: "start it, or remove it and delete its directory",
+    Keeper.KEPT_STATE: "delete it with `leftfold kept --discard`",
     Keeper.STALLED_LOG: "forgetting needs a leader, room on its disk and cluster version 7",
 }
 

@@ -25,6 +25,11 @@ def parse_forget_after(text: str | None) -> int | None:
     """The value of --forget-after in seconds: 0 for `never`, None if it is not given."""
     if text is None:
         return None
+    return parse_period_or_never(text)
+
+
+def parse_period_or_never(text: str) -> int:
+    """A period in seconds, or 0 for `never`. Raises OperatorError."""
     return 0 if text == "never" else min(parse_period(text, "period"), PERIOD_S_MAX)
 
 

@@ -1,0 +1,29 @@
+"""How logic asks the journal to keep the state from before a release (journal/kept_states.py)."""
+
+import msgspec
+from attrs import frozen
+
+from .slots import HEADER_BYTES, KEEP_STATE, pack_text
+
+KEPT_STATES_MAX = 3
+
+
+@frozen
+class AppRelease:
+    """The activation of another build of the app. A rollback is one too."""
+
+    index: int
+    time_ns: int
+    build: str
+    oldest_event_ns: int
+    """The date of the oldest event that the state retained before it; 0 if there was none."""
+
+
+def pack_keep_state(release: AppRelease) -> bytes:
+    """Logic has applied this release, which may have changed stored values."""
+    return pack_text(KEEP_STATE, 0, msgspec.msgpack.encode(release))
+
+
+def unpack_keep_state(slot: memoryview) -> AppRelease:
+    """Read a KEEP_STATE slot."""
+    return msgspec.msgpack.decode(bytes(slot[HEADER_BYTES:]), type=AppRelease)

@@ -1,0 +1,76 @@
+"""Finds the state that is kept from before a release, by the name that an operator gives.
+
+That is the release's build or the start of it, the index of its entry, or `last`. The directory of a
+kept state reads like that of a replica whose log ends just before the release (log_reader.py).
+"""
+
+import sys
+from pathlib import Path
+
+from ...runtime.errors import OperatorError
+from ...runtime.journal.kept_files import KeptState
+from ...runtime.replica.identity import load_identity
+from ..replicas.find_cluster import find_cluster
+from ..replicas.kept_record import kept_by_peers, kept_states, peer_lines
+from ..replicas.local_cluster import CLUSTER_NAME, Layout
+from .cluster_log import choose_replica
+
+LAST = "last"
+PREFIX_MIN = 4
+"""A shorter start of a build's name is more likely a wrong index."""
+
+
+def choose_log(directory: Path | None, before: str | None) -> Path:
+    """The directory that --dir and --before mean. It names its choice on stderr."""
+    if before is None:
+        return choose_replica(directory)
+    replica, kept = find_kept(local_replicas(directory), before)[0]
+    print(f"leftfold: Using the {kept}.", file=sys.stderr)
+    return kept.directory_in(replica)
+
+
+def local_replicas(directory: Path | None) -> list[Path]:
+    """The replica that --dir means, or all those of `leftfold up`. Raises OperatorError."""
+    target = find_cluster(directory)
+    target.announce(target.directory)
+    if (target.directory / CLUSTER_NAME).exists():
+        return [each.directory for each in Layout.load(target.directory).replicas.values()]
+    load_identity(target.directory)  # It says so if there is no replica.
+    return [target.directory]
+
+
+def find_kept(replicas: list[Path], name: str) -> list[tuple[Path, KeptState]]:
+    """Each of these replicas that keeps the state before this release. Raises OperatorError."""
+    copies = [(replica, kept) for replica in replicas for kept in kept_states(replica)]
+    builds = {kept.release.index: kept.release.build for _, kept in copies}
+    indexes = _matching(builds, name)
+    if len(indexes) > 1:
+        entries = " or ".join(map(str, indexes))
+        raise OperatorError(f"{name} names several releases: give the entry of one, {entries}.")
+    peers = kept_by_peers(replicas[0]) if len(replicas) == 1 else {}
+    if not indexes:
+        listed = ", ".join(f"{build} (entry {index})" for index, build in sorted(builds.items()))
+        problem = (
+            f"No state is kept here from before {name}, only from before {listed}."
+            if builds
+            else "No state from before a release is kept here: use another member's, or a backup."
+        )
+        raise OperatorError(" ".join([problem, *peer_lines(peers)]))
+    if name == LAST and any(each and max(each) > indexes[0] for each in peers.values()):
+        problem = (
+            f"This replica has missed the last release. Use another member, or give {indexes[0]} "
+            "for the newest state that is kept here."
+        )
+        raise OperatorError(" ".join([problem, *peer_lines(peers)]))
+    return [(replica, kept) for replica, kept in copies if kept.release.index in indexes]
+
+
+def _matching(builds: dict[int, str], name: str) -> list[int]:
+    """The entries of the releases that the name may mean."""
+    indexes = sorted(builds)
+    if name == LAST:
+        return indexes[-1:]
+    exact = [index for index in indexes if name in (str(index), builds[index])]
+    if exact or len(name) < PREFIX_MIN:
+        return exact
+    return [index for index in indexes if builds[index].startswith(name)]

@@ -1,0 +1,75 @@
+"""The kept states of a replica and of its peers, for `leftfold status` and `leftfold kept`.
+
+A replica's own are read from its directory (runtime/journal/kept_files.py). Other members report
+only the entries of their releases.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from ...runtime.errors import OperatorError
+from ...runtime.journal.kept_files import KeptState, file_sizes, list_kept
+from ...runtime.protocol.slots import CONTROL_MEMBERS
+from ...runtime.replica.config import MIB, NS_PER_S
+from .admin_client import address_of
+from .find_leader import ask, statuses
+from .oldest_copies import date_text
+
+
+def kept_states(replica: Path) -> list[KeptState]:
+    """Oldest first. Raises OperatorError."""
+    try:
+        return list_kept(replica)
+    except OSError as error:
+        raise OperatorError(f"Cannot read {error.filename}: {error.strerror}.") from None
+
+
+def kept_status(replica: Path) -> list[dict[str, Any]]:
+    """The same as plain values."""
+    return [
+        {
+            "build": kept.release.build,
+            "index": kept.release.index,
+            "released_s": kept.release.time_ns // NS_PER_S,
+            "until_s": kept.until_ns // NS_PER_S,
+            "bytes": sum(file_sizes(kept.directory_in(replica)).values()),
+            "directory": str(kept.directory_in(replica)),
+        }
+        for kept in kept_states(replica)
+    ]
+
+
+def kept_lines(status: list[dict[str, Any]]) -> Iterator[str]:
+    """The result of `kept_status` in human-readable form."""
+    for kept in status:
+        yield (
+            f"kept: the state before build {kept['build']} (entry {kept['index']}, "
+            f"{date_text(kept['released_s'])}), {kept['bytes'] / MIB:.1f} MiB, "
+            f"until {date_text(kept['until_s'])}"
+        )
+
+
+def kept_by_peers(replica: Path) -> dict[int, list[int] | None]:
+    """The entries before which each other member keeps the state; None for one that does not answer.
+    The result is empty unless this replica runs."""
+    with suppress(OperatorError):
+        if address := address_of(replica):
+            members = ask(address, CONTROL_MEMBERS)
+            reached = statuses(address, members)
+            peers = [each["id"] for each in members["members"] if each["id"] != members["id"]]
+            return {id: reached[id][1].get("kept", []) if id in reached else None for id in peers}
+    return {}
+
+
+def peer_lines(peers: dict[int, list[int] | None]) -> Iterator[str]:
+    """The result of `kept_by_peers` in human-readable form."""
+    for id, indexes in peers.items():
+        if indexes is None:
+            yield f"Replica {id} does not answer."
+        elif indexes:
+            entries = " and ".join(f"entry {index}" for index in indexes)
+            yield f"Replica {id} keeps the state before {entries}."
+        else:
+            yield f"Replica {id} keeps none."
