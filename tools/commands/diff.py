@@ -4,6 +4,8 @@
     leftfold diff DIR OTHER                          two directories, each with its own log and app
     leftfold diff DIR --app-b other:app              one log, two apps
     leftfold diff DIR --path-a old/ --path-b new/    one log, two versions of the sources
+    leftfold diff DIR --before last                  the state that is kept from before a release, and now
+    leftfold diff DIR --release last                 what that release itself has changed, by field
 
 A side without an app or sources is replayed with the builds that its log names (history/builds.py).
 Each side is replayed in its own process. Two logs, or two apps, are first compared by their
@@ -21,17 +23,20 @@ from cyclopts import Parameter
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.protocol.plain_text import json_for_terminals
+from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
 from ..history.cluster_log import choose_replica
 from ..history.comparison import Side, decode, differing_actors
 from ..history.decoding import Line
 from ..history.fold import check_index
+from ..history.kept_state import choose_log
 from ..history.log_position import parse_position
 from ..history.log_reader import History, open_history
 from ..history.outputs import command_text, output_text
+from ..history.release_changes import ReleaseChanges, changes_of_release
 from ..history.state_difference import DIFFERENCES_MAX, StateDifferences
 from ..terminal.console import stdout_console
+from ..terminal.plurals import counted
 from ..terminal.progress_bar import progress
 
 EXIT_SAME, EXIT_DIFFERENT = 0, 3
@@ -48,6 +53,8 @@ def diff(
     *,
     from_: Annotated[str | None, Parameter(name="--from")] = None,
     to: str | None = None,
+    before: str | None = None,
+    release: str | None = None,
     app_a: str | None = None,
     app_b: str | None = None,
     path_a: Path | None = None,
@@ -71,6 +78,11 @@ def diff(
     to
         With one directory: the later position; default: the end of its log. Otherwise: the last
         INDEX to compare.
+    before
+        In place of --from: the state that is kept from before this release. Give its build, its entry,
+        or `last`; `leftfold kept` lists them.
+    release
+        List what this release itself has changed or dropped, for each field.
     app_a
         Replay the first side with this app, as module:attribute. Default: the build that was active
         at each entry.
@@ -83,8 +95,18 @@ def diff(
     json
         Print one JSON object.
     """
+    others = (other, from_, app_a, app_b, path_a, path_b)
+    if release is not None:
+        if any((*others, to, before)):
+            raise OperatorError("--release takes only a directory and --json.")
+        return _show_release(changes_of_release(choose_log(directory, release)), as_json=json)
+    if before is not None and any(others):
+        raise OperatorError("--before takes only a directory, --to and --json.")
     a, b = _sides(directory, other, app_a, app_b, path_a, path_b)
-    if other is None and (a.app, a.sources, a.is_from_log) == (b.app, b.sources, b.is_from_log):
+    if before is not None:
+        kept = _side("the kept state", open_history(choose_log(directory, before)), None, None)
+        report = _since_kept_state(kept, b, to, json)
+    elif other is None and (a.app, a.sources, a.is_from_log) == (b.app, b.sources, b.is_from_log):
         report = _between_positions(a, from_, to, json)
     else:
         report = _between_replays(a, b, from_, to, json)
@@ -144,6 +166,51 @@ def _between_positions(
     report = _sides_of(side, side) | {"compared": None, "log": None, "outputs": None}
     since = min(index - (ordinal is not None) for index, ordinal in (earlier, later))
     return report | {"state": _states(side, side, earlier, later, with_digests, since)}
+
+
+# A release
+
+
+def _since_kept_state(kept: Side, side: Side, to: str | None, with_digests: bool) -> dict[str, Any]:
+    later = parse_position(to) if to else (side.history.last, None)
+    check_index(side.history, later[0])
+    report = _sides_of(kept, side) | {"compared": None, "log": None, "outputs": None}
+    return report | {"state": _states(kept, side, (kept.history.last, None), later, with_digests)}
+
+
+def _show_release(release: ReleaseChanges, *, as_json: bool) -> int:
+    if release.difference:
+        print(f"leftfold: {release.difference}", file=sys.stderr)
+    if as_json:
+        print(json_for_terminals(msgspec.json.encode(release)).decode())
+    else:
+        _print_release(release)
+    return EXIT_DIFFERENT if release.changes or release.dropped else EXIT_SAME
+
+
+def _print_release(release: ReleaseChanges) -> None:
+    console = stdout_console(soft_wrap=True)
+    ran = f", and ran {', '.join(release.migrations)}" if release.migrations else ""
+    console.print(f"Build {release.build} took over at entry {release.index}{ran}.")
+    for row in release.changes:
+        actors = counted(row.actors, "actor")
+        if row.field:
+            console.print(f"{row.actor}.{row.field}: {row.change} in {actors}")
+        else:
+            console.print(f"{row.actor}: {actors} {row.change}")
+        for example in row.examples:
+            was, now = _truncated(example.a, example.b)
+            inside = "" if example.field == row.field else f"{example.field}: "
+            console.print(one_line(f"  {example.key}  {inside}{was} -> {now}"))
+    if not release.changes:
+        console.print("It changed no actor.")
+    if release.dropped:
+        console.print(f"It dropped {'; '.join(release.dropped)}.")
+    if release.has_backfill:
+        console.print(
+            f"It also started a backfill. `leftfold diff --before {release.index}` shows all changes "
+            "since then."
+        )
 
 
 # Two replays

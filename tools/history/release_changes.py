@@ -1,0 +1,219 @@
+"""What a release has done to the stored actors, by class and field (`leftfold diff --release`).
+
+A worker process loads the state that is kept from before the release, and applies the release's
+entry. The actors are compared by their encodings, since describing millions would take too long.
+What a backfill has done later is not included.
+
+    python -P -m leftfold.tools.history.release_changes KEPT_DIRECTORY
+"""
+
+import gc
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from enum import StrEnum
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from attrs import Factory, define, frozen
+
+from ...actors import App
+from ...actors.codec.former_names import former_names_of
+from ...actors.codec.integers import decode_untyped, encode
+from ...actors.codec.json_values import STATE, to_plain
+from ...actors.codec.records import field_names
+from ...actors.schema.routes import ActorType
+from ...runtime.errors import OperatorError
+from ...runtime.replica.identity import load_identity
+from ..terminal.progress_bar import waiting
+from . import worker
+from .builds import builds_of
+from .change_counts import EXAMPLES_MAX, UNKNOWN, encodings_of
+from .field_alignment import FieldAlignment
+from .fold import advance_to, fold
+from .log_reader import open_history
+from .state_difference import ABSENT, Difference, field_differences
+
+_decode_fields = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class Change(StrEnum):
+    """What has happened to a field or to a whole actor, the likeliest mistakes first."""
+
+    DELETED = "deleted"
+    DROPPED = "dropped"
+    RESET = "reset"
+    """To its default."""
+    CHANGED = "changed"
+    ADDED = "added"
+    CREATED = "created"
+
+
+@define
+class FieldChange:
+    """One kind of change to one field. A field that held, or gets, only its default is not counted."""
+
+    actor: str
+    field: str
+    """Empty for whole actors."""
+    change: Change
+    actors: int = 0
+    examples: list[Difference] = Factory(list[Difference])
+
+
+@frozen
+class ReleaseChanges:
+    """The result, which `--json` prints."""
+
+    build: str
+    index: int
+    migrations: list[str]
+    changes: list[FieldChange]
+    dropped: list[str]
+    """As the replicas have reported it, which includes timers and other stored messages."""
+    has_backfill: bool
+    difference: str
+    """Where this replay differs from what clients received; empty if it does not."""
+
+
+def changes_of_release(kept: Path) -> ReleaseChanges:
+    """Replay the release of the kept state in this directory. Raises OperatorError."""
+    identity = load_identity(kept)
+    process = worker.start(
+        "release_changes", identity, Path(), subprocess.PIPE, str(kept.resolve())
+    )
+    with waiting("loading the kept state, and replaying the release"):
+        output, errors = process.communicate()
+    if process.returncode:
+        raise OperatorError(f"The release cannot be replayed: {worker.error_text(process, errors)}")
+    return msgspec.json.decode(output, type=ReleaseChanges)
+
+
+def main() -> int:
+    """Write the `ReleaseChanges`. On failure, print the error and exit with 1."""
+    os._exit(worker.serve(_result(Path(sys.argv[1]))))  # Freeing each actor would take long.
+
+
+def _result(directory: Path) -> Iterator[bytes]:
+    history = open_history(directory)
+    index = history.end = history.last + 1
+    builds = builds_of(history, None)
+    machine = worker.never_freed(fold(history, builds.app, index - 1, load=builds.load))
+    gc.disable()  # As on a replica.
+    old = machine.app
+    before = encodings_of(worker.never_freed(machine.state), _keyed(old))
+    jobs = {job.id for job in machine.state.jobs}
+    advance_to(machine, history, index)
+    if machine.refused_build or machine.build is None:
+        raise OperatorError(f"here, its build is refused: {machine.refused_build.rstrip('.')}.")
+    after = encodings_of(machine.state, _keyed(machine.app))
+    tally = _Tally(
+        old, machine.app, FieldAlignment.of(machine.app, lambda value: _plain(encode([value]))[0])
+    )
+    for id in before | after:
+        tally.add_class(id, before.get(id, {}), after.get(id, {}))
+    changes = ReleaseChanges(
+        machine.build.name,
+        index,
+        machine.migrated,
+        tally.in_order(),
+        dropped=[*map(str, machine.release.drops), *machine.given_up],
+        has_backfill=any(job.id not in jobs for job in machine.state.jobs),
+        difference=machine.warning(),
+    )
+    yield msgspec.json.encode(changes)
+
+
+def _keyed(app: App) -> list[int]:
+    return [id for id, actor in app.actor_types.items() if not actor.is_keyless]
+
+
+def _plain(encoded: bytes | msgspec.Raw | None) -> Any:
+    return to_plain(decode_untyped(bytes(encoded)), STATE) if encoded else ABSENT
+
+
+@define
+class _Tally:
+    """Counts the changes between the actors of two builds."""
+
+    old: App
+    new: App
+    alignment: FieldAlignment
+    _changes: dict[tuple[int, str, Change], FieldChange] = Factory(
+        dict[tuple[int, str, Change], FieldChange]
+    )
+
+    def add_class(self, id: int, before: dict[bytes, bytes], after: dict[bytes, bytes]) -> None:
+        for key in (key for key in before if key not in after):
+            self._count(id, key, "", Change.DELETED, _plain(before[key]), ABSENT)
+        pairs = (
+            _field_pairs(self.old.actor_types[id], self.new.actor_types[id])
+            if before and after
+            else []
+        )
+        for key, new in after.items():
+            old = before.get(key)
+            if old is None:
+                self._count(id, key, "", Change.CREATED, ABSENT, _plain(new))
+            elif old != new and UNKNOWN not in (old, new):
+                old_fields, new_fields = _decode_fields(old), _decode_fields(new)
+                for old_name, new_name in pairs:
+                    was, now = old_fields.get(old_name), new_fields.get(new_name)
+                    if was != now:
+                        self._add_field(id, key, old_name, new_name, _plain(was), _plain(now))
+
+    def in_order(self) -> list[FieldChange]:
+        kinds = [*Change]
+        return sorted(
+            self._changes.values(),
+            key=lambda each: (kinds.index(each.change), each.actor, each.field),
+        )
+
+    def _add_field(
+        self, id: int, key: bytes, old_name: str, new_name: str, was: Any, now: Any
+    ) -> None:
+        is_default = self.alignment.is_default
+        if not new_name:
+            if not is_default(self.old.actor_types[id].cls, old_name, was):
+                self._count(id, key, old_name, Change.DROPPED, was, now)
+            return
+        has_default = is_default(self.new.actor_types[id].cls, new_name, now)
+        if not old_name:
+            if not has_default:
+                self._count(id, key, new_name, Change.ADDED, was, now)
+            return
+        was = self.alignment.aligned(was, now)
+        if repr(was) != repr(now):
+            self._count(
+                id, key, new_name, Change.RESET if has_default else Change.CHANGED, was, now
+            )
+
+    def _count(self, id: int, key: bytes, field: str, change: Change, was: Any, now: Any) -> None:
+        # What is gone has the names under which the kept state shows it.
+        app = self.old if change in (Change.DELETED, Change.DROPPED) else self.new
+        if (id, field, change) not in self._changes:
+            self._changes[id, field, change] = FieldChange(app.actor_types[id].name, field, change)
+        row = self._changes[id, field, change]
+        row.actors += 1
+        if len(row.examples) < EXAMPLES_MAX:
+            path, a, b = next(field_differences(field, was, now), (field, was, now))
+            row.examples.append(
+                Difference(row.actor, to_plain(app.decode_key(id, key), STATE), path, a, b)
+            )
+
+
+def _field_pairs(old: ActorType, new: ActorType) -> list[tuple[str, str]]:
+    """The old and the new name of each field; empty in the build that lacks it."""
+    # In a rollback, it is the outgoing class that knows both names.
+    old_names = {
+        name: {name, *former_names_of(old.cls).get(name, ())} for name in field_names(old.cls)
+    }
+    pairs: list[tuple[str, str]] = []
+    for name in field_names(new.cls):
+        names = {name, *former_names_of(new.cls).get(name, ())}
+        old_name = next((each for each, others in old_names.items() if names & others), "")
+        old_names.pop(old_name, None)
+        pairs.append((old_name, name))
+    return pairs + [(name, "") for name in old_names]
