@@ -192,6 +192,7 @@ class Lib:
     LOOP_BROKEN: Final[int]
     LOOP_MALFORMED: Final[int]
     LOOP_CHALLENGE: Final[int]
+    LOOP_AUDIT: Final[int]
     LOOP_LINK: Final[int]
     LOOP_LINKS_MAX: Final[int]
     WATCH_LINK: Final[int]

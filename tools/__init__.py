@@ -5,6 +5,7 @@ __main__.py    starts cli.py so that Ctrl-C never shows a traceback
 commands/      one file per command, named after it
 history/       reads logs and snapshots, and replays them to any position
 sql/           runs SQL over the state and the log, in a worker process with DuckDB
+corrections/   sets values in bulk, from a file
 console/       the page of `leftfold console`, and the index behind it
 simulation/    `leftfold.testing.simulate`: its processes and files
 replicas/      starts replicas, finds them, and sends them an operator's requests

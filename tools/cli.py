@@ -91,7 +91,7 @@ TASKS = {
     "Data": {
         "state": "Print the state of one actor as JSON: now, or at any position in the log.",
         "call": "Send a command or a query to an actor, or list the methods of its class.",
-        "set": "Correct a field of an actor, in one logged transaction.",
+        "set": "Correct a field of one actor, or of many from a file.",
         "sql": "Query actors, commands and events with SQL: now, or at any position in the log.",
         "kept": "List the states that are kept from before releases, or delete one.",
         "snapshot": "Take a snapshot of a running replica now, and wait until it is written.",

@@ -4,7 +4,8 @@ system_requests.py says how such requests travel. Only the queries here deal in 
 operator has typed into encoded values, so the log holds no text that a later release must read alike.
 """
 
-from typing import Annotated
+from enum import StrEnum
+from typing import Annotated, NamedTuple
 
 import attrs
 from msgspec import Meta
@@ -184,3 +185,54 @@ class PrepareCorrection(Command[PreparedCorrection]):
     key: str
     assignments: list[str]
     removals: list[str]
+
+
+# The same for the rows of a file
+
+
+class Cell(NamedTuple):
+    """A value for one place, as the file has it. None is an empty field of a CSV file."""
+
+    place: str
+    value: str | None
+    expected: tuple[str | None] | None = None
+    """The value that the place must hold now, if the file says so."""
+
+
+class CellOutcome(StrEnum):
+    """What a cell would do to its place."""
+
+    SET = "set"
+    ALREADY_SET = "already_set"
+    LEFT_ALONE = "left_alone"
+    NO_ACTOR = "no_actor"
+
+
+class PreparedRow(NamedTuple):
+    """The changes for one `Correct`, and the outcome of each cell. With an `error`, it has none."""
+
+    key: bytes
+    changes: list[Change]
+    outcomes: list[CellOutcome]
+    error: str = ""
+
+
+@system_message()
+class PreparedRows:
+    type_id: int
+    rows: list[PreparedRow]
+    examples: list[tuple[int, CellOutcome, ChangeRow]]
+    """The first few cells of each outcome, with the positions of their rows in the request."""
+
+
+@system_message(120, since=8, role="operator")
+class PrepareRows(Command[PreparedRows]):
+    """A query: encode the cells that are to be set. Without an expected value, that takes a place
+    which holds its default, unless the request `overwrites`."""
+
+    actor: str
+    rows: list[tuple[str, list[Cell]]]
+    """Each with its actor's key."""
+    is_json: bool
+    """Whether the values are JSON, or else fields of a CSV file."""
+    overwrites: bool = False

@@ -188,6 +188,8 @@ static int64_t turn(struct gateway *gateway, struct loop *loop)
         reasons |= LOOP_DUE;
     if (gateway->report.challenged)
         reasons |= LOOP_CHALLENGE;
+    if (gateway->report.audited >= sizeof gateway->report.audit / sizeof *gateway->report.audit / 2)
+        reasons |= LOOP_AUDIT;
     if (gateway->report.drained)
         reasons |= LOOP_DRAINED;
     if (loop->interrupt || loop->one_turn)

@@ -63,6 +63,7 @@ enum loop_reason {
     LOOP_BROKEN = 128,        /* a ring or the doorbell failed; Python finds the reason */
     LOOP_LINK = 512,          /* a forwarder needs Python */
     LOOP_CHALLENGE = 1024,    /* a client waits for gateway_prove */
+    LOOP_AUDIT = 2048,        /* the buffer for the audit log is half full */
     LOOP_MALFORMED = 256      /* `egress` held a slot that logic must not write: a bug of ours */
 };
 

@@ -258,6 +258,8 @@ class Gateway:
         if reasons & lib.LOOP_CHALLENGE:
             serves = "" if self.peers is None else self.peers.own.serves
             self.tokens.answer_challenges(self._native, serves)
+        if reasons & lib.LOOP_AUDIT:
+            self.tokens.report_audited(self._native)
         if reasons & lib.LOOP_ACCEPT:
             self._accept(now_ns)
         if now_ns >= self._tick_ns:
@@ -420,6 +422,7 @@ class Gateway:
         deadline_ns = now_ns + self.limits.flush_ns
         lib.gateway_stop(self._native, now_ns)
         self.tokens.report_audited(self._native)
+        self.tokens.report_repeats()
         if self.peers is not None:
             self.peers.stop_forwarding()
         while self._report.closing and now_ns < deadline_ns:

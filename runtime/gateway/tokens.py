@@ -49,6 +49,10 @@ NEEDS = {
 }
 """The right that a system request needs, by the role that its class names."""
 ATTRIBUTED = operator_requests.CallAsOperator, operator_requests.Correct, job_requests.StartJob
+IN_BULK = tuple(map(message_version, (operator_requests.Correct, operator_requests.PrepareRows)))
+"""`set --from` sends these by the million, which would push all else out of the audit log. So a record
+of one that repeats the last is only counted, and the count is reported every REPEATS_NS."""
+REPEATS_NS = 5_000_000_000
 STRING_HEADS = {0xD9: 2, 0xDA: 3, 0xDB: 5}
 """The length of a msgpack string's header, by its first byte, unless it is that byte alone."""
 CONTROLS = {
@@ -94,6 +98,9 @@ class Tokens:
     _loaded: tuple[int, int, int] | None = field(default=None, init=False)
     _polled: tuple[int, int, int] | None = field(default=None, init=False)
     _poll_ns: int = field(default=0, init=False)
+    _repeated: dict[str, Any] = field(factory=dict[str, Any], init=False)
+    _repeats: int = field(default=0, init=False)
+    _repeats_due_ns: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         if self.path is not None and not self.path.is_file():
@@ -110,6 +117,9 @@ class Tokens:
     def poll(self, gateway: "CData", now_ns: int) -> None:
         """Report the audited requests, and reload a changed file. Call it several times a second."""
         self.report_audited(gateway)
+        if now_ns >= self._repeats_due_ns:
+            self._repeats_due_ns = now_ns + REPEATS_NS
+            self.report_repeats()
         if self.path is None or now_ns < self._poll_ns:
             return
         self._poll_ns = now_ns + POLL_NS
@@ -164,12 +174,30 @@ class Tokens:
                 "permitted": bool(request.permitted),
             }
             with reporting("A record of the audit log"):
-                records.append(identity | {"request": describe(bytes(frame))})
+                record = identity | {"request": describe(bytes(frame))}
+                if record == self._repeated:
+                    self._repeats += 1
+                    continue
+                if request.permitted and COMMAND.unpack_from(frame)[-1] in IN_BULK:
+                    records += self._take_repeats()
+                    self._repeated = record
+                records.append(record)
         if report.unaudited:
             records.append({"unrecorded": report.unaudited})
         report.audited = report.unaudited = 0
         if records:
             self.report({"audit": records})
+
+    def report_repeats(self) -> None:
+        """Report the requests that have only been counted so far."""
+        if records := self._take_repeats():
+            self.report({"audit": records})
+
+    def _take_repeats(self) -> list[dict[str, Any]]:
+        records = [self._repeated | {"count": self._repeats}] if self._repeats else []
+        self._repeated = {}
+        self._repeats = 0
+        return records
 
 
 def describe(frame: bytes) -> str:

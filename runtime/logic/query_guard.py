@@ -18,6 +18,7 @@ from ...actors.protocol.slot_layout import COMMAND
 from ...actors.system_messages.operator_requests import (
     PrepareCall,
     PrepareCorrection,
+    PrepareRows,
     QueryAs,
     ShowAnswer,
     ShowAnswerAs,
@@ -46,7 +47,7 @@ is woken once for many."""
 CRASHED = "this query has crashed the replica's logic process, and is not run again"
 LARGE = (
     *(TrackQuery, QueryAs, ListParked, ListEffects),
-    *(PrepareCall, PrepareCorrection, ShowReply, ShowAnswer, ShowAnswerAs),
+    *(PrepareCall, PrepareCorrection, PrepareRows, ShowReply, ShowAnswer, ShowAnswerAs),
 )
 _SHIPPED = tuple(SHIPPED)
 

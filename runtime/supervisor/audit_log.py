@@ -38,7 +38,11 @@ def write_audit(directory: Path, records: list[dict[str, Any]]) -> Iterator[tupl
             yield "warning", f"Cannot write {path}: {error.strerror}."
     for record in records:
         if record.get("permitted"):
-            yield "notice", f"Operator {record['token']} requests: {one_line(record['request'])}"
+            times = f" {record['count']:,} more" if "count" in record else ""
+            yield (
+                "notice",
+                f"Operator {record['token']} requests{times}: {one_line(record['request'])}",
+            )
 
 
 def erase_keys(directory: Path, time_ns: int) -> Iterator[str]:

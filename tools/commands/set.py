@@ -1,8 +1,10 @@
-"""`leftfold set`: corrects values in one actor, in one logged transaction."""
+"""`leftfold set`: corrects values in one actor, or in many from a file (tools/corrections/)."""
 
 import json as json_module
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import Annotated
 
 import attrs
@@ -10,28 +12,48 @@ from cyclopts import Parameter
 
 from ...actors.errors import Rejected
 from ...actors.protocol.plain_text import one_line
-from ...actors.system_messages.operator_requests import ChangeRow, Correct, PrepareCorrection
+from ...actors.system_messages.operator_requests import (
+    Attribution,
+    CellOutcome,
+    ChangeRow,
+    Correct,
+    PrepareCorrection,
+)
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import ClientError
 from ...runtime.errors import OperatorError
+from ..corrections.bulk import BulkCorrection
+from ..corrections.row_files import RowFile
 from ..replicas.find_cluster import find_cluster
 from ..replicas.operator_client import OperatorClient, attribution, operator_client
+from ..terminal.plurals import counted
+from ..terminal.sigterm import sigterm_as_interrupt
 from ..terminal.spellings import Directory
+
+OUTCOMES = {
+    CellOutcome.SET: "to set",
+    CellOutcome.ALREADY_SET: "set already",
+    CellOutcome.LEFT_ALONE: "left alone, since the place does not hold its default or the expected value",
+    CellOutcome.NO_ACTOR: "left out, since there is no such actor",
+}
 
 
 def set(
     actor: str,
-    key: str,
+    key: str | None = None,
     /,
     *assignments: Annotated[str, Parameter(name="PLACE=VALUE")],
     reason: str,
     remove: tuple[str, ...] = (),
+    from_: Annotated[Path | None, Parameter(name="--from")] = None,
+    overwrite: bool = False,
+    dry_run: bool = False,
     yes: Annotated[bool, Parameter(name=["--yes", "-y"])] = False,
     directory: Directory = None,
     connect: str | None = None,
     json: bool = False,
 ) -> None:
-    """Correct a field of an actor, or a value inside one.
+    """Correct a field of an actor, or a value inside one; with --from, those of many actors.
 
     `leftfold set Account alice cents=500 --reason "refund 4711"` shows the change and asks first.
     It does nothing if the value changes in the meantime. Types, constraints and unique indexes are
@@ -51,6 +73,14 @@ def set(
         Why. The log and the audit file keep it, with your login name.
     remove
         Remove this item of a dict or a list. It may be repeated.
+    from_
+        Set the values in this JSON or CSV file, such as `leftfold sql` writes. The column `key` names
+        the actor, and each other one a place. A place is set only if it holds its default, or else
+        the value in a column `if PLACE`. Each row is one transaction, and it is safe to repeat a file.
+    overwrite
+        With --from: set the places that have no `if` column, whatever they hold.
+    dry_run
+        With --from: only show what would change.
     yes
         Do not ask.
     directory
@@ -60,6 +90,22 @@ def set(
     json
         Print one JSON object.
     """
+    if from_ is not None:
+        if key is not None or remove:
+            raise OperatorError(
+                "With --from, the file has the keys and values: give only the class."
+            )
+        why = attribution(f"set {actor}", reason)
+        file = RowFile.read(from_)
+        with operator_client(find_cluster(directory, connect).address_list(changes=True)) as client:
+            bulk = BulkCorrection(client, actor, file)
+            bulk.plan(overwrites=overwrite)
+            _set_rows(bulk, why, yes=yes, dry_run=dry_run, json=json)
+        return
+    if overwrite or dry_run:
+        raise OperatorError("--overwrite and --dry-run are options of --from.")
+    if key is None:
+        raise OperatorError("Give the actor's key and what to change, or a file with --from.")
     if not assignments and not remove:
         raise OperatorError("Name something to change, as in cents=500 or --remove 'holds[h1]'.")
     why = attribution(f"set {actor}", reason)
@@ -70,12 +116,72 @@ def set(
             lines = [f"{actor} {key}", *map(_line, prepared.rows)]
             print(*map(one_line, lines), sep="\n", file=sys.stderr if json else sys.stdout)
         if not yes:
-            _confirm()
+            _confirm("Make this change?")
         client.ask(NO_KEY, Correct(why, prepared.changes, prepared.key, prepared.type_id))
         if not remove:  # A removal shifts the items after it.
             _report_replaced(client, PrepareCorrection(actor, key, [*assignments], []))
     changes = [*map(attrs.asdict, prepared.rows)]
     print(json_module.dumps({"actor": actor, "key": key, "changes": changes}) if json else "Set.")
+
+
+def _set_rows(
+    bulk: BulkCorrection, why: Attribution, *, yes: bool, dry_run: bool, json: bool
+) -> None:
+    if not (json and (yes or dry_run)):
+        print(
+            *map(one_line, _plan_lines(bulk)),
+            sep="\n",
+            file=sys.stderr if json else sys.stdout,
+            flush=True,
+        )
+    count = bulk.planned[CellOutcome.SET]
+    if count and not dry_run:
+        if not yes:
+            _confirm(f"Set {counted(count, 'value')}?")
+        try:
+            with sigterm_as_interrupt():
+                bulk.apply(why)
+        except (KeyboardInterrupt, ClientError) as error:
+            raise OperatorError(
+                f"{str(error).rstrip('.') or 'Interrupted'}. At least {bulk.values_set:,} of "
+                f"{counted(count, 'value')} are set: run the same command again for the rest."
+            ) from None
+    if json:
+        report = {
+            "actor": bulk.actor,
+            "rows": bulk.rows,
+            "planned": {outcome: bulk.planned[outcome] for outcome in CellOutcome},
+            "examples": bulk.examples,
+            "set": bulk.values_set,
+            "failed": bulk.values_failed,
+            "failures": bulk.problems,
+        }
+        print(json_module.dumps(report))
+    else:
+        print(
+            f"Set {counted(bulk.values_set, 'value')}."
+            if bulk.values_set
+            else "Nothing was changed."
+        )
+    if bulk.values_failed:
+        failed = f"{counted(bulk.values_failed, 'value')} could not be set. It is safe to repeat the file."
+        raise OperatorError("\n".join([failed, *bulk.problems]))
+
+
+def _plan_lines(bulk: BulkCorrection) -> Iterator[str]:
+    yield f"{counted(bulk.rows, 'row')} for {bulk.actor} in {bulk.file.path}"
+    for outcome, text in OUTCOMES.items():
+        if count := bulk.planned[outcome]:
+            yield f"{counted(count, 'value')} {text}"
+        for each in bulk.examples[outcome]:
+            if outcome is CellOutcome.SET:
+                yield f"  {each['key']}  {each['place']}: {each['before'] or '(absent)'} -> {each['after']}"
+            elif outcome is CellOutcome.LEFT_ALONE:
+                yield f"  {each['key']}  {each['place']} stays {each['before'] or 'absent'}"
+            elif outcome is CellOutcome.NO_ACTOR:
+                yield f"  {each['key']}"
+    if bulk.planned[CellOutcome.LEFT_ALONE] and not bulk.planned[CellOutcome.SET]:
+        yield "To replace other values than defaults, add a column `if PLACE`, or pass --overwrite."
 
 
 def _report_replaced(client: OperatorClient, request: PrepareCorrection) -> None:
@@ -95,9 +201,9 @@ def _line(row: ChangeRow) -> str:
     return f"  {row.place}: {row.before or '(absent)'} -> {row.after or '(removed)'}"
 
 
-def _confirm() -> None:
+def _confirm(question: str) -> None:
     sys.stdout.flush()
-    print("Make this change? [y/N] ", end="", file=sys.stderr, flush=True)
+    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     answer = sys.stdin.readline()
     if answer.strip().lower() not in ("y", "yes"):
         raise OperatorError("Nothing was changed." + " To confirm, pass --yes." * (not answer))

@@ -11,6 +11,7 @@ columns.py       Python values as Arrow arrays
 numbers.py       the same for integers and Decimals, whose type depends on their size
 text_table.py    a result as a table for people
 formats.py       a result as JSON or CSV
+formulas.py      the strings that a spreadsheet would run
 parquet.py       a result as Parquet
 nested_types.py  converts the values inside a result's lists, maps and structs
 

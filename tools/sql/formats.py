@@ -16,15 +16,13 @@ from duckdb.sqltypes import DuckDBPyType
 
 from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX
 from ...actors.protocol.plain_text import json_for_terminals
+from .formulas import escape_formula
 from .nested_types import mapped
 from .runner import Column
 
 BATCH_ROWS = 16_384
 NUMBER = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|FLOAT|DOUBLE|DECIMAL\([\d, ]*\)")
 NESTED = re.compile(r"(STRUCT|MAP|UNION|TUPLE)\b.*|.*\]|JSON|VARIANT", re.DOTALL)
-FORMULA = re.compile(r"[\t\r\n]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20]")
-"""Also the full-width signs, which some spreadsheets take for the ASCII ones."""
-NEGATIVE_NUMBER = re.compile(r"-(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]+)?|Infinity|inf)")
 NEEDS_QUOTES = re.compile(r'[",\r\n]|\A(\\\.)?\Z')
 """Also the empty string, which is not NULL, and the line with which PostgreSQL's COPY ends."""
 STRING_OR_NON_FINITE = re.compile(r'"(?:[^"\\]|\\.)*"|(NaN|-?Infinity)')
@@ -103,7 +101,7 @@ def write_csv(table: Any, columns: list[Column], output: IO[bytes]) -> None:
     The csv module can tell these two apart only from Python 3.12 on, by quoting every string.
     """
     writers = [*map(_cell_writer, columns)]
-    output.write(_csv_line(_escape_formula(column.name) for column in columns))
+    output.write(_csv_line(escape_formula(column.name) for column in columns))
     for row in rows_of(table):
         cells = zip(writers, row, strict=True)
         output.write(_csv_line(cell and write(cell) for write, cell in cells))
@@ -111,7 +109,7 @@ def write_csv(table: Any, columns: list[Column], output: IO[bytes]) -> None:
 
 def _cell_writer(column: Column) -> Callable[[str], str]:
     if column.type == "VARCHAR" or column.type.startswith("ENUM"):
-        return _escape_formula
+        return escape_formula
     return _strict_json if NESTED.fullmatch(column.type) else str
 
 
@@ -130,10 +128,6 @@ def _csv_field(cell: str | None) -> str:
     if cell is None:
         return ""
     return '"{}"'.format(cell.replace('"', '""')) if NEEDS_QUOTES.search(cell) else cell
-
-
-def _escape_formula(cell: str) -> str:
-    return f"'{cell}" if FORMULA.match(cell) and not NEGATIVE_NUMBER.fullmatch(cell) else cell
 
 
 WRITERS = {None: write_rows, "json": write_json, "csv": write_csv}

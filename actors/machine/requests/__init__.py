@@ -13,6 +13,8 @@ quarantined_actors.py  lists and releases quarantined actors
 operator_commands.py  corrections, calls of internal commands, and calls that name their caller
 terminal_queries.py   encodes what an operator has typed, and shows the replies
 places.py         follows a path into an actor, for those two
+row_queries.py    turns the rows of a file into corrections
+cell_values.py    reads a cell of such a file
 typed_keys.py     reads a key that an operator has typed
 inspection.py     one actor as plain values, for people
 """

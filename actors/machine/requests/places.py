@@ -15,7 +15,7 @@ from msgspec import inspect
 from ...codec.containers import NamedTupleType
 from ...codec.field_types import BY_INFO, class_of_values, scalar_class
 from ...codec.integers import decode_untyped, decoder, encode
-from ...codec.json_input import alternatives
+from ...codec.json_input import alternatives, type_info
 from ...codec.json_values import STATE, to_plain
 from ...codec.records import is_frozen, is_record
 from ...codec.unions import DATES
@@ -84,7 +84,7 @@ def digest_of(value: object) -> bytes:
 
 def follow(actor: object, path: Sequence[Step]) -> list[Place]:
     """The place at each step of a path. Raises NoSuchPlace, or what decoding a key raises."""
-    value, info = actor, inspect.type_info(type(actor))
+    value, info = actor, type_info(type(actor))
     places: list[Place] = []
     for step in path:
         places.append(place := step_into(value, member_for(value, info), step))

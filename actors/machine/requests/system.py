@@ -32,6 +32,7 @@ from .jobs import JobRequests
 from .operator_commands import OperatorCommands
 from .parked_timers import ParkedTimers
 from .quarantined_actors import QuarantinedActors
+from .row_queries import RowQueries
 from .terminal_queries import TerminalQueries
 from .tracked_queries import TrackedQueries
 from .web_requests import WebRequests
@@ -79,7 +80,7 @@ def answer(
     if type(reply) is tuple:  # The answer of the application's message within it.
         return cast(Answer, reply)
     encoded = encode_body(reply)
-    if owner is TerminalQueries and len(encoded) > ANSWER_BYTES_MAX:
+    if owner in (TerminalQueries, RowQueries) and len(encoded) > ANSWER_BYTES_MAX:
         sizes = len(encoded), ANSWER_BYTES_MAX
         return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes, and %d are allowed" % sizes
     return Status.OK, SYSTEM, encoded
@@ -286,6 +287,7 @@ QUERIES: Methods = {
     operator_requests.ShowAnswerAs: (TerminalQueries, TerminalQueries.show_answer),
     operator_requests.ListMethods: (TerminalQueries, TerminalQueries.methods),
     operator_requests.PrepareCorrection: (TerminalQueries, TerminalQueries.prepare_correction),
+    operator_requests.PrepareRows: (RowQueries, RowQueries.prepare),
     requests.ReadyEffects: (Effects, Effects.ready),
     requests.ListEffects: (Effects, Effects.rows),
     requests.ListParked: (ParkedTimers, ParkedTimers.rows),

@@ -20,7 +20,14 @@ from msgspec import inspect
 
 from ...app import App
 from ...codec.integers import encode
-from ...codec.json_input import alternatives, decode_exactly, from_plain, unknown_field
+from ...codec.json_input import (
+    NESTING,
+    alternatives,
+    decode_exactly,
+    from_plain,
+    type_info,
+    unknown_field,
+)
 from ...codec.records import is_record
 from ...codec.state_json import to_state
 from ...errors import Rejected
@@ -65,7 +72,7 @@ class TerminalQueries:
             return _prepared(functions[first], NO_KEY, rest)
         if not first:
             return requests.PreparedCall(None, "")
-        actor = self._actor(first, functions)
+        actor = self.actor_named(first, functions)
         routes = {_short_name(route): route for route in self._routes() if route.actor is actor}
         if request.has_key and rest and rest[0] in routes and (len(rest) == 1 or "=" in rest[1]):
             raise Rejected(f"the key is missing: write {actor.name} KEY {rest[0]}")
@@ -116,12 +123,12 @@ class TerminalQueries:
         """The changes, with the values that they replace."""
         if not self.app.corrections:
             raise Rejected(FORBIDDEN_BY_THE_APP)
-        actor = self._actor(request.actor, ())
+        actor = self.actor_named(request.actor, ())
         key = self._key(actor, request.key)
         instance = self.state.actors[actor.id].get(key)
         if instance is None:
             raise Rejected(f"there is no {actor.name} {request.key}")
-        edits = _Edits(instance, actor.name, {}, [], [])
+        edits = Edits(instance, actor.name, {}, [], [])
         for assignment in request.assignments:
             edits.assign(assignment)
         for removal in request.removals:
@@ -130,7 +137,7 @@ class TerminalQueries:
 
     def _key(self, actor: ActorType, text: str) -> bytes:
         """A key in quotes is JSON, unless the quotes are part of an actor's key."""
-        key = _key_of(actor, text)
+        key = key_of(actor, text)
         instances = self.state.actors[actor.id]
         if actor.key is not str or unquoted(text) == text or text.encode() not in instances:
             return key
@@ -159,7 +166,8 @@ class TerminalQueries:
             actor.name: actor for actor in self.app.actor_types.values() if not actor.is_keyless
         }
 
-    def _actor(self, name: str, functions: Collection[str]) -> ActorType:
+    def actor_named(self, name: str, functions: Collection[str]) -> ActorType:
+        """Raises Rejected, and then suggests a class or one of these functions."""
         actors = self._actors()
         if name not in actors:
             kind = "class or function" if functions else "class"
@@ -177,7 +185,8 @@ def _short_name(route: Route) -> str:
     return route.method.name.rpartition(".")[2]
 
 
-def _key_of(actor: ActorType, text: str) -> bytes:
+def key_of(actor: ActorType, text: str) -> bytes:
+    """The encoded key. Raises Rejected."""
     try:
         key = encode_key(actor.key, key_from_text(actor, text))
     except (ValueError, OverflowError) as error:
@@ -216,16 +225,20 @@ def _readings(text: str, info: inspect.Type) -> Iterator[tuple[object, bool]]:
 
 
 def _value_of(text: str, info: inspect.Type, name: str) -> Any:
-    """Raises Rejected, with the error of the likeliest reading."""
+    return first_fitting(_readings(text, info), info, name)
+
+
+def first_fitting(readings: Iterator[tuple[object, bool]], info: inspect.Type, name: str) -> Any:
+    """The first reading that has this type. Raises Rejected, with the error of the first of all."""
     hint, errors = cast(Any, list)[places.hint_of(info)], list[str]()
     try:
-        for plain, is_strict in _readings(text, info):
+        for plain, is_strict in readings:
             try:
                 (value,) = from_plain([plain], hint, strict=is_strict, is_typed=True)
             except Exception as error:  # noqa: BLE001 (a validator may raise anything)
                 errors.append(str(error).replace(" - at `$[0]`", "").replace("`$[0]", f"`{name}"))
                 continue
-            if unknown := unknown_field([plain], hint):
+            if plain.__class__ in NESTING and (unknown := unknown_field([plain], hint)):
                 raise Rejected(
                     f"{name} has no field {unknown.name}{_hint(unknown.name, unknown.known)}"
                 )
@@ -312,7 +325,7 @@ def _method_row(route: Route) -> requests.MethodRow:
 # Corrections
 
 
-def _split(text: str) -> tuple[list[str], str | None]:
+def split_place(text: str) -> tuple[list[str], str | None]:
     """The labels of a path such as `holds["h1"].cents` or `holds.h1.cents`, and what follows `=`."""
     rest, labels = f".{text}", list[str]()
     while rest and rest[0] != "=":
@@ -347,6 +360,12 @@ def _shown(value: object, info: inspect.Type) -> str | None:
     return text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..."
 
 
+def change_row(path: list[Step], place: Place, value: object) -> requests.ChangeRow:
+    """How an operator sees that this place gets this value."""
+    before = _shown(place.value, place.type)
+    return requests.ChangeRow(places.path_text(path), before, _shown(value, place.type))
+
+
 def _spliced(encoded: bytes, labels: list[Any], value: bytes) -> bytes:
     """The encoding of a record or a tuple, with another value at a place inside it."""
     if not labels:
@@ -358,7 +377,7 @@ def _spliced(encoded: bytes, labels: list[Any], value: bytes) -> bytes:
 
 
 @define
-class _Edits:
+class Edits:
     """Collects the changes of one correction."""
 
     instance: object
@@ -368,13 +387,18 @@ class _Edits:
     paths: list[list[Step]]
 
     def assign(self, text: str) -> None:
-        """A place inside an immutable value changes that whole value."""
-        labels, value_text = _split(text)
+        """Add a change that is written as PLACE=VALUE."""
+        labels, value_text = split_place(text)
         if value_text is None:
             raise Rejected(f"{text!r} has no value: write {text}=VALUE")
-        path, found = self._find(labels)
+        path, found = self.find(labels)
         value = _value_of(value_text, found[-1].type, places.path_text(path))
-        self._note(path, found[-1], value)
+        self.put(path, found, value)
+        self.rows.append(change_row(path, found[-1], value))
+
+    def put(self, path: list[Step], found: list[Place], value: object) -> None:
+        """A place inside an immutable value changes that whole value."""
+        self._claim(path)
         depth = max((at for at, place in enumerate(found) if place.is_writable), default=0) + 1
         outer, whole = found[depth - 1], tuple(path[:depth])
         before = self.changes[whole].value if whole in self.changes else None
@@ -391,14 +415,15 @@ class _Edits:
 
     def remove(self, text: str) -> None:
         """Only an item of a dict or a list can be removed."""
-        labels, value_text = _split(text)
-        path, found = self._find(labels)
+        labels, value_text = split_place(text)
+        path, found = self.find(labels)
         place = found[-1]
         if value_text is not None or is_record(place.holder.__class__) or not place.is_writable:
             raise Rejected(f"{text} is not an item of a dict or a list, so it cannot be removed")
         if place.value is MISSING:
             raise Rejected(f"{places.path_text(path)} does not exist")
-        self._note(path, place, MISSING)
+        self._claim(path)
+        self.rows.append(change_row(path, place, MISSING))
         self.changes[tuple(path)] = requests.Change(path, places.digest_of(place.value), None)
 
     def in_order(self) -> list[requests.Change]:
@@ -416,18 +441,17 @@ class _Edits:
         removals = sorted((each for each in changes if each.value is None), key=removal_order)
         return [*(each for each in changes if each.value is not None), *reversed(removals)]
 
-    def _note(self, path: list[Step], place: Place, value: object) -> None:
-        text = places.path_text(path)
+    def _claim(self, path: list[Step]) -> None:
         for other in self.paths:
             if other[: len(path)] == path[: len(other)]:
+                text = places.path_text(path)
                 raise Rejected(f"{places.path_text(other)} and {text} overlap: change one of them")
         self.paths.append(path)
-        before = _shown(place.value, place.type)
-        self.rows.append(requests.ChangeRow(text, before, _shown(value, place.type)))
 
-    def _find(self, labels: list[str]) -> tuple[list[Step], list[Place]]:
+    def find(self, labels: list[str]) -> tuple[list[Step], list[Place]]:
+        """The steps that the labels stand for, and the place at each. Raises Rejected."""
         path, found = list[Step](), list[Place]()
-        value, info = self.instance, inspect.type_info(type(self.instance))
+        value, info = self.instance, type_info(type(self.instance))
         for label in labels:
             try:
                 member = places.member_for(value, info)

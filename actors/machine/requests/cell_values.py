@@ -1,0 +1,111 @@
+"""Reads a cell of a file as the type of its place, for `leftfold set --from`.
+
+A cell is what `leftfold sql` writes, which differs from the JSON of `leftfold state` in its
+timestamps, intervals and named tuples. Unlike on a command line, the text for a string is that
+string, whatever it looks like. Only queries use this, so nothing here is replicated.
+"""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import timedelta
+from decimal import Decimal
+from typing import Any, cast
+
+import msgspec
+from msgspec import inspect
+
+from ...codec.containers import NamedTupleType
+from ...codec.json_input import alternatives, decode_exactly, item_types
+from .places import field_types
+
+INTERVAL = re.compile(r"(?:(-?\d+) days? ?)?(?:(-?)(\d+):(\d\d):(\d\d(?:\.\d+)?))?")
+SHORT_OFFSET = re.compile(r".*:.*[-+]\d\d")
+NON_FINITE = {"NaN": "nan", "-nan": "nan", "Infinity": "inf", "-Infinity": "-inf"}
+ALWAYS_TEXT = (inspect.StrType, inspect.BytesType, inspect.DecimalType)
+
+
+def cell_readings(
+    text: str | None, info: inspect.Type, *, is_json: bool
+) -> Iterator[tuple[object, bool]]:
+    """What the cell may mean, the likeliest first, and whether to take that strictly."""
+    for plain in _parsed(text, info, is_json):
+        translated = _from_sql(plain, info)
+        yield translated, True
+        yield translated, False
+
+
+def _parsed(text: str | None, info: inspect.Type, is_json: bool) -> Iterator[object]:
+    if text is None:
+        yield None
+        yield ""  # A spreadsheet does not keep the two apart.
+    elif is_json:
+        yield decode_exactly(text)
+    else:
+        if not isinstance(_sole_member(info), ALWAYS_TEXT) and text != "null":
+            with suppress(msgspec.DecodeError):
+                yield decode_exactly(text)
+        yield text
+
+
+def _sole_member(info: inspect.Type) -> inspect.Type | None:
+    """The type without `| None`. SQL holds any other union as the JSON of `leftfold state`."""
+    members = [each for each in alternatives(info) if not isinstance(each, inspect.NoneType)]
+    return members[0] if len(members) == 1 else None
+
+
+def _from_sql(plain: object, info: inspect.Type) -> object:
+    """The value as `leftfold state` prints it. One that does not fit is left to be refused."""
+    member = _sole_member(info)
+    if member is None:
+        return plain
+    if isinstance(plain, str):
+        return _from_text(plain, member)
+    if isinstance(plain, dict):
+        return _from_object(cast(dict[str, Any], plain), member)
+    if (types := item_types([member])) and isinstance(plain, list):
+        return [*map(_from_sql, cast(list[Any], plain), types)]
+    return plain
+
+
+def _from_object(items: dict[str, Any], member: inspect.Type) -> object:
+    if isinstance(member, inspect.DictType):
+        values = [_from_sql(item, member.value_type) for item in items.values()]
+        keys = [_from_name(name, member.key_type) for name in items]
+        pairs = [[key, value] for key, value in zip(keys, values, strict=True)]
+        return dict(zip(keys, values, strict=True)) if _are_texts(keys) else pairs
+    fields = field_types(member) or {}
+    items = {
+        name: _from_sql(item, fields[name]) if name in fields else item
+        for name, item in items.items()
+    }
+    if isinstance(member, NamedTupleType) and items.keys() == fields.keys():
+        return [items[name] for name in fields]
+    return items
+
+
+def _are_texts(keys: list[object]) -> bool:
+    return all(isinstance(key, str) for key in keys)
+
+
+def _from_name(name: str, info: inspect.Type) -> object:
+    """The key of a MAP. Unless it is a scalar of one type, SQL writes it as JSON."""
+    member = _sole_member(info)
+    if member is None or item_types([member]) or field_types(member) is not None:
+        with suppress(msgspec.DecodeError):
+            return _from_sql(decode_exactly(name), info)
+    return _from_sql(name, info)
+
+
+def _from_text(text: str, member: inspect.Type) -> object:
+    if isinstance(member, inspect.DateTimeType) and SHORT_OFFSET.fullmatch(text):
+        return f"{text}:00"
+    if isinstance(member, inspect.FloatType):
+        return NON_FINITE.get(text, text)
+    if isinstance(member, inspect.TimeDeltaType) and text and (match := INTERVAL.fullmatch(text)):
+        days, sign, hours, minutes, seconds = match.groups("0")
+        microseconds = int(Decimal(f"{seconds}e6"))
+        with suppress(OverflowError):
+            clock = timedelta(hours=int(hours), minutes=int(minutes), microseconds=microseconds)
+            return msgspec.to_builtins(timedelta(int(days)) + (-clock if sign == "-" else clock))
+    return text

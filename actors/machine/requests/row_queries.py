@@ -1,0 +1,132 @@
+"""Turns the rows of a file into corrections, one for each row (`leftfold set --from`).
+
+Putting old values back is a merge with what was written since. So a place is set only if it holds
+the value that the file expects, or else its default. A place that has its new value already needs no
+change, which makes it harmless to repeat a file. This is a query, so nothing here is replicated.
+"""
+
+import math
+from collections import Counter, deque
+from decimal import Decimal
+from typing import Any
+
+from attrs import Factory, define
+
+from ...app import App
+from ...codec.records import field_names, is_record
+from ...errors import Rejected
+from ...machine_state.state import State
+from ...protocol.failure import shortened
+from ...schema.routes import ActorType
+from ...system_messages.operator_requests import (
+    Cell,
+    CellOutcome,
+    ChangeRow,
+    PreparedRow,
+    PreparedRows,
+    PrepareRows,
+)
+from ...table import Table
+from ..execution import Executor
+from ..upgrade.dropped_values import NO_DEFAULT, default_of
+from .cell_values import cell_readings
+from .operator_commands import FORBIDDEN_BY_THE_APP
+from .places import MISSING, Place
+from .terminal_queries import Edits, TerminalQueries, change_row, first_fitting, key_of, split_place
+
+EXAMPLES_MAX = 3
+"""For each outcome."""
+SEQUENCES = (list, tuple, deque)
+
+
+@define(eq=False)
+class RowQueries:
+    """An instance lives for one request."""
+
+    app: App
+    state: State
+    executor: Executor
+    _examples: list[tuple[int, CellOutcome, ChangeRow]] = Factory(
+        list[tuple[int, CellOutcome, ChangeRow]]
+    )
+    _outcomes: Counter[CellOutcome] = Factory(Counter[CellOutcome])
+
+    def prepare(self, request: PrepareRows) -> PreparedRows:
+        """A mistake in one row does not hide those in the others."""
+        if not self.app.corrections:
+            raise Rejected(FORBIDDEN_BY_THE_APP)
+        actor = TerminalQueries(self.app, self.state, self.executor).actor_named(request.actor, ())
+        rows: list[PreparedRow] = []
+        for position in range(len(request.rows)):
+            try:
+                rows.append(self._row(actor, request, position))
+            except Rejected as mistake:
+                rows.append(PreparedRow(b"", [], [], shortened(mistake.reason)))
+        return PreparedRows(actor.id, rows, self._examples)
+
+    def _row(self, actor: ActorType, request: PrepareRows, position: int) -> PreparedRow:
+        key_text, cells = request.rows[position]
+        is_literal = actor.key is str and not actor.has_text_keys
+        key = key_text.encode() if is_literal else key_of(actor, key_text)
+        instance = self.state.actors[actor.id].get(key)
+        if instance is None:
+            return PreparedRow(key, [], [CellOutcome.NO_ACTOR] * len(cells))
+        edits = Edits(instance, actor.name, {}, [], [])
+        outcomes: list[CellOutcome] = []
+        for cell in cells:
+            labels, rest = split_place(cell.place)
+            if rest is not None:
+                raise Rejected(f"{cell.place!r} is not a place, such as cents or address.city")
+            path, found = edits.find(labels)
+            place = found[-1]
+            value = _read(cell.value, place, cell.place, request)
+            outcome = _outcome(cell, place, value, request)
+            if outcome is CellOutcome.SET:
+                edits.put(path, found, value)
+            outcomes.append(outcome)
+            self._outcomes[outcome] += 1
+            if self._outcomes[outcome] <= EXAMPLES_MAX:
+                self._examples.append((position, outcome, change_row(path, place, value)))
+        return PreparedRow(key, edits.in_order(), outcomes)
+
+
+def _read(text: str | None, place: Place, name: str, request: PrepareRows) -> object:
+    return first_fitting(cell_readings(text, place.type, is_json=request.is_json), place.type, name)
+
+
+def _outcome(cell: Cell, place: Place, value: object, request: PrepareRows) -> CellOutcome:
+    current = place.value
+    if _is_same(current, value):
+        return CellOutcome.ALREADY_SET
+    if cell.expected is not None:
+        is_expected = _is_same(current, _read(*cell.expected, place, f"if {cell.place}", request))
+    elif request.overwrites or current is MISSING:
+        is_expected = True
+    else:
+        default = default_of(place.holder.__class__, place.label)
+        is_expected = default is not NO_DEFAULT and _is_same(current, default)
+    return CellOutcome.SET if is_expected else CellOutcome.LEFT_ALONE
+
+
+def _is_same(current: Any, value: Any) -> bool:
+    """SQL pads decimals and turns times into UTC, so equal values count as the same. A record is
+    compared field by field, since its `==` may ignore some."""
+    if is_record(cls := current.__class__):
+        return cls is value.__class__ and all(
+            _is_same(getattr(current, name), getattr(value, name)) for name in field_names(cls)
+        )
+    if issubclass(cls, dict | Table) and issubclass(value.__class__, dict | Table):
+        return len(current) == len(value) and all(
+            key in value and _is_same(item, value[key]) for key, item in current.items()
+        )
+    if issubclass(cls, SEQUENCES) and issubclass(value.__class__, SEQUENCES):
+        return len(current) == len(value) and all(map(_is_same, current, value))
+    if _is_nan(current) or _is_nan(value):
+        return _is_nan(current) and _is_nan(value)
+    return current == value
+
+
+def _is_nan(value: object) -> bool:
+    if isinstance(value, Decimal):
+        return value.is_nan()
+    return isinstance(value, float) and math.isnan(value)

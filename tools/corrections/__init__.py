@@ -1,0 +1,6 @@
+"""Corrections in bulk, for `leftfold set --from`.
+
+row_files.py   reads the rows of a CSV or JSON file
+bulk.py        asks the cluster what they would change, and then makes those changes
+pacing.py      sizes the batches, so that other clients do not wait
+"""

@@ -1,0 +1,161 @@
+"""Corrects many actors from a file, in two passes.
+
+The first only asks, so a mistake anywhere in the file changes nothing. The second sends an ordinary
+correction for each row, which takes effect only if its places still hold what the first pass saw.
+Nothing is remembered between runs: the next one finds the values that were set, and skips them.
+"""
+
+from collections import Counter
+from typing import Any, NamedTuple
+
+import msgspec
+from attrs import Factory, asdict, define
+
+from ...actors.errors import Rejected
+from ...actors.protocol import error_texts
+from ...actors.protocol.plain_text import one_line
+from ...actors.system_messages.operator_requests import (
+    Attribution,
+    CellOutcome,
+    Change,
+    Correct,
+    PreparedRow,
+    PrepareRows,
+)
+from ...actors.system_messages.system_requests import NO_KEY
+from ...runtime.client import ActorFailed, NoSuchActor, Quarantined, UnknownMessage
+from ...runtime.errors import OperatorError
+from ..replicas.operator_client import OperatorClient
+from ..terminal.progress_bar import progress
+from .pacing import paced
+from .row_files import Row, RowFile
+
+EXAMPLES_MAX = 3
+"""For each outcome."""
+PROBLEMS_MAX = 10
+"""Of the mistakes in a file, or of the rows that have failed."""
+ROW_BYTES_MAX = 56 * 1024
+"""With its attribution, it fits in one request."""
+
+
+class _Correction(NamedTuple):
+    """What is left to do for one row."""
+
+    number: int
+    key: bytes
+    changes: list[Change]
+    values: int
+
+
+_decode_correction = msgspec.msgpack.Decoder(_Correction).decode
+
+
+@define
+class BulkCorrection:
+    """The correction of one class of actors from one file."""
+
+    client: OperatorClient
+    actor: str
+    file: RowFile
+    rows: int = 0
+    planned: Counter[CellOutcome] = Factory(Counter[CellOutcome])
+    """The number of values with each outcome, according to the first pass."""
+    examples: dict[CellOutcome, list[dict[str, Any]]] = Factory(
+        lambda: {outcome: list[dict[str, Any]]() for outcome in CellOutcome}
+    )
+    values_set: int = 0
+    values_failed: int = 0
+    problems: list[str] = Factory(list[str])
+    _type_id: int = 0
+    _corrections: list[bytes] = Factory(list[bytes])
+    """Encoded, which takes a fraction of the memory."""
+
+    def plan(self, *, overwrites: bool) -> None:
+        """Find out what the rows would change. Raises OperatorError if any has a mistake."""
+        first_rows: dict[str, dict[bytes, int]] = {}
+        with progress("checking", self.file.text.count("\n"), "rows") as advance:
+            for batch in paced(self.file.rows(), self._row_bytes):
+                for row, prepared in zip(batch, self._prepare(batch, overwrites), strict=True):
+                    if mistake := prepared.error or _repetition(row, prepared.key, first_rows):
+                        self._note_problem(row.number, mistake)
+                    else:
+                        self._add(row, prepared)
+                advance(self.rows)
+                if len(self.problems) == PROBLEMS_MAX:
+                    break
+        if self.problems:
+            raise OperatorError("\n".join(["Nothing was changed.", *self.problems]))
+
+    def apply(self, why: Attribution) -> None:
+        """Make the planned changes. A row that fails does not stop the others."""
+        with progress("setting", self.planned[CellOutcome.SET], "values") as advance:
+            for encoded in paced(self._corrections, len):
+                batch = [*map(_decode_correction, encoded)]
+                replies = self.client.ask_many(
+                    (NO_KEY, Correct(why, each.changes, each.key, self._type_id)) for each in batch
+                )
+                for correction, reply in zip(batch, replies, strict=True):
+                    if isinstance(reply, Rejected | ActorFailed | NoSuchActor | Quarantined):
+                        self.values_failed += correction.values
+                        self._note_problem(correction.number, str(reply))
+                    elif isinstance(reply, Exception):
+                        raise reply
+                    else:
+                        self.values_set += correction.values
+                advance(self.values_set + self.values_failed)
+
+    def _prepare(self, batch: list[Row], overwrites: bool) -> list[PreparedRow]:
+        rows = [(row.key, row.cells) for row in batch]
+        try:
+            answer = self.client.prepare(
+                PrepareRows(self.actor, rows, self.file.is_json, overwrites)
+            )
+        except UnknownMessage as error:
+            if not error_texts.is_unknown_system_request(str(error)):
+                raise
+            raise OperatorError(
+                "The cluster is too old for --from: restart all replicas with this release first."
+            ) from None
+        self._type_id = answer.type_id
+        for position, outcome, change in answer.examples:
+            self._note_example(outcome, {"key": batch[position].key} | asdict(change))
+        return answer.rows
+
+    def _add(self, row: Row, prepared: PreparedRow) -> None:
+        self.rows += 1
+        for outcome in prepared.outcomes:
+            self.planned[outcome] += 1
+        if CellOutcome.NO_ACTOR in prepared.outcomes:
+            self._note_example(CellOutcome.NO_ACTOR, {"key": row.key})
+        elif values := prepared.outcomes.count(CellOutcome.SET):
+            correction = _Correction(row.number, prepared.key, prepared.changes, values)
+            self._corrections.append(self._encoded(row.number, correction))
+
+    def _row_bytes(self, row: Row) -> int:
+        return len(self._encoded(row.number, row))
+
+    def _encoded(self, number: int, row: Row | _Correction) -> bytes:
+        encoded = msgspec.msgpack.encode(row)
+        if len(encoded) > ROW_BYTES_MAX:
+            raise OperatorError(
+                f"{self.file.where(number)} has more than {ROW_BYTES_MAX // 1024} KiB, so nothing "
+                "was changed. Give each item of a dict a row, with a column such as `holds[item_key]`."
+            )
+        return encoded
+
+    def _note_example(self, outcome: CellOutcome, example: dict[str, Any]) -> None:
+        if len(self.examples[outcome]) < EXAMPLES_MAX:
+            self.examples[outcome].append(example)
+
+    def _note_problem(self, number: int, problem: str) -> None:
+        if len(self.problems) < PROBLEMS_MAX:
+            self.problems.append(one_line(f"{self.file.where(number)}: {problem.rstrip('.')}."))
+
+
+def _repetition(row: Row, key: bytes, first_rows: dict[str, dict[bytes, int]]) -> str:
+    """Note the row of each place and key, and describe one that an earlier row has set."""
+    for cell in row.cells:
+        first = first_rows.setdefault(cell.place, {}).setdefault(key, row.number)
+        if first != row.number:
+            return f"{cell.place} of {row.key} is given twice, here and at {first}"
+    return ""

@@ -1,0 +1,46 @@
+"""Sizes the batches of a bulk correction, of which one is in flight at a time.
+
+Other clients wait while the replica works on a batch. How long that takes depends on the values and
+on the app's hooks, so it is measured. The quickest batch so far stands for the network and the disk.
+"""
+
+import math
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
+
+T = TypeVar("T")
+
+WORK_S = 0.008
+"""What a batch may add to another client's call."""
+ROWS_MAX = 200
+"""The gateway's buffer for the audit log has room for them."""
+BYTES_MAX = 40 * 1024
+"""They fit in one request."""
+
+
+def paced(
+    rows: Iterable[T], bytes_of: Callable[[T], int], clock: Callable[[], float] = time.monotonic
+) -> Iterator[list[T]]:
+    """The rows in batches. The caller must finish each one before it takes the next."""
+    rows_max = 1
+    quickest_s = math.inf
+    batch: list[T] = []
+    batch_bytes = 0
+    for row in rows:
+        row_bytes = bytes_of(row)
+        if len(batch) >= rows_max or (batch and batch_bytes + row_bytes > BYTES_MAX):
+            began_s = clock()
+            yield batch
+            took_s = clock() - began_s
+            quickest_s = min(quickest_s, took_s)
+            if took_s - quickest_s > WORK_S:
+                rows_max = max(1, len(batch) * 3 // 4)
+            else:
+                rows_max = min(ROWS_MAX, len(batch) * 5 // 4 + 1)
+            batch = []
+            batch_bytes = 0
+        batch.append(row)
+        batch_bytes += row_bytes
+    if batch:
+        yield batch
