@@ -2,11 +2,14 @@
 
 import json
 
+from leftfold import Rejected
 from leftfold.actors.message import message_version
 from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, SlotType, pack_command, padded
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import operator_requests as requests
 from leftfold.actors.testing import SESSION, slots_of
+from leftfold.tools.corrections.bulk import BulkCorrection
+from leftfold.tools.corrections.row_files import RowFile
 
 
 def send(fold, wrapper):
@@ -50,3 +53,31 @@ def correct(fold, *arguments, **options):
     rows, command = prepare(fold, *arguments, **options)
     fold.ask_system(command)
     return [(row.place, row.before, row.after) for row in rows]
+
+
+class FoldedOperator:
+    """The part of an `OperatorClient` that a bulk correction uses."""
+
+    def __init__(self, fold):
+        self.prepare = fold.ask_system
+
+    def ask_many(self, pairs):
+        return [self._reply(command) for _, command in pairs]
+
+    def _reply(self, command):
+        try:
+            return self.prepare(command)
+        except Rejected as rejected:
+            return rejected
+
+
+def plan_rows(fold, actor, file: RowFile, *, overwrites=False):
+    """The first pass of `set --from`."""
+    bulk = BulkCorrection(FoldedOperator(fold), actor, file)
+    bulk.plan(overwrites=overwrites)
+    return bulk
+
+
+def apply_rows(bulk):
+    bulk.apply(requests.Attribution(f"set {bulk.actor}", "ann@desk", "ticket 4711"))
+    return bulk

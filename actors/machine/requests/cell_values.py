@@ -17,10 +17,12 @@ from msgspec import inspect
 
 from ...codec.containers import NamedTupleType
 from ...codec.json_input import alternatives, decode_exactly, item_types
+from ...codec.json_values import INTEGER_CHARACTERS_MAX
 from .places import field_types
 
 INTERVAL = re.compile(r"(?:(-?\d+) days? ?)?(?:(-?)(\d+):(\d\d):(\d\d(?:\.\d+)?))?")
 SHORT_OFFSET = re.compile(r".*:.*[-+]\d\d")
+HUGE_INTEGER = re.compile(rf"[-\d]\d{{{INTEGER_CHARACTERS_MAX},}}")
 NON_FINITE = {"NaN": "nan", "-nan": "nan", "Infinity": "inf", "-Infinity": "-inf"}
 ALWAYS_TEXT = (inspect.StrType, inspect.BytesType, inspect.DecimalType)
 
@@ -91,7 +93,8 @@ def _are_texts(keys: list[object]) -> bool:
 def _from_name(name: str, info: inspect.Type) -> object:
     """The key of a MAP. Unless it is a scalar of one type, SQL writes it as JSON."""
     member = _sole_member(info)
-    if member is None or item_types([member]) or field_types(member) is not None:
+    is_mixed = isinstance(member, inspect.LiteralType) and len({*map(type, member.values)}) > 1
+    if member is None or is_mixed or item_types([member]) or field_types(member) is not None:
         with suppress(msgspec.DecodeError):
             return _from_sql(decode_exactly(name), info)
     return _from_sql(name, info)
@@ -100,6 +103,8 @@ def _from_name(name: str, info: inspect.Type) -> object:
 def _from_text(text: str, member: inspect.Type) -> object:
     if isinstance(member, inspect.DateTimeType) and SHORT_OFFSET.fullmatch(text):
         return f"{text}:00"
+    if isinstance(member, inspect.IntType) and HUGE_INTEGER.fullmatch(text):
+        return hex(int(Decimal(text)))
     if isinstance(member, inspect.FloatType):
         return NON_FINITE.get(text, text)
     if isinstance(member, inspect.TimeDeltaType) and text and (match := INTERVAL.fullmatch(text)):

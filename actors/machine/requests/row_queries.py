@@ -28,7 +28,7 @@ from ...system_messages.operator_requests import (
 )
 from ...table import Table
 from ..execution import Executor
-from ..upgrade.dropped_values import NO_DEFAULT, default_of
+from ..upgrade.converting.lost_fields import NO_DEFAULT, default_of
 from .cell_values import cell_readings
 from .operator_commands import FORBIDDEN_BY_THE_APP
 from .places import MISSING, Place
@@ -82,6 +82,7 @@ class RowQueries:
             value = _read(cell.value, place, cell.place, request)
             outcome = _outcome(cell, place, value, request)
             if outcome is CellOutcome.SET:
+                _check_keeps_dicts(place.value, value, cell.place)
                 edits.put(path, found, value)
             outcomes.append(outcome)
             self._outcomes[outcome] += 1
@@ -108,6 +109,17 @@ def _outcome(cell: Cell, place: Place, value: object, request: PrepareRows) -> C
     return CellOutcome.SET if is_expected else CellOutcome.LEFT_ALONE
 
 
+def _check_keeps_dicts(current: object, value: object, name: str) -> None:
+    """SQL leaves a record's dicts out of its column, since they have tables of their own."""
+    if not is_record(current.__class__) or value.__class__ is not current.__class__:
+        return
+    for field in field_names(current.__class__):
+        old, new = getattr(current, field), getattr(value, field)
+        if issubclass(old.__class__, dict | Table) and old and not new:
+            raise Rejected(f"this would empty {name}.{field}: give each field of {name} a column")
+        _check_keeps_dicts(old, new, f"{name}.{field}")
+
+
 def _is_same(current: Any, value: Any) -> bool:
     """SQL pads decimals and turns times into UTC, so equal values count as the same. A record is
     compared field by field, since its `==` may ignore some."""
@@ -116,9 +128,7 @@ def _is_same(current: Any, value: Any) -> bool:
             _is_same(getattr(current, name), getattr(value, name)) for name in field_names(cls)
         )
     if issubclass(cls, dict | Table) and issubclass(value.__class__, dict | Table):
-        return len(current) == len(value) and all(
-            key in value and _is_same(item, value[key]) for key, item in current.items()
-        )
+        return len(current) == len(value) and all(map(_is_same, current.items(), value.items()))
     if issubclass(cls, SEQUENCES) and issubclass(value.__class__, SEQUENCES):
         return len(current) == len(value) and all(map(_is_same, current, value))
     if _is_nan(current) or _is_nan(value):

@@ -53,10 +53,10 @@ class RunningConsole:
 
 
 @contextlib.contextmanager
-def console(directory: Path, cwd: Path = APPS) -> Iterator[RunningConsole]:
+def console(directory: Path, cwd: Path = APPS, *options: str) -> Iterator[RunningConsole]:
     """A console on a free port. It must exit cleanly on SIGTERM."""
     with NamedTemporaryFile() as output, open(os.devnull) as nothing:
-        arguments = ("console", directory, "--port=0", "--json")
+        arguments = ("console", directory, "--port=0", "--json", *options)
         process = start(arguments, (nothing, output, sys.__stderr__), cwd)
 
         def first_line() -> str:

@@ -56,6 +56,9 @@ class Process:
         """Work, and return how long to sleep if no ring wakes it."""
         raise NotImplementedError
 
+    def wall_ns(self):
+        return self.generation.replica.wall_ns()
+
     def step_at_once(self):
         """Work even if it is busy, because logic cannot go on without that."""
         self.step()

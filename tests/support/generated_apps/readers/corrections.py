@@ -2,12 +2,14 @@
 
 import json
 from dataclasses import make_dataclass
+from pathlib import Path
 
 import operating
 
 from leftfold.actors.codec.json_input import type_info
 from leftfold.actors.codec.state_json import to_state
 from leftfold.actors.fields.annotations import prepare_annotations
+from leftfold.tools.corrections.row_files import RowFile
 
 from ..findings import expect
 from ..routes import reply_of, reply_type
@@ -54,6 +56,14 @@ def _places(world, place, type_, value):
     yield from _places(world, place + label, *child)
 
 
+def _check_row(world, actor, key, field, value):
+    """`set --from` finds the actor, and reads the cell as the value that the field holds."""
+    plain = to_state(world.evaluate(source(value)), _declared(world, field.type))
+    text = json.dumps([{"_key": key_text(key), field.name: plain}])
+    bulk = operating.plan_rows(world.scenario, actor.name, RowFile(Path("rows.json"), text, True))
+    expect("outcomes", dict(bulk.planned), {"already_set": 1})
+
+
 @reader("set", "set", in_process=0.5, is_last=True)
 def _set(world):
     """Each field gets its default, and then the value that it had, so the model stays true."""
@@ -65,6 +75,8 @@ def _set(world):
             steps = [] if field.index == "unique" else [(whole(field.default), field.default)]
             steps += [(whole(value), value)]
             steps += [(text, value) for text in _places(world, field.name, field.type, value)]
+            with world.checking():
+                _check_row(world, actor, key, field, value)
             for assignment, expected in steps:
                 with world.checking():
                     rows = operating.correct(
