@@ -1,6 +1,9 @@
 """The new steps of a history: each is drawn from a few candidates, by their promise.
 
 The methods that yield steps choose each one once the run has taken the one before it.
+
+The probabilities are estimates, of which only the rough size has a reason. Any change gives other
+histories, so judge it by tests/tools/simulation/test_benchmark.py.
 """
 
 from collections.abc import Hashable, Iterator
@@ -25,9 +28,47 @@ from .source import fields_of
 from .steps import Address, Advance, Ask, Finish, Restart, ReturnPost, RunJobs, Step, name_of
 from .values import KEYS, Values
 
+# One roll decides whether a step is of a special kind. Each kind takes the rolls from the previous
+# bound up to its own.
+RESTART_BELOW = 0.005
+"""A restart is slow, and one anywhere in a history shows what a snapshot loses."""
+ANY_PAUSE_BELOW = 0.02
+SHORT_PAUSE_BELOW = 0.035
+"""Blind pauses are rare, since they let expire what the history has set up."""
+JOB_BELOW = 0.3
+"""A running job gets about every fourth step, so that commands come between its visits."""
+RETURNED_POST_ABOVE = 0.9
+"""Most posts stay under way for some steps, in which their sender can change."""
+
+# The chances that a kind of step is among the candidates, of which the most promising usually wins.
+RESULT_CHANCE = 0.7
+"""High, since an actor that awaits a result can do little else."""
+TIMER_CHANCE = 0.3
+MOMENT_CHANCE = 0.4
+"""Pauses until a timer, and until a time that an actor holds. Lower: they cannot be taken back."""
+NEXT_TIMER_SHARE = 0.5
+"""The other pauses aim at any timer, so that frequent ones do not hide a distant one."""
+OLD_CLIENT_SHARE = 0.2
+"""After an upgrade, most commands should test the new code's own messages."""
+
+FAVORED_SHARE = 0.8
+NEGLECTED_WEIGHT = 0.1
+"""Each history neglects some commands, or long sequences of the others would be rare."""
+QUERY_WEIGHT = 0.2
+"""A query can fail, but leads to no new state. A favored command has the weight 1."""
+ANSWER_WEIGHT = 3
+"""Of each type of result, where GaveUp has 1: giving up usually ends a workflow."""
+ANSWER_FIRST_SHARE = 0.9
+"""In an ending, results mostly come before the next timer. The others are late."""
+SAME_COMMAND_SHARE = 0.6
+"""Of the variations. These exceed an actor's own limits; copies for other ids exceed shared ones."""
+
 CANDIDATES = 2
+"""The commands that compete for a step. Each takes time to draw, and only one is sent."""
 JOB_STEPS = (1, 1, 2, 100)
+"""Mostly a visit or two, and sometimes enough to finish."""
 REPEATS = (1, 1, 2, 3, 5, 12)
+"""Most limits are small, and the last count exceeds a limit of ten."""
 COPIES_MAX = 6
 COPIED_STEPS_MAX = 6
 RETRIES_MAX = 6
@@ -67,15 +108,15 @@ class Walk:
         posts = self.run.scenario.posts
         while True:
             roll = rng.random()
-            if roll < 0.005:
+            if roll < RESTART_BELOW:
                 yield Restart()
-            elif roll < 0.02:
+            elif roll < ANY_PAUSE_BELOW:
                 yield self.pauses.any_pause()
-            elif roll < 0.035:
+            elif roll < SHORT_PAUSE_BELOW:
                 yield self.pauses.short_pause()
-            elif roll < 0.3 and self._ready_jobs():
+            elif roll < JOB_BELOW and self._ready_jobs():
                 yield self.run_jobs(rng.choice(JOB_STEPS))
-            elif roll > 0.9 and posts:
+            elif roll > RETURNED_POST_ABOVE and posts:
                 yield ReturnPost(rng.randrange(len(posts)))
             elif rng.random() < PROBES and self.run.changes:
                 yield from self.probe(("after", self.guide.milestone))
@@ -169,7 +210,7 @@ class Walk:
             if self._ready_jobs():
                 yield self.run_jobs(JOB_STEPS[-1])
                 continue
-            if self.rng.random() < 0.9 and (results := self._results(CANDIDATES)):
+            if self.rng.random() < ANSWER_FIRST_SHARE and (results := self._results(CANDIDATES)):
                 chosen = self._choose(results)
                 if chosen.actor.content not in considered:  # Or it only starts the effect again.
                     considered.add(chosen.actor.content)
@@ -192,10 +233,10 @@ class Walk:
 
     def _promising_step(self) -> Choices:
         run = self.run
-        is_old_client = self.rng.random() < 0.2
+        is_old_client = self.rng.random() < OLD_CLIENT_SHARE
         routes = self._routes[run.scenario.apps[0 if is_old_client else -1]]
         candidates = [*self.arguments.candidates(routes, CANDIDATES), *self._waits()]
-        if self.rng.random() < 0.7:
+        if self.rng.random() < RESULT_CHANCE:
             candidates += self._results(1)
         chosen = self._choose(candidates)
         if isinstance(chosen.step, Advance):
@@ -220,14 +261,19 @@ class Walk:
                 yield route
 
     def _some_routes(self, app: App) -> dict[Route, float]:
-        """The routes with their weights. Each history neglects some commands, or long sequences of
-        the others would be rare."""
+        """The routes with their weights in this history."""
         commands = [route for route in app.commands.values() if is_external(app, route)]
         if not commands:
             raise ValueError(f"App {app.name!r} has no command that a client may send")
-        chosen = [route for route in commands if route.method.creates or self.rng.random() < 0.8]
+        chosen = [
+            route for route in commands if route.method.creates or self.rng.random() < FAVORED_SHARE
+        ]
         queries = [route for route in app.queries.values() if not route.method.internal]
-        return dict.fromkeys(commands, 0.1) | dict.fromkeys(queries, 0.2) | dict.fromkeys(chosen, 1)
+        return (
+            dict.fromkeys(commands, NEGLECTED_WEIGHT)
+            | dict.fromkeys(queries, QUERY_WEIGHT)
+            | dict.fromkeys(chosen, 1)
+        )
 
     def _variations(self) -> Choices:
         """Sometimes more of what has just succeeded, since that is how limits are exceeded."""
@@ -237,7 +283,7 @@ class Walk:
         if not (isinstance(step, Ask) and run.written and self.guide.varies(rng, name_of(step))):
             return
         count = rng.choice(REPEATS)
-        if rng.random() < 0.6:
+        if rng.random() < SAME_COMMAND_SHARE:
             for repeats in range(count + 1):
                 yield step
                 if repeats and run.scenario.refusal is not None:
@@ -263,13 +309,13 @@ class Walk:
         """Sometimes a pause until a timer fires, and one until a moment that an actor holds."""
         rng = self.rng
         run = self.run
-        if rng.random() < 0.3 and (timers := self.pauses.timers()):
+        if rng.random() < TIMER_CHANCE and (timers := self.pauses.timers()):
             timer = rng.choice(timers)
-            if timer.message_id == EFFECT or rng.random() < 0.5:
+            if timer.message_id == EFFECT or rng.random() < NEXT_TIMER_SHARE:
                 timer = timers[0]
             step = Advance(self.pauses.seconds_until(timer))
             yield self.guide.candidate(run.name_of(timer), step, run, run.address_of(*timer.owner))
-        if rng.random() < 0.4 and (dated := run.dated_actors()):
+        if rng.random() < MOMENT_CHANCE and (dated := run.dated_actors()):
             address = rng.choice(dated)
             if seconds := self.pauses.seconds_to_a_moment(address, run.surveyor.code):
                 step = self.pauses.at_most(seconds)
@@ -283,7 +329,7 @@ class Walk:
             return []
         candidates: list[Candidate] = []
         for effect in self.rng.choices(effects, k=count):
-            cls = self.rng.choice((GaveUp, *reply_types(effect.cls) * 3))
+            cls = self.rng.choice((GaveUp, *reply_types(effect.cls) * ANSWER_WEIGHT))
             result = GaveUp() if cls is GaveUp else self.values.message(cls, self.rng)
             step = Finish(effect.cls, effect.number, result)
             owner = run.address_of(*effect.owner)
