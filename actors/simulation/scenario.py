@@ -4,13 +4,14 @@ The tests that `simulate` prints and that the console copies are written with it
 """
 
 from collections.abc import Callable, Iterable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
 
 from attrs import evolve, frozen
 
 from ..app import App
+from ..clock.instants import instant_ns
 from ..effect import Cancelled, Effect, GaveUp
 from ..errors import Rejected
 from ..fields.text_keys import Key
@@ -79,8 +80,14 @@ class Scenario(Folded):
         limits: Limits | None = None,
         seed: int = 1,
         time_ns: int = START_NS,
+        now: datetime | None = None,
     ) -> None:
-        """`invariants` are checked in addition to the App's own."""
+        """`invariants` are checked in addition to the App's own. `now` is the log time at the
+        start, as in `Folded`; `time_ns` is the same in nanoseconds since 1970."""
+        if now is not None:
+            if time_ns != START_NS:
+                raise TypeError("give either `now` or `time_ns`, not both")
+            time_ns = instant_ns(now, "now")
         self.refusal: str | None = None
         """Why the last `attempt` was rejected or refused; None if it succeeded."""
         # With these and the log, `simulate` can repeat the scenario (fixtures.py).

@@ -84,7 +84,8 @@ class FixMember:
         assert bank.receive() == [News(headline="Open")]
 
     It logs on at once. Its messages are written, parsed and validated as on a real connection. If a
-    handler fails, the member gets its reject, and the call raises `CommandFailed`.
+    handler fails, the member gets its reject, and the call raises `CommandFailed`. It stays logged
+    on through `fold.upgrade`.
     """
 
     def __init__(self, fold: Folded, comp_id: str, *, reads: Iterable[type] = ()) -> None:
@@ -147,6 +148,10 @@ class FixMember:
     def _exchange(self, data: bytes = b"") -> None:
         if (connection := self._connection) is None:
             return
+        if (
+            session := session_class(self._fold.app)
+        ) is not connection.conversation.translator.session:
+            connection.conversation.translator = Translator(session, VENUE)  # After an upgrade.
         data_tags = dict(connection.conversation.translator.data_tags)
         for layout in self._layouts.values():
             data_tags |= layout.data_tags()

@@ -141,3 +141,15 @@ def test_a_weekly_session_ends_once(fold):
         fold.advance(timedelta(days=1))
         bank.log_on(reset=True)
         assert bank.is_logged_on == is_open and fold.actor(member, "BANK").days == 1
+
+
+def test_a_member_stays_logged_on_through_a_release(fold):
+    bank = FixMember(fold, "BANK", reads=[News])
+    member = release(fold)
+
+    fold.at(member, "BANK").tell("still here")
+    bank.send(News(headline="unasked"))
+
+    news, reject = bank.receive()
+    assert (news.headline, reject.type) == ("still here", "j")
+    bank.disconnect()

@@ -1,6 +1,6 @@
 """A pause that was harmless in one history may be endless in another, which lacks a step."""
 
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -9,7 +9,7 @@ from leftfold.actors.simulation import steps
 from leftfold.actors.simulation.generation import Generator
 from leftfold.actors.simulation.shrinking import shrink
 from leftfold.actors.simulation.steps import CALLERS, Advance, Ask, Setup
-from leftfold.testing import CommandFailed, Folded, simulate
+from leftfold.testing import CommandFailed, Folded, Scenario, simulate
 
 YEAR = timedelta(days=365)
 
@@ -83,3 +83,11 @@ def test_a_busy_pause_of_the_fixture_is_taken_in_full():
     fold.at(Alarm, "a").stop()
 
     assert simulate(app, start=fold, histories=1, determinism=False).succeeded["Alarm.stop"]
+
+
+def test_a_scenario_begins_at_now_as_a_folded_does():
+    app, now = App(actors=[Alarm]), datetime(2020, 1, 4, tzinfo=UTC)
+
+    assert Scenario(app, now=now).now == now
+    with pytest.raises(TypeError, match="not both"):
+        Scenario(app, now=now, time_ns=1)
