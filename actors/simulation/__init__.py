@@ -18,6 +18,8 @@ arguments.py   the next command, with its key, its arguments and its caller
 pauses.py      how long time passes
 walk.py        the new steps of a history
 beginnings.py  its first steps, which follow, vary or combine known ways
+logins.py      a caller who may send a command that has always been refused
+repetitions.py known ways, with a step or an item twice
 generation.py  random histories
 shrinking.py   the shortest and simplest history that still fails
 source.py      values as Python source

@@ -6,10 +6,11 @@ that fails, reaches something new or has extreme values is repeated with them.
 """
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from math import inf
 from random import Random
 from typing import Any
@@ -19,8 +20,10 @@ from . import beginnings, edges, steps
 from .app_code import Code, Lines
 from .arguments import Arguments
 from .guidance import USUAL_LENGTH, Candidate, Guide
+from .logins import Logins
 from .pauses import Pauses
 from .renaming import Renaming
+from .repetitions import Beginning, repeated_items, repeated_steps
 from .run import Run, StrictTrial
 from .scenario import Scenario
 from .shortening import Shortener
@@ -44,6 +47,8 @@ PATIENCE = (4, 6, 12, 30)
 TRIES_PER_STEP = 2
 """A history ends early if its successful steps take more tries than this, on average."""
 ENDING_STEPS_MAX = 20
+REPETITION_STEPS_MAX = 2_000
+"""The budget of all repetitions, which is enough for a fixture of about thirty commands."""
 
 
 class Generator:
@@ -66,6 +71,11 @@ class Generator:
         self._fixture: History = setup.fixture
         self._new_run = partial(Run, setup, surveyor=self._surveyor, lines=self.lines)
         self._shortener = Shortener(self._new_run, self.values)
+        self._logins = Logins(self._new_run, self.guide, self.values, code)
+        self._repetitions = deque[tuple[Beginning, bool]]()
+        """Those that are still to run, each with whether it begins with the previous version."""
+        self._repetition_steps = 0
+        """The steps of those that have been planned."""
         self._known_steps = 0
         """So many steps of the current history follow a way on which the invariants have held."""
 
@@ -99,6 +109,8 @@ class Generator:
             if isinstance(choice, Candidate):
                 self.guide.learn(choice, run)
             self.guide.record(run, is_kept=not has_edges)
+            if not has_edges:
+                self._logins.note(run)
             if isinstance(step, Ask) and run.scenario.refusal is None:
                 arguments.remember(step)
         is_long_fixture = number == 0 and len(self._fixture) > USUAL_LENGTH
@@ -111,6 +123,36 @@ class Generator:
         if sys.gettrace() is not None:  # For the debugger or coverage tool.
             steps.replay(history, self.setup, is_limited=False)
         return history, run.scenario, None
+
+    def repetition(self) -> tuple[list[Step], Exception | None]:
+        """Run the next repetition (repetitions.py), if one is planned. It has a guide of its own, so
+        that it takes nothing away from the random histories."""
+        if not self._repetitions:
+            return [], None
+        beginning, upgrades = self._repetitions.popleft()
+        rng = Random(f"{self._seed} repetition {len(self._repetitions)}")
+        run, guide = self._new_run(upgrades), Guide(self.setup.app, self._code)
+        arguments = Arguments(run, guide, self.values, self._code, rng, has_edges=False)
+        walk = Walk(run, guide, self.values, arguments, Pauses(run, rng), rng)
+        for choice in chain(beginning(walk), islice(walk.ending(), ENDING_STEPS_MAX)):
+            step = choice.step if isinstance(choice, Candidate) else choice
+            try:
+                run.take(step, is_traced=False)
+            except PauseTooBusy:
+                break
+            except Exception as error:  # noqa: BLE001 - every kind is a finding
+                history, _, raised = self._replayed(run.history, upgrades, error)
+                return history, raised
+            if isinstance(step, Ask):
+                arguments.remember(step)
+        return run.history, None
+
+    def _plan_repetitions(self, way: History, variants: Iterable[Beginning]) -> None:
+        for beginning in variants:
+            if self._repetition_steps + len(way) > REPETITION_STEPS_MAX:
+                return
+            self._repetition_steps += len(way)
+            self._repetitions.append((beginning, Upgrade() in way))
 
     def _repeat_strictly(self, history: History, upgrades: bool, has_edges: bool) -> None:
         unchecked = self.guide.unchecked
@@ -143,7 +185,7 @@ class Generator:
         with suppress(Exception):  # It ends where it fails.
             for step in history:
                 taken.append(renaming.apply(step))
-                run.take(taken[-1], is_checked=False)
+                run.take(taken[-1], is_checked=False, is_traced=False)
                 renaming.learn(step, run.history[-1])
                 taken.pop()
                 if not (skips_refused and run.is_refused()):
@@ -160,7 +202,12 @@ class Generator:
         if number == 0:
             yield from self._fixture
             self._fixture = list(run.history)  # Now its steps know their ids.
+            self._plan_repetitions(self._fixture, repeated_items(self._fixture, self.values))
+            self._plan_repetitions(self._fixture, repeated_steps(self._fixture))
+        elif not has_edges and not upgrades and (way := self._logins.search()):
+            yield from beginnings.follow(walk, way)
         elif not has_edges and (way := self._discovery(upgrades)):
+            self._plan_repetitions(way, repeated_items(way, self.values))
             yield from beginnings.follow(walk, way)
         else:
             yield from _at_most(length_max - 1, self._beginning(walk, upgrades, length_max), run)

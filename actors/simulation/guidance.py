@@ -42,6 +42,9 @@ GATHERED_WAYS = (1, 2, 3, 5, 8)
 """The numbers of other set-ups that a history may add to the way to its goal."""
 RELATED_MAX = 4
 STRICTLY_CHECKED = ("line", "path", "fact")
+FORBIDDEN = -1
+"""Stands for a count of lines, and is less than any. Some callers are meant to be refused: what
+matters is what stopped the others."""
 
 
 @define(eq=False)
@@ -234,8 +237,7 @@ class Guide:
         if isinstance(step, Ask) and (outcomes := self.outcomes.get(cls := step.message.__class__)):
             outcomes.tries += 1
             outcomes.successes += refusal is None
-            # Some callers are meant to be refused: what matters is what stopped the others.
-            lines = -1 if str(refusal).startswith(Status.FORBIDDEN.name) else len(path)
+            lines = lines_before_refusal(run)
             if refusal and (cls not in self._furthest or lines > self._furthest[cls][0]):
                 self._furthest[cls] = lines, refusal.removeprefix("REJECTED: ")
             if (
@@ -292,11 +294,14 @@ class Guide:
 
     def _relevance(self, way: list[Step], named: set[str]) -> int:
         """A handler most likely needs a set-up of the classes that it names."""
+        return 4 if self.sets_up_one_of(way, named) else 1
+
+    def sets_up_one_of(self, way: list[Step], classes: set[str]) -> bool:
+        """Whether the way's last command is for an actor of these classes."""
         for step in reversed(way):
             if isinstance(step, Ask):
-                actor = self._app.route_for(step.message.__class__).actor
-                return 4 if actor.cls.__name__ in named else 1
-        return 1
+                return self._app.route_for(step.message.__class__).actor.cls.__name__ in classes
+        return False
 
     def _approach(self, run: Run, attempt: Ask) -> None:
         """Keep the way to a refusal if it got further than the others, or as far in fewer steps."""
@@ -333,6 +338,13 @@ class Guide:
             for cls, outcomes in self.outcomes.items()
             if not outcomes.successes
         }
+
+
+def lines_before_refusal(run: Run) -> int:
+    """How far the run's last step got; FORBIDDEN if a guard has refused it."""
+    if str(run.scenario.refusal).startswith(Status.FORBIDDEN.name):
+        return FORBIDDEN
+    return len(run.lines.path)
 
 
 def is_external(app: App, route: Route) -> bool:

@@ -1,55 +1,86 @@
 """Shrinks a failing history: removes steps, then simplifies those that are left, until neither helps."""
 
 from collections.abc import Callable, Iterator
-from itertools import pairwise
+from itertools import combinations
 
-from attrs import evolve
+from attrs import define, evolve
 
 from .generation import Generator
 from .steps import Advance, Ask, Finish, History, ReturnPost, Step
 from .values import PAUSES_S
 
-RUNS_MAX = 10_000
 PAIRS_STEPS_MAX = 12
 """Up to this length, any two steps are removed together: one may undo the other."""
 
 
 def shrink(history: History, fails: Callable[[History], bool], generator: Generator) -> History:
-    """A history that still fails, and has no step that could be removed or simplified."""
-    runs = 0
-    if fails(accepted := generator.with_current_ids(history, skips_refused=True)):
-        history = accepted
-    while True:
-        for candidate in _candidates(history, generator):
-            runs += 1
-            if runs > RUNS_MAX:
-                return history
-            if fails(candidate):
-                history = candidate
-                break
-            current = generator.with_current_ids(candidate)
-            if current != candidate[: len(current)] and fails(current):
-                history = current
-                break
-        else:
-            return history
+    """A history that still fails, and has no step that could be removed or simplified.
+
+    Each history for which `fails` is true is the best one so far, so a caller that runs out of time
+    can raise from there, and keep it.
+    """
+    shrinker = _Shrinker(list(history), fails, generator)
+    shrinker.adopt(generator.with_current_ids(history, skips_refused=True))
+    before = None
+    while shrinker.history is not before:
+        before = shrinker.history
+        shrinker.remove_runs()
+        shrinker.join_pauses()
+        if shrinker.history is before:  # Length matters most, and makes the other passes slow.
+            shrinker.simplify()
+        if shrinker.history is before:
+            shrinker.remove_a_pair()
+    return shrinker.history
 
 
-def _candidates(history: History, generator: Generator) -> Iterator[History]:
-    length = size = len(history)
-    while size := size // 2:
-        for start in range(0, length, size):
-            yield [*history[:start], *history[start + size :]]
-    if length <= PAIRS_STEPS_MAX:
-        for second in range(length):
-            for first in range(second):
-                yield [step for at, step in enumerate(history) if at not in (first, second)]
-    for at, (step, following) in enumerate(pairwise(history)):
-        if isinstance(step, Advance) and isinstance(following, Advance):
-            yield [*history[:at], Advance(step.seconds + following.seconds), *history[at + 2 :]]
-    for at, step in enumerate(history):
-        for simpler in _simpler(step, generator):
-            yield [*history[:at], simpler, *history[at + 1 :]]
+@define
+class _Shrinker:
+    """Each pass goes on after a success, since what it has tried in vain would mostly fail again."""
+
+    history: History
+    fails: Callable[[History], bool]
+    generator: Generator
+
+    def adopt(self, candidate: History) -> bool:
+        """Continue with the candidate if it fails, as it is or with the ids that it now produces."""
+        if not self.fails(candidate):
+            current = self.generator.with_current_ids(candidate)
+            if current == candidate[: len(current)] or not self.fails(current):
+                return False
+            candidate = current
+        self.history = candidate
+        return True
+
+    def remove_runs(self) -> None:
+        """Ever shorter runs of steps. Later ones go first, since they may need the earlier ones."""
+        size = len(self.history)
+        while size := min(size, len(self.history)) // 2:
+            for start in reversed(range(0, len(self.history), size)):
+                self._replace(start, size)
+
+    def remove_a_pair(self) -> None:
+        if len(self.history) <= PAIRS_STEPS_MAX:
+            for pair in combinations(range(len(self.history)), 2):
+                if self.adopt([step for at, step in enumerate(self.history) if at not in pair]):
+                    return
+
+    def join_pauses(self) -> None:
+        for at in reversed(range(len(self.history))):
+            pauses = [step for step in self.history[at : at + 2] if isinstance(step, Advance)]
+            if len(pauses) == 2:
+                self._replace(at, 2, Advance(sum(pause.seconds for pause in pauses)))
+
+    def simplify(self) -> None:
+        at = 0
+        while at < len(self.history):
+            simpler = _simpler(self.history[at], self.generator)
+            if not any(self._replace(at, 1, step) for step in simpler):
+                at += 1
+
+    def _replace(self, start: int, count: int, *steps: Step) -> bool:
+        if start >= len(self.history):  # With its current ids, a history may fail sooner.
+            return False
+        return self.adopt([*self.history[:start], *steps, *self.history[start + count :]])
 
 
 def _simpler(step: Step, generator: Generator) -> Iterator[Step]:

@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from enum import EnumType
 from functools import partial
 from random import Random
 from types import NoneType, UnionType
-from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 import attrs
@@ -93,6 +94,57 @@ class Values:
                 for value in _simpler(getattr(message, name), self.pool(hint)):
                     with suppress(ValueError, TypeError):  # A validator refuses it.
                         yield attrs.evolve(message, **{name: value})
+
+    def other_choices(self, message: Any, words: Sequence[str]) -> Iterator[Any]:
+        """Messages that differ from this one in a field that may hold a role: an enum, a Literal, a
+        bool, a string, or a collection of these. A string becomes each of `words`."""
+
+        def choices(hint: Any) -> list[Any]:
+            origin, arguments = get_origin(hint), get_args(hint)
+            if hint in self._strategies:
+                return []
+            if origin is Literal:
+                return list(arguments)
+            if origin is Annotated:
+                return choices(arguments[0])
+            if origin in (Union, UnionType):
+                return [choice for part in arguments for choice in choices(part)]
+            if origin in (list, set, frozenset):
+                return [cast(Any, origin)([choice]) for choice in choices(arguments[0])]
+            if isinstance(hint, EnumType):
+                return list(hint)
+            return {bool: [False, True], str: list(words)}.get(hint, [])
+
+        return self._with_one_field(
+            message, lambda hint, value: [each for each in choices(hint) if each != value]
+        )
+
+    def with_an_item_twice(self, message: Any) -> Iterator[Any]:
+        """Messages that differ from this one in a list, whose first item comes again at its end."""
+
+        def longer(hint: Any, value: Any) -> list[Any]:
+            cls: Any = value.__class__
+            if value and (cls is list or (cls is tuple and Ellipsis in get_args(hint))):
+                return [cls([*value, value[0]])]
+            return []
+
+        return self._with_one_field(message, longer)
+
+    def _with_one_field(
+        self, record: Any, others: Callable[[Any, Any], list[Any]]
+    ) -> Iterator[Any]:
+        """Copies of a record in which one field, possibly of a nested record, has another value.
+        `others` gets its type and value. What the user's strategies have generated stays."""
+        cls: Any = record.__class__
+        if cls in self._strategies or not is_record(cls):
+            return
+        fields = {name: getattr(record, name) for name in self._fields_of(cls)}
+        for name, hint in self._fields_of(cls).items():
+            if hint in self._strategies:
+                continue
+            for other in (*others(hint, fields[name]), *self._with_one_field(fields[name], others)):
+                if _is_valid(built := _built(cls, fields | {name: other})):
+                    yield built
 
     def replace_ids(self, hint: Any, value: Any, replace: Callable[[Key], Key]) -> Any:
         """A copy of a value, with `replace` applied to whatever may be an id."""

@@ -128,7 +128,10 @@ def _digests_of(scenario: Scenario) -> list[int]:
 
 
 def _start(hash_seed: int) -> "subprocess.Popen[bytes]":
-    program = f"from {replay_worker.__name__} import main; main()"
+    program = (
+        "import signal; signal.signal(signal.SIGINT, signal.SIG_IGN)\n"  # Its parent ends it.
+        f"from {replay_worker.__name__} import main; main()"
+    )
     worker = subprocess.Popen(
         [sys.executable, "-P", "-c", program],
         env=os.environ | {"PYTHONHASHSEED": str(hash_seed), MARKER: "1"},

@@ -7,7 +7,7 @@ import sys
 import tempfile
 import time
 import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,6 +26,7 @@ from ...actors.simulation.source import Source
 from ...actors.simulation.steps import CALLERS, Ask, History, Setup
 from ...actors.testing import Folded
 from ..terminal.progress_bar import progress
+from .findings import Finding, announce
 from .replay_worker import MARKER
 from .replayers import Nondeterminism, Replayers, name_of
 
@@ -182,12 +183,17 @@ def simulate(
         stack.callback(gc.set_threshold, *(thresholds := gc.get_threshold()))
         gc.set_threshold(thresholds[0] and max(thresholds[0], COLLECT_OBJECTS))
         replayers = stack.enter_context(Replayers()) if determinism else None
-        advance = stack.enter_context(progress("simulating", count, "histories"))
+        searching = stack.enter_context(ExitStack())
+        advance = searching.enter_context(progress("simulating", count, "histories"))
         batch: list[tuple[History, Scenario]] = []
         submitted: list[History] = []
 
         def fail(history: History, error: Exception) -> SimulationFailed:
-            return _report(history, error, generator, replayers, f"seed {seed}", directory)
+            searching.close()
+            announce(history, error)
+            collect()  # Nondeterminism in an earlier history may be the cause.
+            finding = Finding(history, error, search_s=time.monotonic() - began_s)
+            return _report(finding, generator, replayers, f"seed {seed}", directory)
 
         def collect() -> None:
             if replayers and (difference := replayers.collect()):
@@ -197,8 +203,10 @@ def simulate(
             history, scenario, error = generator.history(number, steps_max)
             commands += sum(isinstance(step, Ask) for step in history)
             if error is not None:
-                collect()
                 raise fail(history, error)
+            repetition, error = generator.repetition()
+            if error is not None:
+                raise fail(repetition, error)
             if histories is None and generator.guide.is_spent(steps_max):
                 count = number + 1
             if replayers:
@@ -256,53 +264,43 @@ def _check_empty_state(setup: Setup) -> None:
 
 
 def _report(
-    history: History,
-    error: Exception,
+    finding: Finding,
     generator: "Generator",
     replayers: Replayers | None,
     origin: str,
     parent: Path | str | None,
 ) -> SimulationFailed:
-    """Shrink a history, save it, and describe it."""
-    from ...actors.simulation.shrinking import shrink
+    """Shrink a history, save it, and describe it. Ctrl-C describes the shortest one so far."""
+    setup, length = generator.setup, len(finding.history)
 
-    setup, kind = generator.setup, _kind_of(error)
+    def describe(test: str, stop: str) -> str:
+        shrunk = f"shrunk from {length} steps to {len(finding.history)}"
+        return f"{finding.error}\n\nFound with {origin} and {shrunk}{stop}:\n\n{test}"
 
-    def error_of(candidate: History) -> Exception | None:
-        scenario, raised = steps.replay(candidate, setup)
-        if raised is None and replayers and isinstance(error, Nondeterminism):
-            difference = replayers.first_difference([scenario])
-            return difference and difference[1]
-        return raised
-
-    fails: Callable[[History], bool] = lambda candidate: _kind_of(error_of(candidate)) == kind
-    shrunk = shrink(history, fails, generator)
-    cause = error_of(shrunk) or error
-    source = steps.write_test(shrunk, setup, _expression_for)
-    if isinstance(cause, Nondeterminism):
-        source.lines.append(f"{source.name('leftfold.testing', 'check_determinism')}(scenario)")
-    name = cause.name if isinstance(cause, BrokenInvariant) else "simulated_history"
-    test = source.function(f"test_{name.replace('.', '_').lower()}")
     try:
-        directory = _save(shrunk, setup, parent, replayers)
-        saved = f"Its log is in a data directory: leftfold console {directory}"
-    except (ValueError, OSError, ActorsError) as save_error:
-        directory, saved = None, f"Its log could not be saved: {save_error}"
-    shrinking = f"Found with {origin} and shrunk from {len(history)} steps to {len(shrunk)}:"
-    failure = SimulationFailed(
-        f"{cause}\n\n{shrinking}\n\n{test}\n{saved}", shrunk, test, directory
-    )
-    failure.__cause__ = cause
+        is_smallest = finding.shrink(generator, replayers)
+        test = _test_for(finding, setup)
+        try:
+            directory = _save(finding.history, setup, parent, replayers)
+            saved = f"Its log is in a data directory: leftfold console {directory}"
+        except (ValueError, OSError, ActorsError) as save_error:
+            directory, saved = None, f"Its log could not be saved: {save_error}"
+    except KeyboardInterrupt:
+        # pytest shows an interrupt's message, but drops what the test has printed.
+        raise KeyboardInterrupt(describe(_test_for(finding, setup), " before Ctrl-C")) from None
+    text = describe(test, "" if is_smallest else " before the time ran out")
+    failure = SimulationFailed(f"{text}\n{saved}", finding.history, test, directory)
+    failure.__cause__ = finding.error
     return failure
 
 
-def _kind_of(error: BaseException | None) -> object:
-    """What stays the same while a history shrinks, so that it does not turn into another bug."""
-    if isinstance(error, BrokenInvariant):
-        return error.name
-    if isinstance(error, Nondeterminism):
-        return "hash seed" in str(error)
-    return error and (type(error), type(error.__cause__))
+def _test_for(finding: Finding, setup: Setup) -> str:
+    cause = finding.error
+    source = steps.write_test(finding.history, setup, _expression_for)
+    if isinstance(cause, Nondeterminism):
+        source.lines.append(f"{source.name('leftfold.testing', 'check_determinism')}(scenario)")
+    name = cause.name if isinstance(cause, BrokenInvariant) else "simulated_history"
+    return source.function(f"test_{name.replace('.', '_').lower()}")
 
 
 def _expression_for(app: App, source: Source) -> str:

@@ -28,8 +28,8 @@ def own_path(monkeypatch):
 def no_reports(monkeypatch):
     """Shrinking and saving a history take longer than most searches, and have their own tests."""
 
-    def report(history, error, *_):
-        return SimulationFailed(str(error), history, "", None)
+    def report(finding, *_):
+        return SimulationFailed(str(finding.error), finding.history, "", None)
 
     monkeypatch.setattr("leftfold.tools.simulation.simulate._report", report)
 

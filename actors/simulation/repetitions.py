@@ -1,0 +1,86 @@
+"""Beginnings in which something happens twice: an item in a list, or an order like the first.
+
+Code that was tested with one of everything often fails with two. A way has few such variants, so
+each is tried once, rather than left to chance.
+"""
+
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from attrs import evolve
+
+from .beginnings import follow
+from .renaming import Renaming
+from .steps import Advance, Ask, Finish, History, RunJobs, Step
+from .values import Values
+from .walk import Choices, Walk
+
+Beginning = Callable[[Walk], Choices]
+
+
+def repeated_items(way: History, values: Values) -> Iterator[Beginning]:
+    """For each list in the way's commands: the way with an item of that list twice."""
+    for at, step in enumerate(way):
+        if isinstance(step, Ask):
+            for message in values.with_an_item_twice(step.message):
+                changed = [*way[:at], evolve(step, message=message), *way[at + 1 :]]
+                yield partial(follow, way=changed)
+
+
+def repeated_steps(way: History) -> Iterator[Beginning]:
+    """For each command of the way: the way with a twin of that command, and of the later steps that
+    use what it has created. Commands that create something come first."""
+    positions = [at for at, step in enumerate(way) if isinstance(step, Ask)]
+    for at in sorted(positions, key=lambda at: not way[at].ids):
+        yield partial(_side_by_side, way=way, first=at)
+        yield partial(_one_after_the_other, way=way, first=at)
+
+
+def _side_by_side(walk: Walk, way: History, first: int) -> Choices:
+    twins = _Twins(walk)
+    for at, step in enumerate(follow(walk, way)):
+        yield step
+        taken = walk.run.history[-1]
+        if at == first:
+            yield from twins.begin(taken)
+        elif at > first and twins.is_affected(taken):
+            yield from twins.repeat(taken)
+
+
+def _one_after_the_other(walk: Walk, way: History, first: int) -> Choices:
+    yield from follow(walk, way)
+    original, *later = walk.run.history[first:]
+    twins = _Twins(walk)
+    yield from twins.begin(original)
+    for step in later:
+        if isinstance(step, Advance | RunJobs) or twins.is_affected(step):
+            yield from twins.repeat(step)
+
+
+class _Twins:
+    """Takes steps of a run again, for the actors that the earlier twins have created."""
+
+    def __init__(self, walk: Walk) -> None:
+        self._run = walk.run
+        self._arguments = walk.arguments
+        self._renaming = Renaming(walk.run, walk.values)
+
+    def begin(self, step: Step) -> Choices:
+        """If the command has created its actor, the twin creates another."""
+        assert isinstance(step, Ask)
+        actor = self._run.setup.route_of(step).actor
+        if (actor.name, step.key) in step.ids and self._arguments.may_invent_keys(actor):
+            self._renaming.add(step.key, self._arguments.unused(actor.key), actor.name)
+        return self.repeat(step)
+
+    def is_affected(self, step: Step) -> bool:
+        """Whether the step uses an id that has a twin."""
+        if isinstance(step, Finish) and step.owner is not None:
+            name, key = step.owner
+            return self._renaming.key(name, key) != key and self._run.owner_of(step) is not None
+        return self._renaming.apply(step) != step
+
+    def repeat(self, step: Step) -> Choices:
+        """The twin of a step."""
+        yield self._renaming.apply(step)
+        self._renaming.learn(step, self._run.history[-1])
