@@ -1,14 +1,13 @@
 """`leftfold dev`: run a replica that restarts when its app is saved, and show changed answers.
 
-On each save the log's last commands are replayed twice, with the active code and with the saved
-code, and `leftfold upgrade --check` compares them; its warnings are shown too. Then the replica
-restarts, which activates the saved code and keeps the state. If the saved code cannot be imported,
-or cannot read the state, the replica keeps running unchanged.
+Each save is first tried on a copy of the state (dev_check.py). If the saved code cannot be imported,
+or cannot read the state, the replica keeps running unchanged. Otherwise it restarts, which activates
+the saved code and keeps the state. Everything else waits until that code serves: the comparison of
+the last commands, the generated types, and the processes for the next save.
 """
 
 import contextlib
 import importlib.util
-import json as json_module
 import os
 import select
 import subprocess
@@ -33,12 +32,13 @@ from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
+from .dev_check import Check
 from .dev_files import forget_compiled, is_source, set_aside, type_files
 from .dev_processes import Processes, listen_for_pages
 from .upgrade import print_different_actors, print_effects_on_data
 
 REPLIES_SHOWN_MAX = 40
-REPLAY_S_MAX = 3_600
+COMMAND_S_MAX = 3_600
 KEYBOARD_POLL_MS = 200
 
 
@@ -103,9 +103,9 @@ def dev(
     with sigterm_as_interrupt(), contextlib.ExitStack() as stack:
         pages = None if web is None else stack.enter_context(listen_for_pages(web_host, web))
         processes = Processes(app, directory, host, port, pages, caller, say, "fix" in tables)
-        stack.callback(processes.stop)
-        stack.callback(processes.stop_console)
+        stack.callback(processes.close)
         session = Session(processes, root, last, console)
+        stack.callback(session.end_checks)
         saves = watch(
             root,
             watch_filter=is_watched,
@@ -185,29 +185,56 @@ class Session:
     offers_drop: bool = field(default=False, init=False)
     """Whether it is refused only because it would drop stored values."""
     _is_dropping: bool = field(default=False, init=False)
+    _is_starting: bool = field(default=False, init=False)
+    _has_saved: bool = field(default=False, init=False)
+    _next_check: Check | None = field(default=None, init=False)
+    """It waits for the next save."""
+    _last_check: Check | None = field(default=None, init=False)
+    """It has accepted the running code, and its report is still to come."""
 
     def begin(self, *, fresh: bool) -> None:
         """Start the replica. The code may have changed since the last run."""
         if fresh:
             self.reset()
             return
-        if self._has_log() and (result := self._check()) is not None:
-            print_effects_on_data(self.console, result)
+        self._accepts_saved_code()
         self._start()
 
     def on_save(self) -> None:
-        """Compare the answers, and restart the replica. If the saved code cannot continue the
-        log, say why and leave the replica running.
+        """Restart the replica. If the saved code cannot continue the log, say why and leave the
+        replica running.
         """
-        if self._has_log():
-            result = self._check()
-            if result is None:
-                return
-            self.show(result)
-        self.processes.stop()
-        self._start()
+        self._poll_report()
+        if self._last_check is not None and self._has_saved:
+            self._say("Saved again, so the report on the previous save is skipped.")
+        self._end_last_check()
+        self._has_saved = True
+        if self._accepts_saved_code():
+            self.processes.stop()
+            self._start()
+        else:
+            self._prepare_check()
 
     def poll(self) -> None:
+        """Do what is due between saves."""
+        if self._is_starting and self.processes.is_serving:
+            self._is_starting = False
+            if self._last_check is not None:
+                self._last_check.request_report()
+            self._prepare_check()
+            self.processes.prepare()
+            self._write_types()
+        self._poll_report()
+        self._poll_offer()
+
+    def end_checks(self) -> None:
+        """End their processes."""
+        self._end_last_check()
+        if self._next_check is not None:
+            self._next_check.close()
+            self._next_check = None
+
+    def _poll_offer(self) -> None:
         """Act on an answer to the last offer."""
         answer = _typed_line() if self.offers_reset else None
         if answer == "reset":
@@ -232,6 +259,7 @@ class Session:
     def reset(self) -> None:
         """Restart with the saved code and empty data."""
         self.offers_reset = self.offers_drop = False
+        self.end_checks()  # They have the hash seed of the old data.
         had_console = self.processes.stop_console()
         self.processes.stop()
         if aside := set_aside(self.processes.directory):
@@ -242,6 +270,9 @@ class Session:
 
     def _start(self) -> None:
         self.processes.start()
+        self._is_starting = True
+
+    def _write_types(self) -> None:
         for path, is_bigint in type_files(self.root):
             options = ["--bigint"] if is_bigint else []
             generated = self._run("types", self.processes.app, *options)
@@ -255,29 +286,58 @@ class Session:
         except OperatorError:
             return False
 
-    def _check(self) -> dict[str, Any] | None:
-        """The result of `leftfold upgrade --check` for the saved code. If that code cannot continue
-        the log, prints the reason and returns None.
-        """
-        app, directory = self.processes.app, self.processes.directory
-        process = self._run(
-            "upgrade", "--json", "--check", app, f"--dir={directory}", f"--last={self.last}"
-        )
-        result: dict[str, Any] = json_module.loads(process.stdout or b"{}")
-        self.offers_reset, self._is_dropping = bool(result.get("refused")), False
-        self.offers_drop = error_texts.would_drop_values(result.get("refused") or "")
-        if not result:
-            reason = process.stderr.decode(errors="replace").strip().removeprefix("leftfold: ")
-            self._say(f"Not reloaded. {reason}")
-            return None
+    def _prepare_check(self) -> None:
+        if self._next_check is None and self._has_log():
+            self._next_check = Check(self.processes.app, self.processes.directory, self.last)
+
+    def _accepts_saved_code(self) -> bool:
+        """Whether the saved code can continue the log, if there is one. If not, prints the reason."""
+        assert self._last_check is None
+        self.offers_reset = self.offers_drop = self._is_dropping = False
+        self._prepare_check()
+        self._last_check, self._next_check = self._next_check, None
+        if self._last_check is None:
+            return True
+        try:
+            refusal = self._last_check.refusal()
+        except OperatorError as error:
+            self._say(f"Not reloaded. {error}")
+        else:
+            if not refusal:
+                return True
+            self._offer_remedies(refusal)
+        self._end_last_check()
+        return False
+
+    def _offer_remedies(self, refusal: str) -> None:
+        self.offers_reset, self.offers_drop = True, error_texts.would_drop_values(refusal)
+        how = "type `reset` and Enter" if _has_keyboard() else "run `leftfold dev --fresh`"
+        self._say(f"The saved code cannot load the state: {refusal.removesuffix('.')}.")
+        if self.offers_drop and _has_keyboard():
+            self._say("To drop these values and keep all other data, type `drop` and Enter.")
+        self._say(f"Change the code and save again, or {how} to start with empty data.")
+
+    def _poll_report(self) -> None:
+        if self._last_check is None:
+            return
+        try:
+            result = self._last_check.report()
+        except OperatorError as error:
+            result = {"refused": str(error)}
+        if result is None:
+            return
+        self._end_last_check()
         if result["refused"]:
-            how = "type `reset` and Enter" if _has_keyboard() else "run `leftfold dev --fresh`"
-            self._say(f"The saved code cannot continue the log: {result['refused']}")
-            if self.offers_drop and _has_keyboard():
-                self._say("To drop these values and keep all other data, type `drop` and Enter.")
-            self._say(f"Change the code and save again, or {how} to start with empty data.")
-            return None
-        return result
+            self._say(f"warning: The last commands could not be compared. {result['refused']}")
+        elif self._has_saved:
+            self.show(result)
+        else:
+            print_effects_on_data(self.console, result)
+
+    def _end_last_check(self) -> None:
+        if self._last_check is not None:
+            self._last_check.close()
+            self._last_check = None
 
     def _run(self, *arguments: str) -> subprocess.CompletedProcess[bytes]:
         return subprocess.run(
@@ -285,7 +345,7 @@ class Session:
             cwd=self.root,
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=REPLAY_S_MAX,
+            timeout=COMMAND_S_MAX,
             check=False,
         )
 

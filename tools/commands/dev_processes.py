@@ -3,13 +3,15 @@
 Their ports stay the same across restarts, and the page's port stays open: this process holds its
 socket, so a request that arrives during a restart waits for the next web server. A restart prints
 only what is new, and whatever goes wrong.
+
+Between saves, the next replica and servers wait on standby, so that a restart imports only the app.
 """
 
 import re
 import socket
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -44,6 +46,20 @@ def listen_for_pages(host: str, port: int) -> socket.socket:
 
 
 @define(eq=False)
+class Generation:
+    """A replica and its servers, from one save to the next."""
+
+    replica: Sidecar
+    servers: list[Sidecar]
+
+    def stop(self) -> None:
+        """Stop them, and wait until they have exited."""
+        for _ in range(2):  # The first replica may get its servers while it is being stopped.
+            for process in (*self.servers, self.replica):
+                process.stop()
+
+
+@define(eq=False)
 class Processes:
     """Starts and stops them. Their events arrive on other threads."""
 
@@ -60,14 +76,30 @@ class Processes:
     _display: Display = field(
         default=Factory(lambda self: Display(self.directory), takes_self=True), init=False
     )
-    _replica: Sidecar | None = field(default=None, init=False)
-    _web: Sidecar | None = field(default=None, init=False)
+    _running: Generation | None = field(default=None, init=False)
+    _standby: Generation | None = field(default=None, init=False)
+    _address: str = field(default="", init=False)
+    """Where the last replica has served."""
     _fix: Sidecar | None = field(default=None, init=False)
-    _fix_arguments: Sequence[str] = field(default=(), init=False)
-    """Those of the last acceptor, which name the port that it had."""
+    """The last acceptor, whose arguments name the port that it had."""
     _console: Sidecar | None = field(default=None, init=False)
     _notices: set[str] = field(factory=set[str], init=False)
     _showing: threading.Lock = field(factory=threading.Lock, init=False)
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the replica is ready, and no server is still starting."""
+        if self._running is None or not self.is_ready:
+            return False
+        return not any(server.is_starting for server in self._running.servers)
+
+    def prepare(self) -> None:
+        """Put the processes for the next `start` on standby, once the ports are known."""
+        assert self._address
+        if self._standby is None:
+            self._standby = Generation(self._new_replica(), self._new_servers())
+            for process in (self._standby.replica, *self._standby.servers):
+                process.stand_by()
 
     def start(self) -> None:
         """Start the replica, and the servers once that is ready. If the log does not have the
@@ -75,26 +107,29 @@ class Processes:
         self.is_ready = False
         self._display.recovery_began_s = None  # The last start may have failed.
         self._display.quiet_until_s = time.monotonic() + QUIET_S
-        address = ("--host", self.host, "--port", str(self.port))
-        self._replica = Sidecar(
-            ["run", self.app, f"--dir={self.directory}", *address, "--accept-build", "--unlisted"],
-            self._on_replica_event,
-            environment={TOKEN_VARIABLE: ""},
-            stop_s=REPLICA_STOP_S,
-        )
-        self._replica.start()
+        if self._standby is not None and not self._standby.replica.is_starting:
+            self._end_standby()  # It was killed while it waited.
+        self._running = self._standby or Generation(self._new_replica(), [])
+        self._standby = None
+        self._running.replica.start()
 
     def stop(self) -> None:
         """Stop the replica and the servers, and wait until they have exited."""
         self._display.quiet_until_s = time.monotonic() + QUIET_S
-        replica, self._replica = self._replica, None
-        for _ in range(2):  # A replica that has just become ready starts the servers again.
-            web, self._web = self._web, None
-            fix, self._fix = self._fix, None
-            for process in filter(None, (web, fix, replica)):
-                process.stop()
-            if fix is not None:
-                self._fix_arguments = fix.arguments
+        if self._running is not None:
+            self._running.stop()
+            self._running = None
+
+    def close(self) -> None:
+        """Stop every process."""
+        self.stop_console()
+        self._end_standby()
+        self.stop()
+
+    def _end_standby(self) -> None:
+        if self._standby is not None:
+            self._standby.stop()
+            self._standby = None
 
     def start_console(self, *, opens_browser: bool) -> None:
         """Start the console on the data directory."""
@@ -112,11 +147,9 @@ class Processes:
     def _on_replica_event(self, event: str, fields: dict[str, Any]) -> None:
         if event == "ready":
             host, self.port = fields["address"]
+            self._address = address_text((host, self.port))
+            self._start_servers()
             self.is_ready = True
-            if self.pages is not None and self._web is None:
-                self._start_web(address_text((host, self.port)), self.pages)
-            if self.has_fix and self._fix is None:
-                self._start_fix(address_text((host, self.port)))
         if event == "exited":
             self.say(f"The replica {fields['reason']}. It starts again when you save.")
         elif event == "output" and "process" not in fields:
@@ -126,21 +159,47 @@ class Processes:
         elif event not in ROUTINE_EVENTS:
             self._show(event, fields)
 
-    def _start_web(self, connect: str, pages: socket.socket) -> None:
+    def _start_servers(self) -> None:
+        assert self._running is not None
+        self._running.servers = self._running.servers or self._new_servers()
+        for server in self._running.servers:
+            server.start()
+        if self.pages is not None:
+            with suppress(OSError):  # The vite.config.js of `leftfold new --react` reads this.
+                (self.directory / "web-port").write_text(str(self.pages.getsockname()[1]))
+
+    def _new_replica(self) -> Sidecar:
+        address = ("--host", self.host, "--port", str(self.port))
+        return Sidecar(
+            ["run", self.app, f"--dir={self.directory}", *address, "--accept-build", "--unlisted"],
+            self._on_replica_event,
+            environment={TOKEN_VARIABLE: ""},
+            stop_s=REPLICA_STOP_S,
+        )
+
+    def _new_servers(self) -> list[Sidecar]:
+        servers: list[Sidecar] = []
+        if self.pages is not None:
+            servers.append(self._new_web_server(self.pages))
+        if self.has_fix:
+            servers.append(self._new_acceptor())
+        for server in servers:
+            server.environment = {TOKEN_VARIABLE: ""}
+        return servers
+
+    def _new_web_server(self, pages: socket.socket) -> Sidecar:
         options = [f"--listening-fd={pages.fileno()}"]
         options += ["--caller", self.caller] if self.caller else []
-        self._web = web_sidecar(self.app, connect, pages.getsockname()[1], self._show, options)
-        self._web.environment = {TOKEN_VARIABLE: ""}
-        self._web.inherited_fds = [pages.fileno()]
-        self._web.start()
-        with suppress(OSError):  # The vite.config.js of `leftfold new --react` reads this.
-            (self.directory / "web-port").write_text(str(pages.getsockname()[1]))
+        web = web_sidecar(self.app, self._address, pages.getsockname()[1], self._show, options)
+        web.inherited_fds = [pages.fileno()]
+        return web
 
-    def _start_fix(self, connect: str) -> None:
-        self._fix = fix = fix_sidecar(self.app, connect, self.directory, self._show)
-        fix.arguments = self._fix_arguments or fix.arguments
-        fix.environment = {TOKEN_VARIABLE: ""}
-        fix.start()
+    def _new_acceptor(self) -> Sidecar:
+        fix = fix_sidecar(self.app, self._address, self.directory, self._show)
+        if self._fix is not None:
+            fix.arguments = self._fix.arguments
+        self._fix = fix
+        return fix
 
     def _show(self, event: str, fields: dict[str, Any]) -> None:
         with self._showing:

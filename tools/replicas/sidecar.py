@@ -23,6 +23,7 @@ from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ...shm import memory_file
+from .standby import STANDBY_VARIABLE
 
 T = TypeVar("T")
 OnEvent = Callable[[str, dict[str, Any]], Any]
@@ -62,6 +63,7 @@ class Sidecar:
     _thread: threading.Thread | None = field(default=None, init=False)
     _spawning: threading.Lock = field(factory=threading.Lock, init=False)
     _stopping: threading.Event = field(factory=threading.Event, init=False)
+    _is_on_standby: bool = field(default=False, init=False)
     _ready_or_exited: threading.Event = field(factory=threading.Event, init=False)
     _missed_heartbeats: int | None = field(default=None, init=False)
     """None until the child has sent one."""
@@ -81,8 +83,28 @@ class Sidecar:
         assert self._process is not None
         return self._process.pid
 
+    @property
+    def is_starting(self) -> bool:
+        """Whether the child has neither become ready nor exited."""
+        return not self._ready_or_exited.is_set()
+
+    def stand_by(self) -> None:
+        """Let the child import leftfold now, and run its command only at `start`."""
+        assert self._thread is None
+        self._is_on_standby = True
+        self._start_thread()
+
     def start(self) -> None:
         """Start the child without waiting for it. Further calls do nothing."""
+        with self._spawning:
+            self._is_on_standby = False
+            if self._process is not None and (pipe := self._process.stdin) is not None:
+                # The pipe is closed if the child has been started before, or has exited.
+                with contextlib.suppress(BrokenPipeError, ValueError), pipe:
+                    pipe.write("\n")
+        self._start_thread()
+
+    def _start_thread(self) -> None:
         if self._thread is None:
             # The parent-death signal follows the thread that forked, so that thread must stay.
             self._thread = threading.Thread(target=self._supervise, name="sidecar", daemon=True)
@@ -148,9 +170,11 @@ class Sidecar:
         with self._spawning:
             if self._stopping.is_set():
                 return "was stopped"
+            if self._is_on_standby:
+                variables[STANDBY_VARIABLE] = name
             self._process = process = subprocess.Popen(
                 [*command, "--json", f"--end-with={os.getpid()}", *rest],
-                stdin=subprocess.DEVNULL,
+                stdin=subprocess.PIPE if self._is_on_standby else subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 text=True,

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -10,6 +11,7 @@ import sys
 import threading
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Self
 
@@ -21,6 +23,7 @@ from leftfold.actors.schema.compatibility import Incompatibility
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.cli import call
 from leftfold.tools.commands.dev import Session
+from leftfold.tools.commands.dev_check import Check
 from leftfold.tools.commands.dev_files import forget_compiled, is_source
 from leftfold.tools.commands.dev_processes import Processes
 from leftfold.tools.commands.run_display import PROGRESS
@@ -129,7 +132,8 @@ def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
             assert client.ask("alice", bank.Move(100)).cents == 100
             assert client.ask("alice", bank.Move(50)).cents == 150
         (root / "bank.py").write_text(BANK.replace("FEE = 0", "FEE = 1"))
-        output = dev.wait_for("Ready on", times=2)
+        output = dev.wait_for("Balance(cents=148)")
+        assert output.rindex("Ready on") < output.index("the new code answers")
         with BlockingClient("127.0.0.1", dev.port) as client:
             after = client.ask("alice", bank.Move(1)).cents
 
@@ -145,7 +149,7 @@ def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
         output = dev.wait_for("Not reloaded")
         with BlockingClient("127.0.0.1", dev.port) as client:
             assert client.ask("alice", bank.Move(1)).cents == 150
-        assert "SyntaxError" in output and "cannot continue" not in output
+        assert "SyntaxError" in output and "cannot load" not in output
 
         (root / "bank.py").write_text(BANK.replace("cents: int = 0", "cents: str = ''"))
         output = dev.wait_for("`leftfold dev --fresh`")
@@ -154,7 +158,8 @@ def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
             assert client.ask("alice", bank.Move(1)).cents == 150
 
         (root / "bank.py").write_text(BANK.replace("FEE = 0", "FEE = 1  # as before"))
-        output = dev.wait_for("Ready on", times=3)
+        output = dev.wait_for("as before")
+        assert output.count("Ready on") == 3
         assert re.search(r"answers the last (\d+ commands|command) as before", output)
 
         pids = json.loads((root / "leftfold-data" / "replica.json").read_text())["pids"].values()
@@ -218,6 +223,7 @@ def test_a_save_keeps_the_page_open_regenerates_the_types_and_prints_two_lines(r
             dev.wait_for("Ready on", times=2)
             wait_until(lambda: "why?: string" in types.read_text(), "the new types")
             assert add(url, {"step": 1, "why": "new"}) == "2"
+            dev.wait_for("as before")
         finally:
             saved.set()
             browser.join()
@@ -305,10 +311,38 @@ def test_the_replica_does_not_outlive_dev(root: Path) -> None:
     dev = Dev(root)
     dev.wait_for("Ready on")
     pids = json.loads((root / "leftfold-data" / "replica.json").read_text())["pids"].values()
+    # The replica, the console, and the check and the replica for the next save.
+    wait_until(lambda: len(children_of(dev.process.pid)) >= 4, "the processes on standby")
+    pids = [*pids, *children_of(dev.process.pid)]
     dev.process.kill()
     dev.process.wait(DEADLINE_S)
 
-    wait_until(lambda: not any(is_leftfold(pid) for pid in pids), "the replica is gone")
+    wait_until(lambda: not any(is_leftfold(pid) for pid in pids), "all of them are gone")
+
+
+def children_of(pid: int) -> list[int]:
+    lists = Path(f"/proc/{pid}/task").glob("*/children")
+    return [int(child) for path in lists for child in path.read_text().split()]
+
+
+@pytest.mark.campaign
+def test_a_check_reads_the_code_late_and_reports_after_the_log_is_gone(root: Path, monkeypatch):
+    (root / "bank.py").write_text(COUNTER)
+    with Dev(root, "--web=0", "--no-console") as dev:
+        add(re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1], {"step": 5})
+        dev.process.terminate()
+        assert dev.process.wait(DEADLINE_S) == 0
+    monkeypatch.chdir(root)
+    data = root / "leftfold-data"
+
+    with closing(Check("bank:app", data, 200)) as check:
+        (root / "bank.py").write_text(COUNTER.replace("+ step", "- step"))
+        assert check.refusal() == ""
+        shutil.rmtree(data / "journal")
+        shutil.rmtree(data / "snapshots")
+        check.request_report()
+
+        assert wait_until(check.report, "the report")["different_answers"] == 1
 
 
 def test_an_app_outside_the_current_directory_is_refused(
