@@ -36,10 +36,12 @@ from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
 from .plain.contents import Contents
 from .plain.mentions import classes_named_by
+from .plain.stray_migrations import mark_picked_up, stray_migrations
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.rules import Definitions, Rules
 from .rejections import name_of
+from .schema.removals import check_are_gone, listed_names, removed_from
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
     ActorType,
@@ -87,6 +89,9 @@ class App:
         outputs_per_command_max: int | None = None,
         timers_max: int | None = None,
         corrections: bool = True,
+        strict_releases: bool = False,
+        removed: str | Iterable[str] = (),
+        past_migrations: str | Iterable[str] = (),
     ) -> None:
         """Check the actor types and build their routes. Besides `actors` and `name`, it accepts:
 
@@ -99,6 +104,11 @@ class App:
         - `outputs_per_command_max`, `timers_max`: higher limits for the sends, events and timers of
           one command, and for all pending timers and effects.
         - `corrections`: False forbids `leftfold set`, and operators' calls of internal commands.
+        - `strict_releases`: a release drops only what it names. Without it, leftfold infers your
+          consent from the code.
+        - `removed`: what the app no longer has, so that its stored values may be dropped: actor
+          classes, and parts of any class, as in `["PickWave", "Parcel.scans"]`.
+        - `past_migrations`: the names of the migrations that a cluster with data must already have run.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(
@@ -136,9 +146,44 @@ class App:
             for actor in self.actor_types.values():
                 self.shapes.check_defaults(actor.cls)
         self._check_web()
+        self._declare_releases(strict_releases, removed, past_migrations)
         for cls in self.imports:
             if cls not in self._routes or self._routes[cls].method.kind != "handler":
                 raise DefinitionError(f"App(imports=[{cls!r}]): no @handler of its actors takes it")
+
+    def _declare_releases(
+        self, is_strict: bool, removed: str | Iterable[str], past_migrations: str | Iterable[str]
+    ) -> None:
+        self.strict_releases = is_strict
+        listed = listed_names(removed, "App(removed=...)")
+        self.removed = frozenset(listed).union(*map(removed_from, self._types))
+        """The full names of all that it declares as removed (schema/removals.py)."""
+        self.past_migrations = listed_names(past_migrations, "App(past_migrations=...)")
+        mark_picked_up(route.message for route in self.migrations.values())
+        if not Definitions.are_checked:
+            return
+        if self.past_migrations and not is_strict:
+            raise DefinitionError("App(past_migrations=...) needs strict_releases=True")
+        if self.removed:
+            check_are_gone(self.removed, self.shared_schema())
+        if is_strict and (strays := self.stray_migrations()):
+            raise DefinitionError(". ".join(strays))
+
+    def stray_migrations(self) -> list[str]:
+        """A sentence about each migration in or near its modules that will never run."""
+        functions = (route.method.function for route in self.migrations.values())
+        return stray_migrations(self.namespace, [*self._types, *functions])
+
+    @property
+    def has_upcasters(self) -> bool:
+        """Whether any of its classes has an `@upcast`."""
+        messages = (message_versions(self.messages[id]) for id in self.versions)
+        actors = (actor.versions for actor in self.actor_types.values())
+        return any(versions.steps for versions in (*actors, *messages))
+
+    def is_strict_under(self, rules: Rules) -> bool:
+        """Whether its release under these rules is judged by what it declares."""
+        return self.strict_releases and rules.strict_releases
 
     def _connect(self, table: Mapping[str, int]) -> None:
         """Build everything that depends on the ids."""

@@ -60,6 +60,22 @@ class AppWarning(UserWarning):
         return f"{super().__str__()} ({self.file}:{self.line})"
 
 
+class ReleaseWarning(UserWarning):
+    """In `Folded`, a release has dropped values without declaring that, or may not do what its author
+    meant. It is no `AppWarning`, so a test fails for it only if you ask for that:
+
+    ```python
+    import warnings
+
+    from leftfold.testing import ReleaseWarning
+
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", ReleaseWarning)
+        Folded(app).upgrade(App(actors=[Account], strict_releases=True))
+    ```
+    """
+
+
 class Listener:
     """Collects each warning once, inside a `with` block or from `start` on."""
 

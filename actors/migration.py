@@ -11,13 +11,14 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import datetime, timedelta
 from types import FunctionType
-from typing import Any, ClassVar, Protocol, TypeVar, cast, overload
+from typing import Any, ClassVar, Literal, Protocol, TypeVar, cast, overload
 
 import attrs
 
 from . import _native
 from .errors import ContextMisuse, DefinitionError
 from .plain.methods import command
+from .schema.removals import listed_names
 
 F = TypeVar("F", bound=Callable[..., None])
 
@@ -30,13 +31,20 @@ class MigrationMark:
     """The definition as it was imported; empty if its module has no source."""
     again: bool
     repeatable: bool
+    overtakes: tuple[str, ...]
+    after_rollback: str | None
 
 
 @overload
 def migration(function: F, /) -> F: ...
 @overload
 def migration(
-    *, was: str | Iterable[str] = (), again: bool = False, repeatable: bool = False
+    *,
+    was: str | Iterable[str] = (),
+    again: bool = False,
+    repeatable: bool = False,
+    overtakes: str | Iterable[str] = (),
+    after_rollback: Literal["run", "skip"] | None = None,
 ) -> Callable[[F], F]: ...
 def migration(
     function: Any = None,
@@ -45,6 +53,8 @@ def migration(
     was: str | Iterable[str] = (),
     again: bool = False,
     repeatable: bool = False,
+    overtakes: str | Iterable[str] = (),
+    after_rollback: Literal["run", "skip"] | None = None,
 ) -> Any:
     """Mark a function that runs once, as a transaction, when an upgrade activates its build.
 
@@ -64,9 +74,18 @@ def migration(
     `was`: its former name, after a rename. `again`: it is meant to run although a migration with
     the same code has run before. Without one of these, such a build is refused.
 
-    `repeatable`: it may run once more if a rollback has dropped what it wrote. Otherwise,
-    a build that still has the migration is then refused.
+    With `App(strict_releases=True)`, two more options each overrule a refusal. `overtakes`: the
+    migrations whose unfinished backfills it need not wait for. `after_rollback`: whether to "run" it
+    again or to "skip" it, if it returns after a rollback.
+
+    `repeatable`: in a strict app, the same as `after_rollback="run"`. In any other, it may run once
+    more if a rollback has dropped what it wrote.
     """
+    overtaken = listed_names(overtakes, "@migration(overtakes=...)")
+    if after_rollback not in ("run", "skip", None):
+        raise DefinitionError(
+            f'@migration(after_rollback={after_rollback!r}): write "run" or "skip"'
+        )
 
     def decorate(function: Any) -> Any:
         method: object = cast(Any, command(internal=True, was=was))(function)
@@ -76,7 +95,7 @@ def migration(
                 "parameter may be a Context"
             )
         cast(Any, method.message).__migration__ = MigrationMark(
-            _source_of(inspect.unwrap(function)), again, repeatable
+            _source_of(inspect.unwrap(function)), again, repeatable, overtaken, after_rollback
         )
         return method
 
@@ -143,7 +162,8 @@ def former(actor: object) -> Any:
 
     Each value is a copy, made of the new build's classes of the same names. An object whose class
     is gone, or has lost fields, is a `SimpleNamespace`, and a member of an enum that is gone is its
-    value. A field that the upgrade leaves as it is has the value that the actor holds now.
+    value. A field that the upgrade leaves as it is has the value that the actor holds now. Asking
+    for a value that an upcaster has changed refuses the build, since it would be the unconverted one.
     """
     return _previous("former").fields_of(actor)
 

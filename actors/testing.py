@@ -29,7 +29,7 @@ from attrs import define, frozen
 from .access import check_caller
 from .access.private_events import decode_audience
 from .app import App
-from .app_warnings import AppWarning, Listener, warn
+from .app_warnings import AppWarning, Listener, ReleaseWarning, warn
 from .clock.instants import datetime_of, instant_ns
 from .codec.subclasses import may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
@@ -40,9 +40,10 @@ from .fields.text_keys import Key
 from .limit_warnings import NEAR_LIMIT
 from .limits import SECOND_NS, Limits
 from .machine.jobs.waits import Waits
-from .machine.legacy.releases.upcaster_trials import warn_of_broken_methods
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
+from .machine.upgrade.predicting.advice import advice_for, warn_of_broken_methods, warnings_in
+from .machine.upgrade.predicting.screening import objection_to
 from .machine.warnings.hidden_state import HiddenState
 from .machine.warnings.unanswered_effects import UNANSWERED, warn_of_unanswered
 from .machine_state.jobs import BATCH_STEPS_MAX, Job, encode_batch
@@ -51,7 +52,7 @@ from .machine_state.state import Quarantine
 from .message import Command, message_version
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
-from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_actors
+from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_actors, refusing
 from .protocol.failure import Code
 from .protocol.rules import NEWEST
 from .protocol.slot_layout import (
@@ -138,6 +139,11 @@ def _issuing_warnings() -> Generator[None]:
     _issue(listener)
 
 
+def _warn_of_release(sentences: list[str]) -> None:
+    for sentence in sentences:
+        warnings.warn(sentence, ReleaseWarning, stacklevel=3)
+
+
 def _issue(listener: Listener) -> None:
     for warning in listener.take():
         place = warning.file, warning.line
@@ -206,6 +212,7 @@ class Folded:
         with _issuing_warnings():
             self.machine = Machine(app, limits, seed, strict=strict)
             HiddenState.of(app).report_definitions()
+        _warn_of_release(advice_for(app))
         self._is_strict = strict
         self._near_limits: set[tuple[str, object, object]] = set()
         """Those that it has warned of. Each further command would do so with another count."""
@@ -317,6 +324,7 @@ class Folded:
         new migrations run. If that fails, UpgradeRefused is raised, and the old App stays active."""
         self._offered.append(app)
         self._activate(BuildRecord(str(len(self._offered) - 1), NEWEST).encode(), "upgrade")
+        _warn_of_release([*warnings_in(self.machine.release), *advice_for(app)])
 
     def roll_back(self, *, drop_values: bool = False, drop_actors: Iterable[type] = ()) -> None:
         """Return to the App before the last `upgrade`, as `leftfold upgrade --back` does. Raises
@@ -332,6 +340,10 @@ class Folded:
         self.machine = Machine(
             old.app, old.limits, old.seed, strict=self._strict, state=old.state, load=self.app_of
         )
+        if record := BuildRecord.read(body):
+            with _issuing_warnings():
+                if objection := objection_to(self.machine, record):
+                    body = refusing(record.names, objection)
         self.apply(EntryKind.UPGRADE, body)
         if reason := self.machine.refused_build:
             error = self.machine.migration_error

@@ -79,7 +79,7 @@ def upcast(
         class Wallet(Actor[str], version=1):
             cents: int = 0
 
-            @upcast(from_version=0)
+            @upcast(from_version=0, drops=["euros"])
             @staticmethod
             def from_euros(fields: Fields) -> Fields:
                 return {"cents": 100 * fields["euros"]}
@@ -90,9 +90,9 @@ def upcast(
     Data that is several versions old passes through each upcaster in turn. `after` names a migration
     of an earlier release that this one relies on: a cluster that has not run it refuses the build.
 
-    A value that the upcaster hands on unchanged must mean the same in the new version, unless
-    `reinterprets` names its field. A value may be lost only if the upcaster's code names its field,
-    or `drops` does, or both the new class and the upcaster's result lack that field.
+    `drops` names the fields whose stored values may disappear, because the new class lacks them or
+    the result leaves them out. `reinterprets` names those whose values have another meaning in the
+    new version, as in a renumbered enum. A field of a nested record is written as "Line.price".
     """
     if type(from_version) is not int or not 0 <= from_version < VERSION_MAX:
         raise DefinitionError(
@@ -138,6 +138,15 @@ def _call(upcaster: Lift, fields: Fields) -> Fields:
     return _native.with_sorted_sets(upcaster, fields | typed)
 
 
+def _copied(value: Any) -> Any:
+    """A copy of the dicts and lists, which the next upcaster may change in place."""
+    if value.__class__ is dict:
+        return {key: _copied(item) for key, item in value.items()}
+    if value.__class__ is list:
+        return [_copied(item) for item in value]
+    return value
+
+
 @frozen(eq=False)
 class Versions:
     """The versions of one class that can be read."""
@@ -165,8 +174,16 @@ class Versions:
             )
         return None
 
-    def lift(self, version: int, fields: Fields) -> Fields:
-        """Upcast the fields to the current version."""
+    def lift(
+        self,
+        version: int,
+        fields: Fields,
+        *,
+        removed: Iterable[str] = (),
+        between: list[Fields] | None = None,
+    ) -> Fields:
+        """Upcast the fields to the current version. An upcaster may write the `removed` fields,
+        although the class lacks them. `between` gets a copy of each result but the last."""
         refusal = self.refusal(version)
         if refusal is not None:
             raise UnreadableVersion(refusal)
@@ -174,18 +191,20 @@ class Versions:
         stored = tuple(fields) if is_checked else ()  # An upcaster may change the dict.
         if Decoding.source is Source.OTHER_BUILD and RUNNING_ENTRY.rules.upcasters_isolated:
             with decimal.localcontext():  # Replicas convert in different orders and slices.
-                fields = self._lift_from(version, fields)
+                fields = self._lift_from(version, fields, between)
         else:
-            fields = self._lift_from(version, fields)
+            fields = self._lift_from(version, fields, between)
         if is_checked and not self.fields.issuperset(fields):
-            known = self.fields.union(stored, *former_names_of(self.cls).values())
+            known = self.fields.union(stored, removed, *former_names_of(self.cls).values())
             for name in fields:
                 if name not in known:
                     raise UpcastFailed(self.invention(version, str(name), self.name, self.fields))
         return fields
 
-    def _lift_from(self, version: int, fields: Fields) -> Fields:
+    def _lift_from(self, version: int, fields: Fields, between: list[Fields] | None) -> Fields:
         for step in range(version, self.current):
+            if between is not None and step > version:
+                between.append(_copied(fields))
             fields = self.lift_once(step, fields)
         return fields
 

@@ -46,7 +46,6 @@ from .execution import Executor, Watch
 from .failures import Failures
 from .jobs.visits import RecentSteps, Visits
 from .legacy.quarantining import QuarantiningExecutor
-from .legacy.releases.version_9 import Handover
 from .recording.witness import Witness
 from .requests import inspection, system
 from .requests.web_requests import WebRequests
@@ -55,6 +54,7 @@ from .transaction_executor import TransactionExecutor
 from .upgrade import activation
 from .upgrade.converting.build_change import Indexes
 from .upgrade.converting.preparation import Preparation
+from .upgrade.judge_protocol import Judge
 from .upgrade.report import ReleaseReport
 from .warnings.declaration_warnings import warn_about_declarations
 from .warnings.shared_counts import SharedCounts
@@ -323,7 +323,7 @@ class Machine:
         index_one(indexes, state, name, adds=True)
 
     def migrate(
-        self, names: list[str], handover: Handover | None = None, indexes: Indexes | None = None
+        self, names: list[str], handover: Judge | None = None, indexes: Indexes | None = None
     ) -> str:
         """Run these migrations of the App, if any, and prepare for its commands. If one fails,
         nothing changes, and the reason is returned."""

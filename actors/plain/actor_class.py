@@ -38,6 +38,7 @@ from ..fields.text_keys import text_key_for
 from ..indexes.indexes import Index
 from ..message import check_id, former_names, is_message, message_class
 from ..protocol.rules import Definitions
+from ..schema.removals import listed_names
 from ..schema.routes import decode_key
 from ..versions import check_version, versions_of
 from . import inheritance
@@ -68,6 +69,7 @@ class ActorClass(ABCMeta):
         version: int = 0,
         oldest: int = 0,
         indexes: Iterable[Index] = (),
+        removed: str | Iterable[str] = (),
     ) -> "ActorClass":
         # attrs makes the class a second time, to give it slots.
         if "__attrs_attrs__" in namespace or _native.ActorBase in bases:
@@ -95,6 +97,8 @@ class ActorClass(ABCMeta):
         defined.__key_type__ = text_key or key
         if indexes:
             defined.__indexes__ = (indexes,) if isinstance(indexes, Index | str) else (*indexes,)
+        if removed:
+            defined.__removed__ = listed_names(removed, f"{where}removed=...)")
         set_class_guard(defined, allow, key)
         guards = class_guard(defined), *(method.guard for method in methods)
         for guard in filter(None, guards) if text_key else ():
@@ -215,7 +219,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     The first command for a key creates its actor, with the defaults of the fields, unless the class
     has a `@command(creates=True)`. Options go after the base class: `was="OldName"` after a rename;
     `id=` to keep the data of an `@actor` class; `version=` and `oldest=` with upcasters; `emits=`
-    for events that the code does not name; `indexes=` for each compound `Index`.
+    for events that the code does not name; `indexes=` for each compound `Index`; `removed=` for the
+    names of the fields and methods that it no longer has, whose stored values may be dropped.
 
     It inherits fields and methods from an `Actor` base, and from any number of ordinary classes.
 

@@ -46,7 +46,7 @@ class Contents:
             for value in vars(module).values()
             if _is_function(value)
         ]
-        nearby += (value for value in namespace.values() if _is_migration(value))
+        nearby += (value for value in namespace.values() if is_migration(value))
         if functions := list(dict.fromkeys((*functions, *nearby))):
             self._add_functions(functions)
         self.messages = dict.fromkeys(
@@ -88,7 +88,8 @@ def _is_function(thing: object) -> bool:
     return type(thing) is _native.Method and vars(thing.message)["__is_keyless__"]
 
 
-def _is_migration(thing: Any) -> bool:
+def is_migration(thing: Any) -> bool:
+    """Whether it is a function with `@migration`."""
     return _is_function(thing) and "__migration__" in vars(thing.message)
 
 

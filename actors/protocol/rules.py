@@ -226,6 +226,12 @@ class Rules:
     posts_returned_once = Rule(10)
     """A post comes back at most once, and not at all if a restore has forgotten that it was sent
     (machine_state/returned_posts.py). Before, every return reached the sending actor."""
+    strict_releases = Rule(10)
+    """A build with `App(strict_releases=True)` is judged by what it declares
+    (machine/upgrade/judging/). Before, all builds were judged by machine/legacy/releases/."""
+    upcasts_followed = Rule(10)
+    """A build is refused if a migration asks `former` for a value that an upcaster has changed.
+    Before, it got the unconverted value."""
 
 
 def __getattr__(name: str) -> int:

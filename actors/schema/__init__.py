@@ -3,6 +3,7 @@
 routes.py                which method handles a message, and how keys are encoded
 resp_commands.py         the commands that an app offers to Redis clients
 schema.py                builds the schema
+removals.py              the names in `removed=`
 compatibility.py         compares two schemas: messages, actors, versions
 field_compatibility.py   whether new fields can decode old data
 """

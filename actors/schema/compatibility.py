@@ -15,7 +15,7 @@ reported before any actor is decoded.
 from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ..protocol.assigned_ids import ACTOR
 from .field_compatibility import Fault, FieldComparison, Schema
@@ -26,7 +26,7 @@ from .schema import FORMAT, reply_text
 class Incompatibility:
     """One effect of a change."""
 
-    # "message" or "actor"
+    # "message" or "actor"; or "app", with the id 0
     kind: str
     id: int
     # True if old bytes are rejected or misread; False for a warning.
@@ -34,6 +34,8 @@ class Incompatibility:
     sentence: str
     # The path of the field, if the effect is that it is gone.
     lost_field: str = ""
+    # Likewise, the full name of an enum's member.
+    lost_member: str = ""
 
     def to_dict(self) -> dict[str, object]:
         """The finding as the tools print it with --json."""
@@ -71,7 +73,9 @@ def compare(
                 problem = _of_reply(fault.problem, was["name"]) if "boxed" in was else fault.problem
                 message = f"{subject}: {problem}{remedy}."
                 problems.append(
-                    Incompatibility(kind, int(id), fault.breaks, message, fault.lost_field)
+                    Incompatibility(
+                        kind, int(id), fault.breaks, message, fault.lost_field, fault.lost_member
+                    )
                 )
         problems += _revived(old, new, kind, table)
     return problems
@@ -261,7 +265,7 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
         for fault in faults:
             remedy = f"{fault.remedy} {advice}" if fault.remedy else advice
             hooked = not fault.breaks and not fault.remedy
-            yield Fault(fault.problem, fault.breaks, "" if hooked else remedy, fault.lost_field)
+            yield evolve(fault, remedy="" if hooked else remedy)
     elif now["version"] < version:
         yield Fault(
             f"its version was {version} and is {now['version']}",

@@ -40,6 +40,8 @@ class Fault:
     remedy: str = ""
     # The path of the field, if the problem is that it is gone.
     lost_field: str = ""
+    # Likewise, the full name of an enum's member.
+    lost_member: str = ""
 
 
 @define(eq=False)
@@ -219,7 +221,12 @@ class FieldComparison:
         before, after = self.old["enums"][old], self.new["enums"][new]
         for member, value in before.items():
             if not _is_among(value, after.values()):
-                yield Fault(f"{where}: {old}.{member} ({value!r}) is gone", remedy="keep it, or")
+                name = "" if member in after else f"{new.partition('~')[0]}.{member}"
+                yield Fault(
+                    f"{where}: {old}.{member} ({value!r}) is gone",
+                    remedy="keep it, or",
+                    lost_member=name,
+                )
             elif member in after and after[member] != value:
                 yield Fault(
                     f"{where}: {old}.{member} was {value!r} and is {after[member]!r}, and {value!r} "

@@ -1,12 +1,12 @@
 """Tells operators what a change of the build has done to the data and to older clients."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from ...actors.app import App
 from ...actors.machine.legacy.releases.migration_history import MigrationHistory
-from ...actors.machine.legacy.releases.upcaster_trials import warn_of_broken_methods
 from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade.predicting.advice import warn_of_broken_methods, warnings_in
 from ..replica.reporting import reporting
 
 
@@ -26,18 +26,32 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
             report(
                 {"warning": f"Some stored messages can no longer be retried or read: {problem}."}
             )
-        migrations = MigrationHistory(old, machine.app, machine.state)
+        for drop in machine.release.drops:
+            if drop.is_declared:
+                report({"notice": f"The release drops {drop}, as it declares."})
         is_rollback = bool(machine.state.withdrawn_build)
-        for name in old.migrations if is_rollback else ():
-            if migrations.is_undone(name):
-                warning = (
-                    f"The rollback has dropped what the migration {name} wrote. The next build must "
-                    "mark it `repeatable=True`, or restore those values in another one."
-                )
-                report({"warning": warning})
-            elif name not in machine.app.migrations:
-                warning = (
-                    f"The rollback does not undo the migration {name}. If the next build needs it "
-                    "to run again, give it a new name and `again=True`."
-                )
-                report({"warning": warning})
+        for warning in _of_rollback(old, machine) if is_rollback else warnings_in(machine.release):
+            report({"warning": warning})
+
+
+def _of_rollback(old: App, machine: Machine) -> Iterator[str]:
+    """Say what the next build has to do about the migrations that were rolled back."""
+    history = MigrationHistory(old, machine.app, machine.state)
+    for name, route in old.migrations.items():
+        if route.message_id in machine.app.messages:
+            continue
+        if old.strict_releases:
+            yield (
+                f"The rollback does not undo the migration {name}. If the next build has it, it needs "
+                '`after_rollback="run"` or `after_rollback="skip"`.'
+            )
+        elif history.is_undone(name):
+            yield (
+                f"The rollback has dropped what the migration {name} wrote. The next build must "
+                "mark it `repeatable=True`, or restore those values in another one."
+            )
+        else:
+            yield (
+                f"The rollback does not undo the migration {name}. If the next build needs it "
+                "to run again, give it a new name and `again=True`."
+            )

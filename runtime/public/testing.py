@@ -1,6 +1,6 @@
 """What tests import: `from leftfold.testing import Folded, Scenario, simulate`."""
 
-from leftfold.actors.app_warnings import AppWarning
+from leftfold.actors.app_warnings import AppWarning, ReleaseWarning
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.invariants import BrokenInvariant
 from leftfold.actors.simulation.scenario import Scenario
@@ -16,6 +16,7 @@ __all__ = [
     "FixMember",
     "Folded",
     "Nondeterminism",
+    "ReleaseWarning",
     "Scenario",
     "Simulation",
     "SimulationFailed",

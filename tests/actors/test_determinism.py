@@ -31,6 +31,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("indexes/sortable.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
     ("releases/upcaster_trials.py", "datetime"),  # Likewise.
+    ("judging/type_changes.py", "datetime"),  # Likewise.
     ("releases/meanings.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),

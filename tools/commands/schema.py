@@ -22,13 +22,14 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.errors import DefinitionError
+from ...actors.machine.upgrade.predicting.advice import advice_for
 from ...actors.machine.upgrade.predicting.rollback_conditions import (
     Condition,
     full_schema,
     rollback_conditions,
 )
 from ...actors.machine.upgrade.predicting.schema_check import (
-    applied_migrations,
+    check_saved,
     findings_for,
     to_freeze,
 )
@@ -119,6 +120,7 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     old = _read(file)
     loaded = _numbered(loaded, old, file)
     findings = findings_for(old, loaded)
+    findings += (Incompatibility("app", 0, False, advice) for advice in advice_for(loaded))
     breaks = any(finding.breaks for finding in findings)
     is_frozen = to_freeze(old, loaded) == old
     conditions = rollback_conditions(old, full_schema(loaded))
@@ -184,7 +186,7 @@ def _read(file: Path) -> Schema:
         if file.stat().st_size > SCHEMA_BYTES_MAX:
             raise ValueError(f"it has more than {SCHEMA_BYTES_MAX} bytes")
         schema = decode_schema(file.read_bytes())
-        applied_migrations(schema)
+        check_saved(schema)
         return schema
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else error

@@ -43,12 +43,12 @@ import msgspec
 
 from ...actors import ActorsError, App
 from ...actors.machine.adoption import adopt_all
-from ...actors.machine.legacy.releases.migration_history import MigrationHistory
 from ...actors.machine.legacy.releases.upcaster_trials import check_upcasters
-from ...actors.machine.legacy.releases.version_9 import Handover
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.machine.recording.change_log import OBSERVED_MAX
 from ...actors.machine.upgrade.converting.build_change import ids_with, rules_of, take_over
+from ...actors.machine.upgrade.judge_protocol import Judge
+from ...actors.machine.upgrade.judges import judge_for
 from ...actors.machine_state.jobs import Jobs
 from ...actors.machine_state.timers import Timers
 from ...actors.protocol.build_record import BuildRecord
@@ -309,11 +309,11 @@ def baseline(
         check_upcasters(machine.app, local or machine.app, may_refuse=True)
     except ActorsError as refused:
         raise OperatorError(f"{refused}.") from None
-    migrations = MigrationHistory(machine.app, local or builds.local_app, machine.state)
-    if migrations.pending:  # They may read any actor.
-        machine, handover = _hand_over(machine, history, builds.local_app)
+    judge = judge_for(machine.app, local or builds.local_app, machine.state)
+    if judge.pending:  # They may read any actor.
+        machine, judge = _hand_over(machine, history, builds.local_app)
         machine.observe(changed=changed)
-        machine = _migrate(machine, history, handover)
+        machine = _migrate(machine, history, judge)
         only = yield from _narrowed(changed)
     else:
         if (only := (yield from _narrowed(changed))) is not None:
@@ -327,14 +327,14 @@ def upgraded(
 ) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`."""
-    machine, handover = _hand_over(before, history, builds.local_app)
+    machine, judge = _hand_over(before, history, builds.local_app)
     active = builds.record_at(history.last)
     if active.sources and active.rules < NEWEST:
         machine = _under_newest_rules(machine, active, history, first, last)
     if not builds.local_record.is_called(active.name):
         machine.check_calls(True)  # As they will be for a new build.
     changed = _observed(machine)
-    machine = _migrate(machine, history, handover)
+    machine = _migrate(machine, history, judge)
     yield from _continue(machine, builds.local_record, history, first, last)
     only = yield from _narrowed(changed)
     yield from _wanted_actors(machine, only=only)
@@ -371,16 +371,16 @@ def listed_actors(machine: Machine, actors: Iterable[Actor]) -> Iterator[bytes]:
     return actors_of(machine, keys)
 
 
-def _migrate(machine: Machine, history: History, handover: Handover) -> Machine:
+def _migrate(machine: Machine, history: History, judge: Judge) -> Machine:
     """The machine after the pending migrations. Only the current state has to suit them, so a
     failure is not reported."""
-    if not handover.pending:
+    if not judge.pending:
         return machine
     if machine.build is not None and not machine.active_rules.transactions:
         machine = _under_newest_rules(
             machine, machine.build, history, history.last + 1, history.last
         )
-    machine.migrate(handover.pending, handover, machine.indexes)
+    machine.migrate(judge.pending, judge, machine.indexes)
     return machine
 
 
@@ -421,16 +421,26 @@ def _take_over(machine: Machine, history: History, app: App) -> Machine:
     return _hand_over(machine, history, app)[0]
 
 
-def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Handover]:
+def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Judge]:
     """The same, and what its migrations need. It drops whatever the app has no place for."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     indexes = machine.indexes if rules_of(state.build).version == machine.rules else None
     try:
         numbered = app.numbered(ids_with(app, machine.app, state))
-        handover = Handover(machine.app, numbered, state, may_drop=True)
+        judge = judge_for(machine.app, numbered, state, may_drop=True)
         if app.written is not machine.app.written:
-            handover.set_timers_aside()
-            taken = take_over(machine.app, app, state, limits, seed, b"", indexes, {})
+            judge.set_timers_aside()
+            taken = take_over(
+                machine.app,
+                app,
+                judge.state_to_convert(),
+                limits,
+                seed,
+                b"",
+                indexes,
+                {},
+                compares_types=judge.compares_types,
+            )
             state, indexes = taken.state, taken.indexes
         successor = Machine(app, limits, seed, state=state, indexes=indexes)
     except ActorsError as refused:
@@ -438,7 +448,7 @@ def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, H
         raise OperatorError(f"it cannot load the state of entry {state.index}: {reason}.") from None
     for position in history.skips:
         successor.skip(*position)
-    return never_freed(successor), handover
+    return never_freed(successor), judge
 
 
 def _exact(value: object) -> bytes:

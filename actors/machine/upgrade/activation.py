@@ -8,7 +8,9 @@
   the refusal, so that neither a restart nor a new leader tries that build again.
 """
 
+from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
 from attrs import Factory, define, evolve, frozen
@@ -33,9 +35,6 @@ from ...snapshot.reader import LoadBuild
 from .. import adoption
 from ..execution import Executor
 from ..legacy.releases import upcaster_trials
-from ..legacy.releases.migration_review import MigrationReview
-from ..legacy.releases.version_8 import Version8Handover
-from ..legacy.releases.version_9 import ABORTED, Handover
 from ..transaction_executor import TransactionExecutor
 from . import cluster_versions
 from .cluster_versions import Stage, Switch
@@ -44,8 +43,11 @@ from .converting.build_change import Indexes, Takeover
 from .converting.former_state import FormerState, serving_former_state
 from .converting.preparation import Preparation, Prepared, is_worthwhile
 from .converting.timer_successors import TimerSuccessors
-from .report import ReleaseReport
+from .judge_protocol import Judge
+from .judges import drops_found_by, judge_for, judge_migrations
+from .report import ReleaseReport, counted
 
+ABORTED = "an operator has aborted its activation"
 REFUSAL_MAX = 4_000
 """The maximum stored length of the reason why a build could not load the state."""
 REFUSED_EARLIER = "it was refused earlier, and `leftfold upgrade --check` with its code shows why"
@@ -175,7 +177,7 @@ class Activation:
     old_app: App
     old_state: State
     old_indexes: Indexes | None
-    handover: Handover | None = None
+    judge: Judge | None = None
     """The judge of lost values; None if nothing is converted, or under older rules."""
     takeover: Takeover | None = None
     """The converted state; None if the App stays the same."""
@@ -204,17 +206,17 @@ class Activation:
         cluster_versions.adapt(switch, Stage.BEFORE_MIGRATIONS)
 
         # 3. Run the new migrations as one transaction. This is the last step that can fail.
-        if failure := migrate(machine, self.migrations, self.handover, indexes):
+        if failure := migrate(machine, self.migrations, self.judge, indexes):
             restore_timers()
             self._return_to_old_build(switch)
             self._refuse(failure)
             return
 
         # 4. Make the changes that could not have been undone.
-        if self.handover is not None:
-            self.handover.finish(machine.state)
-            machine.dropped_values = self.handover.dropped
-            machine.given_up = self.handover.given_up
+        if self.judge is not None:
+            self.judge.finish(machine.state)
+            machine.dropped_values = self.judge.dropped
+            machine.given_up = self.judge.given_up
         cluster_versions.adapt(switch, Stage.AFTER_MIGRATIONS)
         self._report_changes()
 
@@ -251,14 +253,18 @@ class Activation:
             return
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
-        upcaster_trials.try_upcasters(self.old_app, numbered, request.rules)
-        handover = self.handover = _handover(machine, numbered, request, self.old_state)
+        if not app.is_strict_under(request.rules):
+            upcaster_trials.try_upcasters(self.old_app, numbered, request.rules)
+        judge = self.judge = _judge(machine, numbered, request, self.old_state)
         prepared = self._finish_preparation(app)
         state = self.old_state
-        if handover is not None:
-            prepared.actors.update(handover.judge(prepared.findings))
-            handover.set_timers_aside()
-            state = handover.state_to_convert()
+        if judge is not None:
+            try:
+                prepared.actors.update(judge.judge(prepared.findings))
+            finally:
+                machine.release.drops = drops_found_by(judge)
+            judge.set_timers_aside()
+            state = judge.state_to_convert()
         self.takeover = build_change.take_over(
             self.old_app,
             app,
@@ -268,12 +274,12 @@ class Activation:
             request.build,
             self.old_indexes,
             prepared.actors,
-            compares_types=handover is None or handover.compares_types,
+            compares_types=judge is None or judge.compares_types,
         )
         machine.app = app
         machine.state = self.takeover.state
-        if handover is not None:
-            self.migrations = handover.pending
+        if judge is not None:
+            self.migrations = judge.pending
         elif self.old_record is not None:  # The first build has no data to migrate.
             self.migrations = app.migrations_after(self.old_state.ids)
 
@@ -349,14 +355,14 @@ class Activation:
     def _reload_old_build(self) -> None:
         machine = self.machine
         assert machine.load is not None, "only a build that was loaded can be refused"
-        if self.handover is not None:
-            self.handover.restore_timers()
+        if self.judge is not None:
+            self.judge.restore_timers()
         # Handlers import from the modules of the build that was loaded last.
         machine.load(self.old_record or BuildRecord("", FIRST))
 
 
 def migrate(
-    machine: Upgradable, names: list[str], handover: Handover | None, indexes: Indexes | None
+    machine: Upgradable, names: list[str], judge: Judge | None, indexes: Indexes | None
 ) -> str:
     """Run these migrations of the machine's App, if any, and make the machine ready for commands.
     If a migration fails, nothing changes, and the reason is returned."""
@@ -366,14 +372,14 @@ def migrate(
         limits = evolve(machine.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX)
         executor = machine.renew_executor(limits, indexes)
         indexes = machine.indexes
-        failure = _run_migrations(machine, executor, names, handover)
+        failure = _run_migrations(machine, executor, names, judge)
     machine.migrated = [] if failure else names
     machine.renew_executor(indexes=indexes)
     return failure
 
 
 def _run_migrations(
-    machine: Upgradable, executor: Executor, names: list[str], handover: Handover | None
+    machine: Upgradable, executor: Executor, names: list[str], judge: Judge | None
 ) -> str:
     if not isinstance(executor, TransactionExecutor):
         return f"the migration {names[0]} needs cluster version 6 or later"
@@ -384,19 +390,36 @@ def _run_migrations(
     keeps_causes = executor.rules.timer_causes_kept
     on_timer_set = successors.note_set if keeps_causes else None
     former = None
-    judge = None
-    if handover is not None:
-        former = FormerState(handover, successors)
-        judge = MigrationReview(handover, machine.state, former, successors).judge
+    review = None
+    if judge is not None:
+        former = FormerState(judge, successors)
+        review = partial(judge_migrations, judge, machine.state, former, successors)
     with serving_former_state(former):
-        failure = executor.migrate(routes, judge, on_timer_set)
+        failure = executor.migrate(routes, review, on_timer_set)
+    if failure and former is not None and former.lacked_a_field:
+        failure += "; if this cluster has skipped a release, activate that one first"
+    if not failure and machine.app.strict_releases:  # The frozen rules refuse most of these.
+        machine.release.warnings += _ended_schedules(machine, successors)
     if keeps_causes and not failure:
         successors.pass_on_causes()
     machine.migration_error = executor.last_error
     return failure
 
 
-def _handover(machine: Upgradable, new: App, request: Request, state: State) -> Handover | None:
+def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[str]:
+    """Warn of the schedules that the migrations have replaced with single timers."""
+    timers = machine.state.timers
+    single = successors.replaced_schedules() - timers.schedules.keys()
+    counts = Counter(timers.by_id[id].message_id for id in single if id in timers.by_id)
+    return [
+        f"A migration turns {counted(count, 'schedule')} into a single run of "
+        f"{machine.app.timers[id].method.name}. Unless that method starts the schedule again, call "
+        "`context.schedule` where a taken timer has `cron` or `every`."
+        for id, count in sorted(counts.items())
+    ]
+
+
+def _judge(machine: Upgradable, new: App, request: Request, state: State) -> Judge | None:
     """Create the judge of whether this build may take over. Older rules have none."""
     record = request.record
     newer_rules = Rules(max(machine.active_rules.version, record.rules))
@@ -404,9 +427,14 @@ def _handover(machine: Upgradable, new: App, request: Request, state: State) -> 
         return None
     previous = BuildRecord.read(state.previous_build)
     goes_back = previous is not None and (record == previous or record.is_called(previous.name))
-    judge = Handover if newer_rules.stored_values_checked else Version8Handover
-    return judge(
-        machine.app, new, state, goes_back, request.may_drop, request.dropped_classes, request.rules
+    return judge_for(
+        machine.app,
+        new,
+        state,
+        request.rules,
+        is_rollback=goes_back,
+        may_drop=request.may_drop,
+        dropped_classes=request.dropped_classes,
     )
 
 
@@ -427,9 +455,9 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
         classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
         request = Request(record, build, "", may_drop, classes)
         # Timers are judged at the switch, since that may take a look at each of them.
-        handover = _handover(machine, new, request, evolve(state, timers=Timers()))
+        judge = _judge(machine, new, request, evolve(state, timers=Timers()))
         return Preparation(
-            machine.app, new, state, build, machine.limits, machine.indexes, handover, machine.load
+            machine.app, new, state, build, machine.limits, machine.indexes, judge, machine.load
         )
     except ActorsError:  # The entry is refused before it converts anything.
         return None

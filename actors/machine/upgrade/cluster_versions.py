@@ -110,7 +110,8 @@ def _follow_new_zones(switch: Switch) -> None:
 
 def _remember_migrations(switch: Switch) -> None:
     # This runs for the same App too, because another replica may have imported it anew.
-    if switch.old_build:
+    # Only the frozen rules ask what a migration's code reads.
+    if switch.old_build and not switch.app.is_strict_under(switch.rules):
         switch.state.migrations = applied_by(switch.old_app, switch.old_state)
 
 

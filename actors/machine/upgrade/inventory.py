@@ -6,7 +6,7 @@ for one that is not.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from typing import Any, NamedTuple
 
 import msgspec
@@ -21,14 +21,13 @@ from ...machine_state.timers import Dropped, Timer
 from ...post import EncodedCommand
 from ...protocol.slot_layout import EVENT
 from ...schema.field_compatibility import Schema
-from ..legacy.releases.meanings import Harm
 
 UNREADABLE_VERSION = 1 << 16
 """The version of a stored message that was given up. No class reads it, so no retry can run it."""
 FORGOTTEN_REPLY = b"the reply was stored by another build of the app, and this one would misread it"
 
 ACTORS = ("actors",)
-"""The fields that actor_check.py covers."""
+"""The fields that a judge's checks of the actors cover."""
 UNCHECKED = {
     "sessions": "a kept reply goes only to the process that has asked for it, whose code is the same",
     "quarantined timers.parked streams": "they hold errors and positions as text",
@@ -56,6 +55,20 @@ class Item(NamedTuple):
 
     thing: Any
     messages: list[Message]
+
+
+class Harm(IntEnum):
+    """What the new build would do to a value."""
+
+    DROPPED = auto()
+    """Its field is gone, or an upcaster leaves it out."""
+    REPLACED = auto()
+    """Its field is gone, and a new one of the same type gets a default: probably a rename."""
+    UNREADABLE = auto()
+    RETIRED = auto()
+    """It is a member that its enum has lost, and whose value a later build could use again."""
+    MISREAD = auto()
+    """It would be decoded without an error, and mean something else."""
 
 
 class Stake(Enum):
@@ -289,7 +302,7 @@ TIMERS = Part(
     fields="timers.by_id",
     classes=_timer_classes,
     items=_timers,
-    stake=Stake.OWED,  # The handover gives them up itself, since a migration may take them over.
+    stake=Stake.OWED,  # The judge gives them up itself, since a migration may take them over.
     remedy="keep it until they have fired, declare a rename with `was=` or `Was`, or call "
     "`take_timers` in a @migration",
 )

@@ -1,4 +1,4 @@
-"""The classes of one build as meanings.py compares them: their schemas, and their defaults.
+"""The classes of one build as the judges compare them: their schemas, and their defaults.
 
 A schema says only whether a field has a default. Its value comes from the App, if there is one. For
 a saved schema, no value counts as a default.

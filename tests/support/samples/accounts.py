@@ -1,10 +1,13 @@
 """Pieces of source for the releases of an app with accounts, and ways to run them."""
 
+import pytest
+
 from leftfold import Folded
 from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import dropping_values
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.testing import UpgradeRefused
 
 
 def account(fields="", body="", options=""):
@@ -39,6 +42,13 @@ def errors(old, new):
     frozen = to_freeze(None, old.app)
     findings = findings_for(frozen, new.app.numbered(frozen["ids"]))
     return " ".join(finding.sentence for finding in findings if finding.breaks)
+
+
+def refusal(fold, module):
+    """Why this release is refused."""
+    with pytest.raises(UpgradeRefused) as refused:
+        fold.upgrade(module.app)
+    return str(refused.value)
 
 
 def try_again(fold, *, drop_values=False):

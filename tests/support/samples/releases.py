@@ -21,14 +21,27 @@ _numbers = count()
 
 @pytest.fixture
 def release(monkeypatch):
-    """Makes the module of an App with these actors."""
+    """Makes the module of an App with these actors and options."""
 
-    def make(source, actors="Account"):
+    def make(source, actors="Account", options=""):
         module = ModuleType(f"release_{next(_numbers)}")
-        text, file = f"{IMPORTS}{source}\napp = App(actors=[{actors}])\n", f"{module.__name__}.py"
+        text, file = (
+            f"{IMPORTS}{source}\napp = App(actors=[{actors}], {options})\n",
+            f"{module.__name__}.py",
+        )
         monkeypatch.setitem(sys.modules, module.__name__, module)
         monkeypatch.setitem(linecache.cache, file, (len(text), None, text.splitlines(True), file))
         exec(compile(text, file, "exec"), vars(module))  # noqa: S102
         return module
+
+    return make
+
+
+@pytest.fixture
+def strict(release):
+    """Like `release`, for an App with `strict_releases`."""
+
+    def make(source, actors="Account", options=""):
+        return release(source, actors, f"strict_releases=True, {options}")
 
     return make

@@ -19,6 +19,7 @@ migration_history.py  which migrations count as having run
 migration_review.py   judges what they have done, before it is committed
 migration_code.py     what the code of a migration or an upcaster reads
 copied_fields.py      tells the source of a migration's copy from its target
+frozen_schema.py      predicts the verdict from a saved schema
 upcaster_trials.py    tries upcasters on samples, from cluster version 7 on
 upcaster_state.py     finds what an upcaster keeps between its calls
 upcaster_caches.py    tries whether that is only a cache

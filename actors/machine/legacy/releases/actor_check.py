@@ -1,114 +1,24 @@
 """Applies the check of meanings.py to the actors of one type, and keeps count of what it finds.
 
-Each actor is examined on its own, and examining it again replaces the earlier result. So a preparation
-that follows the commits ends with the same findings as one pass over the final state.
-
 If the version changes, or a rename is undone, the check converts the actors too. Each upcaster then
 runs once for an actor, and what is judged is the very result that is kept.
 """
 
-from collections.abc import Collection, Generator, Iterable
-from contextlib import contextmanager
-from hashlib import blake2b
-from typing import Any, Protocol
-
-import attrs
 from attrs import Factory, define
 
-from .... import _native
 from ....app import App
 from ....codec.former_names import renamer_for
 from ....codec.integers import decode_any, encode
 from ....errors import SnapshotRefused
-from ....fields.hooks import decoding_other_build
 from ....protocol.entry_rules import RUNNING_ENTRY
-from ....protocol.rules import Rules
-from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType
-from ....snapshot.depth import more_depth
 from ....snapshot.writer import named
-from ....table import Table
+from ....versions import Fields
 from ... import adoption
+from ...upgrade.converting.findings import Findings, Instances, Observer
+from ...upgrade.inventory import Harm
 from .key_check import KeyCheck
-from .meanings import Harm, Meanings, Problem
-
-Instances = Table[bytes, Any]
-HASH_BYTES = 7
-"""A hash of this size is an ordinary integer to a Table and to msgpack."""
-
-
-@contextmanager
-def converting(old_schema: Schema, rules: Rules, *, sorts_sets: bool) -> Generator[None]:
-    """Set up for some actors what the writer and the reader set up for a whole snapshot."""
-    running = attrs.evolve(RUNNING_ENTRY)
-    RUNNING_ENTRY.rules = rules
-    RUNNING_ENTRY.sorts_sets = sorts_sets
-    try:
-        with more_depth(), decoding_other_build(old_schema):
-            yield
-    finally:
-        RUNNING_ENTRY.become(running)
-
-
-@define(eq=False)
-class Findings:
-    """What is known about the actors that were examined.
-
-    The *fingerprint* decides whether a release that raised a class's version can be rolled back.
-    No upcaster runs backwards, so that is safe only while the actors still have their old values.
-    If the upcasters changed no actor, the release stores a hash of them all in
-    `State.fingerprints`. A rollback computes that hash again, and is refused if the stored one is
-    missing or differs. XOR lets a preparation replace one actor's share when a command changes it.
-
-    Invariants: no table in `holders` is empty, and `fingerprint` is the XOR of `hashes`.
-    """
-
-    holders: dict[Problem, Instances] = Factory(dict[Problem, Instances])
-    """The keys of the actors that have each problem."""
-    hashes: Instances = Factory(Instances)
-    """If the version changes: a hash of each actor whose values are the same in both versions. It
-    covers the key, and the encoding under the higher version."""
-    fingerprint: int = 0
-
-    def add(self, key: bytes, problems: Iterable[Problem]) -> None:
-        """Record the problems of an actor."""
-        for problem in problems:
-            if problem not in self.holders:
-                self.holders[problem] = Instances()
-            self.holders[problem][key] = None
-
-    def add_hash(self, key: bytes, instance: object) -> None:
-        """Include an actor in the fingerprint."""
-        encoded = _native.with_sorted_sets(encode, (key, instance))
-        self.hashes[key] = int.from_bytes(blake2b(encoded, digest_size=HASH_BYTES).digest())
-        self.fingerprint ^= self.hashes[key]
-
-    def forget(self, keys: Collection[bytes]) -> None:
-        """Remove the results for actors that have changed, or were deleted."""
-        for problem, holders in list(self.holders.items()):
-            for key in keys:
-                holders.pop(key, None)
-            if not holders:
-                del self.holders[problem]
-        if self.hashes:
-            for key in keys:
-                self.fingerprint ^= self.hashes.pop(key, 0)
-
-    @property
-    def tables(self) -> list[Instances]:
-        """The parts that grow with the number of actors."""
-        return [self.hashes, *self.holders.values()]
-
-
-class Check(Protocol):
-    """What `ActorCheck` has in common with the check of cluster version 8."""
-
-    findings: Findings
-
-    @property
-    def converts(self) -> bool: ...
-
-    def examine(self, batch: Instances) -> Instances: ...
+from .meanings import Meanings
 
 
 @define(eq=False)
@@ -120,6 +30,7 @@ class ActorCheck:
     new_app: App
     meanings: Meanings
     keys: KeyCheck | None
+    observe: Observer | None = None
     findings: Findings = Factory(Findings)
 
     @property
@@ -163,28 +74,29 @@ class ActorCheck:
             self.findings.add_hash(key, passed[key])
         return passed
 
-    def problems_of(self, instance: object) -> set[Problem]:
-        """What is wrong with an actor that no upcaster converts."""
-        fields = {name: getattr(instance, name) for name in self.meanings.risky_fields}
-        stored = decode_any(encode(fields))
-        return self.meanings.problems(stored, stored)
-
     def _upcast(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
         body = encode(instance)
         stored = decode_any(body)
+        between: list[Fields] = []
         upcast = self.new.versions.lift(
-            self.old.version, decode_any(body)
+            self.old.version, decode_any(body), between=between if self.observe else None
         )  # It may change its copy.
         converted = self.new.decode(encode(upcast))
         # The decoder has just read it all, and so has the last word on what is unreadable.
         problems = self.meanings.problems(stored, upcast)
         self.findings.add(key, (each for each in problems if each.harm is not Harm.UNREADABLE))
+        if self.observe:
+            self.observe(self.findings, key, stored, [*between, upcast])
         if upcast == stored:
             unchanged.append(key)
         return converted
 
     def _read(self, key: bytes, instance: object) -> object | None:
-        problems = self.problems_of(instance)
+        fields = {name: getattr(instance, name) for name in self.meanings.risky_fields}
+        stored = decode_any(encode(fields))
+        problems = self.meanings.problems(stored, stored)
+        if problems and self.observe:
+            self.observe(self.findings, key, stored, [])
         self.findings.add(key, problems)
         if self.new.version < self.old.version:
             self.findings.add_hash(key, instance)

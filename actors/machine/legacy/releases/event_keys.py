@@ -19,9 +19,9 @@ from ....machine_state.state import FormerKeyType, State
 from ....protocol.slot_layout import EVENT
 from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType
-from ...upgrade.inventory import Part
+from ...upgrade.inventory import Harm, Part
 from .key_check import KEY, KeyCheck, key_meanings, key_schema
-from .meanings import Harm, Problem
+from .meanings import Problem
 from .message_check import REMEMBERED_MAX, Harmed
 
 KeyTest = Callable[[bytes], set[Problem]]

@@ -22,9 +22,9 @@ from ....machine_state.retained_events import position_of
 from ....machine_state.state import FormerEventClass, State
 from ....message import message_versions
 from ....versions import Versions
-from ...upgrade.inventory import EVENTS, Message, Part
+from ...upgrade.inventory import EVENTS, Harm, Message, Part
 from ...upgrade.stored_classes import StoredClass, StoredClasses
-from .meanings import Harm, Intent, Meanings, Problem
+from .meanings import Intent, Meanings, Problem
 from .message_check import REMEMBERED_MAX, Harmed
 from .migration_code import intent_of
 

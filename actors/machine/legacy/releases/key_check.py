@@ -12,8 +12,9 @@ from ....fields.text_keys import text_key_of
 from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType
 from ....schema.schema import Description
+from ...upgrade.inventory import Harm
 from ...upgrade.stored_classes import StoredClass, StoredClasses
-from .meanings import Harm, Intent, Meanings, Problem
+from .meanings import Intent, Meanings, Problem
 
 KEY = "key"
 KEY_REMEDY = (

@@ -12,7 +12,6 @@ Bounds, validators and hooks are left to the new class's decoder, which refuses 
 
 from collections.abc import Callable, Iterator
 from datetime import datetime
-from enum import IntEnum, auto
 from types import NoneType
 from typing import Any
 
@@ -30,6 +29,7 @@ from ....schema.field_compatibility import (
     within,
 )
 from ....schema.schema import Type, split_type, text_of
+from ...upgrade.inventory import Harm
 from ...upgrade.stored_classes import StoredClass
 from .item_origins import as_plain, matches
 
@@ -48,20 +48,6 @@ PLAIN_CLASSES: dict[str, tuple[type, ...]] = {
     **dict.fromkeys(ARRAYS, (list, tuple)),
 }
 """The classes of the plain values of each kind of type. The kinds that are missing here are text."""
-
-
-class Harm(IntEnum):
-    """What the new build would do to a value."""
-
-    DROPPED = auto()
-    """Its field is gone, or an upcaster leaves it out."""
-    REPLACED = auto()
-    """Its field is gone, and a new one of the same type gets a default: probably a rename."""
-    UNREADABLE = auto()
-    RETIRED = auto()
-    """It is a member that its enum has lost, and whose value a later build could use again."""
-    MISREAD = auto()
-    """It would be decoded without an error, and mean something else."""
 
 
 @frozen(order=True, cache_hash=True)

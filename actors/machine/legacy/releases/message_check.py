@@ -12,9 +12,9 @@ from ....app import App
 from ....codec.integers import decode_any, encode
 from ....machine_state.state import State
 from ....message import message_versions
-from ...upgrade.inventory import UNREADABLE_VERSION, Message, Part
+from ...upgrade.inventory import UNREADABLE_VERSION, Harm, Message, Part
 from ...upgrade.stored_classes import StoredClasses, changed_classes
-from .meanings import Harm, Meanings, Problem
+from .meanings import Meanings, Problem
 from .migration_code import intent_of
 from .obstacles import remedy_for
 

@@ -20,9 +20,9 @@ from ....machine_state.jobs import StoredJob
 from ....machine_state.state import State
 from ....schema.routes import Route
 from ....schema.schema import split_type
+from ...upgrade.converting.findings import Instances
 from ...upgrade.converting.former_state import FormerState
 from ...upgrade.converting.timer_successors import TimerSuccessors
-from .actor_check import Instances
 from .meanings import Problem
 from .migration_code import (
     has_loop,

@@ -7,8 +7,9 @@ from attrs import frozen
 from ....errors import BuildRefused
 from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
-from .actor_check import Instances
-from .meanings import Harm, Problem
+from ...upgrade.converting.findings import Instances
+from ...upgrade.inventory import Harm
+from .meanings import Problem
 
 KEYS_SHOWN_MAX = 5
 ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"

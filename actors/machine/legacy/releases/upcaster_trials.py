@@ -1,11 +1,10 @@
-"""What an upgrade would break although the new build can read the state: methods that clients can no
-longer call, upcasters that compute with or compare the text of a Decimal, those that write a field
-which their class lacks, and those whose results depend on more than their input.
+"""Tries upcasters on samples. It finds those that compute with or compare the text of a Decimal, those
+that write a field which their class lacks, and those whose results depend on more than their input.
 
 The results depend only on the code of the two builds and on replicated state, so all replicas agree.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from decimal import Decimal, localcontext
@@ -21,11 +20,10 @@ from ....codec.unions import TAG
 from ....errors import UpcastFailed
 from ....message import message_versions
 from ....protocol.rules import Rules
-from ....schema.compatibility import Incompatibility, compare
+from ....schema.compatibility import Incompatibility
 from ....schema.field_compatibility import Schema, alternatives, names_of
 from ....schema.schema import split_type
 from ....versions import Fields, Versions
-from ...upgrade.stored_classes import changed_classes
 from .migration_code import strings_in
 from .upcaster_caches import CacheTrial
 from .upcaster_state import caches_of, state_of
@@ -176,7 +174,9 @@ def _replaced(value: Any, scalars: dict[object, object]) -> Any:
     return scalars.get(value, value)
 
 
-def invented_fields(old: Schema, new: App) -> Iterator[Incompatibility]:
+def invented_fields(
+    old: Schema, new: App, allowed: Collection[str] = ()
+) -> Iterator[Incompatibility]:
     """The upcasters that add a field, at any depth, which the new class lacks.
 
     A sample's made-up keys may end up as fields, so only names that the upcasters spell out count.
@@ -184,15 +184,17 @@ def invented_fields(old: Schema, new: App) -> Iterator[Incompatibility]:
     """
     schema = new.shared_schema()
     for table, id, was, now in _versioned(old, new):
-        if problem := _invention(old, was, schema, schema[table][id], now):
+        if problem := _invention(old, was, schema, schema[table][id], now, allowed):
             yield Incompatibility(table.removesuffix("s"), int(id), True, problem)
 
 
-def _invention(old: Schema, was: Schema, new: Schema, record: Schema, now: Versions) -> str:
+def _invention(
+    old: Schema, was: Schema, new: Schema, record: Schema, now: Versions, allowed: Collection[str]
+) -> str:
     steps = range(was["version"], now.current)
     written = {
         text for step in steps for text in strings_in(cast(Any, now.steps[step][1]).__code__)
-    }
+    }.difference(allowed)
     for variant in _distinct_variants(old, was, VARIANTS).values():
         fields = _record(old, was, variant, 0)
         stored = {*fields}
@@ -251,21 +253,6 @@ def upcast_samples(old: Schema, was: Schema, now: Versions) -> Iterator[tuple[An
         except UpcastFailed:  # It need not cope with a sample.
             continue
         yield _record(old, was, variant, 0), upcast
-
-
-def warn_of_broken_methods(old: App, new: App) -> None:
-    """Call it when `new` has become active."""
-    for change in compare(old.shared_schema(), new.shared_schema(), only=changed_classes(old, new)):
-        was = (old.commands | old.queries).get(change.id)
-        if change.breaks and change.kind == "message" and was and not was.method.internal:
-            now = (new.commands | new.queries).get(change.id, was)
-            warn(
-                "W206",
-                f"The new build breaks older clients. {change.sentence.removesuffix('.')}",
-                "Otherwise update every client that calls it",
-                at=now.method.function,
-                about=change.sentence,
-            )
 
 
 def _versioned(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:

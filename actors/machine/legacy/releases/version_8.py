@@ -19,9 +19,9 @@ from ....machine_state.state import AppliedMigration, State
 from ....machine_state.timers import Timer
 from ....message import is_boxed
 from ....schema.routes import reply_types
+from ...upgrade.converting.findings import Check, Findings, Instances
 from ...upgrade.converting.lost_fields import Losses, Lost
 from ...upgrade.inventory import timers_with
-from .actor_check import Check, Findings, Instances
 from .meanings import Problem
 from .migration_history import MigrationHistory
 from .obstacles import Obstacle, counted, holding

@@ -13,14 +13,14 @@ all replicas agree. Values are looked at only if their class has changed in a wa
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
 from heapq import nsmallest
 from typing import Any
 
 import msgspec
-from attrs import Factory, define, evolve, frozen
+from attrs import Factory, define, evolve
 
 from ....app import App
 from ....codec.integers import decode_any, encode
@@ -28,44 +28,31 @@ from ....context import CancelTimer, Lifetime, Output
 from ....errors import BuildRefused
 from ....machine_state.pending_effects import EFFECT, decode_effect
 from ....machine_state.state import UNKNOWN_FINGERPRINT, State
-from ....machine_state.timers import Parked, Schedule, Timer
+from ....machine_state.timers import Timer
 from ....protocol.rules import NEWEST, Rules
 from ....schema.field_compatibility import FieldComparison, Schema
 from ....snapshot import reader, writer
 from ....versions import Fields
 from ...upgrade.converting.build_change import Actors, as_written, guesses_renames
+from ...upgrade.converting.findings import Check, Findings, Instances, Observer, converting
 from ...upgrade.converting.lost_fields import Losses
 from ...upgrade.converting.removed_fields import strip_removed_fields
-from ...upgrade.inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
+from ...upgrade.inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Harm, Part, Stake, timers_with
+from ...upgrade.judge_protocol import PendingTimer
 from ...upgrade.stored_classes import StoredClasses, changed_classes
-from .actor_check import ActorCheck, Check, Findings, Instances, converting
+from .actor_check import ActorCheck
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .former_events import FormerEvents
 from .key_check import KEY, KEY_REMEDY, KeyCheck
-from .meanings import Harm, Meanings, Problem
+from .meanings import Meanings, Problem
 from .message_check import Harmed, MessageCheck
 from .migration_code import intent_of, is_read
 from .migration_history import DroppedPart, MigrationHistory
 from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
 from .upcaster_trials import impure_upcasters, invented_fields
 
-ABORTED = "an operator has aborted its activation"
 SAMPLE_BYTES_MAX = 1 << 14
 """A larger actor is not used as a sample, since a trial converts it about a hundred times."""
-
-
-@frozen
-class PendingTimer:
-    """A timer, with what the state holds besides it."""
-
-    timer: Timer
-    parked: Parked | None
-    schedule: Schedule | None
-
-    @property
-    def due_ns(self) -> int:
-        """When the timer is due, or was due before it was parked."""
-        return (self.parked or self.timer).deadline_ns
 
 
 @define(eq=False, slots=False)
@@ -87,6 +74,8 @@ class Handover:
     """The names of the classes whose actors an operator wants a rollback to drop."""
     rules: Rules = Rules(NEWEST)  # noqa: RUF009 (it is frozen)
     """The rules of the new build."""
+    observer_for: Callable[[int], Observer | None] = lambda _: None
+    """Gives the observer of an actor type, which has no say in the verdict."""
     dropped: list[str] = Factory(list[str])
     """What is lost by the operator's consent, or because a migration has passed over its actor."""
     given_up: list[str] = Factory(list[str])
@@ -246,7 +235,7 @@ class Handover:
             assert was is not None and now is not None
             intent = intent_of(after.versions, before.version)
             meanings = Meanings(was, now, intent, may_rename=after.version <= before.version)
-            check = ActorCheck(before, after, self.new, meanings, keys)
+            check = ActorCheck(before, after, self.new, meanings, keys, self.observer_for(id))
             if meanings.risks or check.converts or check.keys:
                 checks[id] = check
         return checks

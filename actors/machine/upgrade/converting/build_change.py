@@ -254,7 +254,7 @@ def check_fits(old: App, new: App, state: State) -> State:
 
 
 def guesses_renames(state: State) -> bool:
-    """Whether an actor's field must not go while one of its type appears. Once handover.py judges
+    """Whether an actor's field must not go while one of its type appears. Once a judge weighs
     each loss, that guess would only stand in the way of a migration or a rollback."""
     return not rules_of(state.build).values_kept
 

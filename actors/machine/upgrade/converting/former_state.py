@@ -21,7 +21,7 @@ from .... import _native
 from ....clock.instants import datetime_of
 from ....codec.records import field_names, is_record
 from ....codec.set_order import in_order, sort_key
-from ....errors import ContextMisuse
+from ....errors import BuildRefused, ContextMisuse
 from ....fields.hooks import state_decoder
 from ....machine_state.timers import Timer
 from ....migration import FormerTimer, Migrating
@@ -30,7 +30,7 @@ from ....schema.routes import ActorType, encode_body
 from ....schema.schema import Description
 from ....snapshot.writer import named
 from ....table import Table
-from ...legacy.releases.version_9 import Handover, PendingTimer
+from ..judge_protocol import Judge, PendingTimer
 from .lost_fields import Losses
 from .timer_successors import TimerSuccessors
 
@@ -84,34 +84,51 @@ class FormerKey(SimpleNamespace):
 class FormerState:
     """Serves `former` and `take_timers` (migration.py) during one upgrade."""
 
-    _handover: Handover
+    _judge: Judge
     _successors: TimerSuccessors
     seen: defaultdict[int, set[bytes]] = Factory(lambda: defaultdict(set))
     """The keys of the actors that `former` was called for, by actor type."""
+    lacked_a_field: bool = False
+    """Whether a migration has asked for a field that the previous build did not have."""
+    _refusal: str = ""
     _timers: dict[int, dict[bytes, list[Timer]]] = Factory(dict[int, dict[bytes, list[Timer]]])
     """The timers of the methods that were asked for, by message id and key."""
     _copiers: dict[type, Callable[[Any], object]] = Factory(dict[type, Callable[[Any], object]])
 
     def fields_of(self, actor: Any) -> FormerFields:
         """Implement `former`: the fields that this actor had in the previous build."""
-        handover = self._handover
+        judge = self._judge
         new, key = self._identify(actor)
-        instances = handover.state.actors.get(new.id)
+        instances = judge.state.actors.get(new.id)
         stored = instances.get(key) if instances else None
         if stored is None:
             raise ContextMisuse(f"{named(new, key)} did not exist in the previous build")
         self.seen[new.id].add(key)
-        old = handover.old.actor_types[new.id]
-        losses = handover.losses.get(new.id)
+        old = judge.old.actor_types[new.id]
+        losses = judge.losses.get(new.id)
+        check = judge.checks.get(new.id)
 
         def read(name: str) -> object:
             if name not in old.versions.fields:
+                self.lacked_a_field = True
                 raise AttributeError(f"{old.name} had no field {name!r} in the previous build")
+            if check is not None and key in check.findings.rewritten.get(name, ()):
+                self._refusal = (
+                    f"a migration asks `former` for {name} of {named(new, key)}, which an upcaster "
+                    "has changed, and would get the unconverted value: read it from the actor, or "
+                    "first activate a release that has the upcaster and not the migration"
+                )
+                self.check_reads()
             is_kept = old.version == new.version and name in new.versions.fields
             is_converted = not is_kept or (losses and losses.affects(name))
             return self._copy(getattr(stored if is_converted else actor, name))
 
         return FormerFields(read)
+
+    def check_reads(self) -> None:
+        """Raises BuildRefused if `former` has refused a read, even if the migration has caught that."""
+        if self._refusal:
+            raise BuildRefused(self._refusal)
 
     def take_timers(self, actor: Any, method: str) -> list[FormerTimer]:
         """Implement `take_timers`: cancel and return this actor's timers for a former method."""
@@ -121,9 +138,9 @@ class FormerState:
             return []  # A cluster that has skipped releases may never have had the method.
         if id not in self._timers:
             by_key = self._timers[id] = {}
-            for timer in self._handover.timers_with({id}):
+            for timer in self._judge.timers_with({id}):
                 by_key.setdefault(timer.key, []).append(timer)
-        pending = map(self._handover.with_details, self._timers[id].pop(key, ()))
+        pending = map(self._judge.with_details, self._timers[id].pop(key, ()))
         taken = [self._successors.note_taken(each, self._describe(each)) for each in pending]
         for each in taken:
             actor.context.cancel_timer(each.id)
@@ -132,17 +149,17 @@ class FormerState:
     def _identify(self, actor: Any) -> tuple[ActorType, bytes]:
         if not isinstance(actor, _native.ActorBase):
             raise ContextMisuse(f"give an actor, as in Account.at(key), not {type(actor).__name__}")
-        new = self._handover.new.actor_type(type(actor))
+        new = self._judge.new.actor_type(type(actor))
         return new, new.encode_key(cast(Any, actor).key)
 
     @cached_property
     def _timer_ids(self) -> dict[tuple[int, str], int]:
-        routes = self._handover.old.timers.items()
+        routes = self._judge.old.timers.items()
         return {(route.actor.id, route.method.name.rpartition(".")[2]): id for id, route in routes}
 
     def _describe(self, pending: PendingTimer) -> FormerTimer:
         timer = pending.timer
-        message = self._handover.old.timers[timer.message_id].decode(timer.body)
+        message = self._judge.old.timers[timer.message_id].decode(timer.body)
         due = datetime_of(pending.due_ns)
         described = FormerTimer(timer.id, due, self._fields(message))
         if (schedule := pending.schedule) is None:
@@ -204,7 +221,7 @@ class FormerState:
     def _classes(self) -> dict[str, type]:
         """The new build's classes by name: those of its state and its messages, and then those in
         the modules of its migrations."""
-        new = self._handover.new
+        new = self._judge.new
         description = Description()
         roots = [*(actor.cls for actor in new.actor_types.values()), *new.messages.values()]
         for info in msgspec.inspect.multi_type_info(roots):

@@ -53,14 +53,7 @@ class _Part(NamedTuple):
 
 
 class Losses:
-    """The fields that one actor or message class loses.
-
-    This is narrower than `Meanings`, which gives the verdicts from cluster version 9 on. `Losses`
-    finds only removed fields, in objects of the old build. `Meanings` works on plain values, follows
-    them through upcasters, and also finds those that would be misread, as in a renumbered enum.
-    `Losses` remains because entries of version 8 must replay with their original verdicts, and
-    because `former` needs to know which fields lose something.
-    """
+    """The fields that one actor or message class loses."""
 
     def __init__(self, old: Schema, new: Schema, was: Schema, now: Schema) -> None:
         """`was` and `now` describe the class in the schemas `old` and `new`."""

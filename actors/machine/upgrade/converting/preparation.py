@@ -32,10 +32,10 @@ from ....snapshot import reader, writer
 from ....table import Table
 from ... import adoption
 from ...legacy.releases import upcaster_trials
-from ...legacy.releases.actor_check import Check, Findings, Instances, converting
-from ...legacy.releases.version_9 import Handover
+from ..judge_protocol import Judge
 from . import build_change
 from .build_change import Actors, Indexes
+from .findings import Check, Findings, Instances, converting
 from .kept_types import Plan, plans_for
 
 VALUES_PER_ACTOR = 16
@@ -75,7 +75,7 @@ class Prepared:
     actors: dict[int, Actors] = Factory(dict[int, Actors])
     """The converted actors, by type."""
     findings: dict[int, Findings] = Factory(dict[int, Findings])
-    """What the handover's checks have found in those actors, by type."""
+    """What the judge's checks have found in those actors, by type."""
 
 
 @define(eq=False)
@@ -264,7 +264,7 @@ class Preparation:
     build: bytes
     limits: Limits
     old_indexes: Indexes
-    handover: Handover | None
+    judge: Judge | None
     load: reader.LoadBuild
     copies: dict[int, Copy] = Factory(dict[int, Copy])
     failure: str = ""
@@ -293,7 +293,7 @@ class Preparation:
                 plans,
                 lambda batch, id=id: self._recoded(id, batch),
                 {name: index for name, index in empty.items() if name not in kept},
-                self.handover and self.handover.checks.get(id),
+                self.judge and self.judge.checks.get(id),
             )
 
     def check(self) -> None:
@@ -346,22 +346,23 @@ class Preparation:
         for id, copy in self.copies.items():
             if not copy.backlog and (duplicates := copy.duplicates()):
                 indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
-        if self.handover is not None and not self.backlog:
-            self.handover.judge_actors()
+        if self.judge is not None and not self.backlog:
+            self.judge.judge_actors()
 
     def _check_code(self) -> None:
         """Raise what the switch would raise before it looks at any actor."""
-        handover = self.handover
-        upcaster_trials.try_upcasters(self.old, self.new, self._rules)
+        judge = self.judge
+        if not self.new.is_strict_under(self._rules):
+            upcaster_trials.try_upcasters(self.old, self.new, self._rules)
         state = self.state
-        if handover is not None and (handover.pending or handover.may_drop):
+        if judge is not None and (judge.pending or judge.may_drop):
             # A migration may take over the timers that the new build cannot read, and an operator
-            # may drop them. The handover's state has no timers.
-            state = handover.state
-        if handover is None or handover.compares_types:
+            # may drop them. The judge's state has no timers.
+            state = judge.state
+        if judge is None or judge.compares_types:
             build_change.check_fits(self.old, self.new, state)
-        if handover is not None:
-            handover.judge_code()
+        if judge is not None:
+            judge.judge_code()
 
     def finish(self) -> Prepared:
         """Convert what is left, at the switch and with the new build loaded. A type that has a
@@ -408,8 +409,8 @@ class Preparation:
             self.load(active)
 
     def _converting(self) -> AbstractContextManager[None]:
-        if self.handover is not None:
-            return self.handover.converting()
+        if self.judge is not None:
+            return self.judge.converting()
         schema = msgspec.json.decode(self.old.schema_json())
         return converting(schema, self._rules, sorts_sets=self.old.sorts_sets(self._rules))
 

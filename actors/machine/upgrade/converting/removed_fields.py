@@ -1,7 +1,7 @@
 """Takes the fields that a build has lost out of the stored effects and wills.
 
 A worker refuses an effect with an unknown field, and so does the machine for a will, because newer code
-must have meant something by it. Once the handover has accepted the loss, that must not hold them up.
+must have meant something by it. Once the judge has accepted the loss, that must not hold them up.
 """
 
 from typing import TypeVar

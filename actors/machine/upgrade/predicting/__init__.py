@@ -1,6 +1,8 @@
 """What can be said about a release outside the log. Nothing here is replicated, so it may read code
 and try samples, and any release of leftfold may correct it.
 
+screening.py            the mistakes in a strict build for which the leader refuses it
+advice.py               warnings to the author
 schema_check.py         the verdict without any data, for `leftfold schema`
 rollback_conditions.py  what could prevent a rollback
 """

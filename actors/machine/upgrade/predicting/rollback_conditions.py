@@ -1,6 +1,6 @@
 """What could prevent the rollback of a release, as far as the two schemas tell.
 
-This is the check of meanings.py in reverse, over the actors and the inventory, and without any data.
+This is judging/type_changes.py in reverse, over the actors and the inventory, and without any data.
 A schema shows that a class has a validator or a hook, but not what that accepts. So one that a release
 removes is noticed, and one that it only relaxes is not.
 """
@@ -13,9 +13,10 @@ from attrs import frozen
 from ....app import App
 from ....indexes.indexes import DeclaredIndex
 from ....schema.field_compatibility import Schema, heirs_of
-from ...legacy.releases.key_check import key_risks, key_schema
-from ...legacy.releases.meanings import Harm, Intent, Meanings, Problem
-from ..inventory import EFFECTS, PARTS, Part, Stake, effect_classes
+from ..inventory import EFFECTS, PARTS, Harm, Part, Stake, effect_classes
+from ..judging.declarations import GONE, Declarations, Problem
+from ..judging.key_check import key_risks, key_schema
+from ..judging.type_changes import TypeChanges
 from ..stored_classes import StoredClasses
 
 DROP_VALUES = "--drop-values"
@@ -78,11 +79,11 @@ def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condi
                 f"once an upcaster or a command has changed an actor of {name}, whose version rises"
             )
         else:
-            meanings = Meanings(now, was, Intent(), may_rename=True)
+            changes = TypeChanges(now, was, Declarations())
             yield from _of_keys(actor, was.body)
             yield from _of_unique_indexes(actor, was.body)
-            yield from _of_removed_fields(meanings)
-            for risk in sorted(_risks(meanings)):
+            yield from _of_removed_fields(changes)
+            for risk in sorted(_risks(changes)):
                 flag = DROP_VALUES if risk.is_loss else None
                 yield Condition(f"while an actor of {name} {_has(risk)}", flag)
 
@@ -104,8 +105,8 @@ def _of_unique_indexes(active: Schema, previous: Schema) -> Iterator[Condition]:
             )
 
 
-def _of_removed_fields(meanings: Meanings) -> Iterator[Condition]:
-    for active, previous in meanings.class_pairs:
+def _of_removed_fields(changes: TypeChanges) -> Iterator[Condition]:
+    for active, previous in changes.class_pairs:
         heirs = heirs_of(previous.body, active.body)
         for field in previous.body["fields"]:
             if field["default"] and field["name"] not in heirs:
@@ -116,10 +117,10 @@ def _of_removed_fields(meanings: Meanings) -> Iterator[Condition]:
                 )
 
 
-def _risks(meanings: Meanings) -> set[Problem]:
+def _risks(changes: TypeChanges) -> set[Problem]:
     """The risks of the types, and those of the checks that only the old build makes."""
-    risks = set(meanings.risks)
-    for active, previous in meanings.class_pairs:
+    risks = set(changes.risks)
+    for active, previous in changes.class_pairs:
         heirs = heirs_of(previous.body, active.body)
         for field in previous.body["fields"]:
             heir = heirs.get(field["name"])
@@ -157,8 +158,8 @@ def _risks_of_message(active: StoredClasses, previous: StoredClasses, id: str) -
     was = previous.find("messages", id)
     assert now is not None
     if was is not None and was.body["version"] >= now.body["version"]:
-        return _risks(Meanings(now, was, Intent(), may_rename=False))
-    return {Problem(now.name.removesuffix(":reply"), "", harm=Harm.UNREADABLE)}
+        return _risks(TypeChanges(now, was, Declarations()))
+    return {Problem(now.name.removesuffix(":reply"), "", GONE, Harm.UNREADABLE)}
 
 
 def _flag_for(part: Part, risk: Problem) -> str | None:

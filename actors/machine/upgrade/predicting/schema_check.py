@@ -1,8 +1,10 @@
-"""The verdicts of handover.py, as far as they follow from a saved schema and the new code.
+"""The verdict on a release, as far as it follows from a saved schema and the new code.
 
-A schema says nothing about the data, so every field and every timer counts as being in use, and
-upcasters are tried on samples. A saved one has the key "migrations" besides those of
-`full_schema`: an `AppliedMigration` by name.
+A schema says nothing about the data, so every class, field and timer counts as being in use, and
+upcasters are tried on samples. Each error says what settles it.
+
+A saved schema has two keys besides those of `full_schema`: "migrations", with an `AppliedMigration`
+by name, and the App's "past_migrations".
 """
 
 from collections.abc import Iterator
@@ -11,92 +13,144 @@ import msgspec
 from attrs import evolve
 
 from ....app import App
-from ....machine_state.state import AppliedMigration
-from ....message import message_versions
+from ....message import message_names
 from ....schema.compatibility import Incompatibility, compare, kept
 from ....schema.field_compatibility import Schema
-from ....versions import Versions
-from ...legacy.releases.key_check import KEY_REMEDY, key_risks
-from ...legacy.releases.meanings import Harm, Meanings, Problem
-from ...legacy.releases.migration_code import (
-    dependencies,
-    described,
-    intent_of,
-    is_read,
-    repeated_migration,
-    unmet_dependency,
-)
-from ...legacy.releases.obstacles import remedy_for
-from ...legacy.releases.upcaster_trials import impure_upcasters, invented_fields, upcast_samples
-from ..inventory import TIMERS, effect_classes
-from ..stored_classes import StoredClass, StoredClasses
+from ...legacy.releases import frozen_schema
+from ...legacy.releases.frozen_schema import applied_migrations, classes_of
+from ...legacy.releases.migration_code import described, mark_of, names_used_by
+from ...legacy.releases.upcaster_trials import upcast_samples
+from ..inventory import EFFECTS, EVENTS, TIMERS, Harm
+from ..judging.class_change import ClassChange
+from ..judging.declarations import Declarations, Problem, removal_of
+from ..judging.key_check import KEY_REMEDY, key_risks
+from ..judging.message_check import name_of_method
+from ..judging.migration_rules import dependencies, returning_fault
+from ..judging.refusals import declaring, removing_class, upcasting
+from ..stored_classes import StoredClasses
 from .rollback_conditions import full_schema
+from .screening import faulty_upcasters, repeated_migrations
 
 
 def to_freeze(old: Schema | None, app: App) -> Schema:
     """The App's schema in the form to save, which remembers what `old` does."""
+    schema = kept(old, full_schema(app))
     own = {name: described(app, route) for name, route in app.migrations.items()}
-    migrations = msgspec.json.decode(msgspec.json.encode(applied_migrations(old or {}) | own))
-    return kept(old, full_schema(app)) | ({"migrations": migrations} if migrations else {})
+    if migrations := applied_migrations(old or {}) | own:
+        schema["migrations"] = msgspec.json.decode(msgspec.json.encode(migrations))
+    if app.past_migrations:
+        schema["past_migrations"] = sorted(app.past_migrations)
+    return schema
+
+
+def check_saved(schema: Schema) -> None:
+    """Raises ValueError if one of the keys that `to_freeze` adds is damaged."""
+    applied_migrations(schema)
+    msgspec.convert(schema.get("past_migrations", []), list[str])
 
 
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     """What a cluster with the saved schema would make of this App, which has that schema's ids."""
-    new = app.schema()
-    ids = old.get("ids", {})
-    applied = applied_migrations(old)
-    starting = {name: described(app, app.migrations[name]) for name in app.migrations_after(ids)}
-    findings = [_weighed(each, old, applied, starting) for each in compare(old, new)]
-    findings += impure_upcasters(old, app)
-    findings += invented_fields(old, app)
-    broken = {(each.kind, each.id) for each in findings if each.breaks}
-    harms = _harms(old, new, app, [*applied.values(), *starting.values()])
-    findings += (each for each in harms if (each.kind, each.id) not in broken)
-    for name, migration in starting.items():
-        if problem := repeated_migration(app, name, migration, applied):
-            findings.append(Incompatibility("message", app.ids[name], True, problem))
-    findings += _changed_keys(old, full_schema(app))
-    findings += _unmet_dependencies(old, app)
-    return findings
+    findings = _by_strict_rules(old, app) if app.strict_releases else _by_frozen_rules(old, app)
+    return [*findings, *_changed_keys(old, full_schema(app))]
 
 
-def applied_migrations(schema: Schema) -> dict[str, AppliedMigration]:
-    """Those that a saved schema lists. Raises ValueError if that part of it is damaged."""
-    return msgspec.convert(schema.get("migrations", {}), dict[str, AppliedMigration])
+def _by_frozen_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
+    findings = frozen_schema.findings_for(old, app)
+    for finding in findings:
+        if finding.breaks and (name := _missing_name(finding, old, app)):
+            line = f'App(..., strict_releases=True, removed=["{name}"])'
+            yield evolve(finding, sentence=f"{finding.sentence} To remove it, write {line}.")
+        else:
+            yield finding
+    for kind, id, problem in _unnamed_problems(old, app):
+        said = (each.sentence for each in findings if (each.kind, each.id) == (kind, id))
+        if problem.is_loss and not any(f"{problem.subject} " in sentence for sentence in said):
+            sentence = (
+                f"{problem}, and nothing declares the loss of its values; {declaring(problem)}."
+            )
+            yield Incompatibility(kind, id, False, sentence)
 
 
-def _weighed(
-    finding: Incompatibility,
-    old: Schema,
-    applied: dict[str, AppliedMigration],
-    starting: dict[str, AppliedMigration],
-) -> Incompatibility:
-    """A dropped field is an error unless a migration sees to it, and so is a timer's method."""
+def _by_strict_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
+    changes = list(_changed_types(old, app))
+    yield from changes
+    broken = {(each.kind, each.id) for each in changes if each.breaks}
+    stored = TIMERS.classes(old) | EFFECTS.classes(old) | EVENTS.classes(old)
+    for kind, id, problem in _unnamed_problems(old, app):
+        was = old[f"{kind}s"][str(id)]
+        if problem.declaration:
+            remedy = declaring(problem)
+        elif (kind, id) not in broken:
+            remedy = upcasting(problem, was["name"], was["version"])
+        else:
+            continue
+        breaks = kind == "actor" or id in stored or problem.harm is not Harm.DROPPED
+        subject = was["name"].replace(":reply", "'s reply")
+        yield Incompatibility(kind, id, breaks, f"{subject}: {problem}; {remedy}.")
+    yield from faulty_upcasters(old, app)
+    yield from repeated_migrations(app, old.get("ids", {}), applied_migrations(old))
+    yield from _deleted_migrations(old, app)
+    yield from _returning_migrations(old, app)
+    yield from _unmet_requirements(old, app)
+    yield from _overtaking_migrations(old, app)
+
+
+# Classes
+
+
+def _changed_types(old: Schema, app: App) -> Iterator[Incompatibility]:
+    """The comparison of the two schemas, apart from lost fields and from all that the App names."""
+    new = app.shared_schema()
+    movable = TIMERS.classes(old) if app.migrations_after(old.get("ids", {})) else set[int]()
+    for finding in compare(old, new):
+        name = _missing_name(finding, old, app)
+        if finding.lost_field or name in app.removed:
+            continue
+        if finding.lost_member:
+            remedy = f"If nothing holds it any more, write {removal_of(name, new)}."
+            yield evolve(finding, sentence=f"{finding.sentence} {remedy}")
+        elif name and finding.kind == "actor":
+            yield evolve(finding, sentence=f"{name}: it is gone; {removing_class(name)}.")
+        elif name:
+            remedy = f"To remove it, write {removal_of(name, new)}."
+            yield evolve(finding, sentence=f"{finding.sentence} {remedy}")
+        elif finding.kind == "message" and finding.id in movable:
+            yield evolve(finding, breaks=False)  # A new migration may take these timers.
+        else:
+            yield finding
+
+
+def _missing_name(finding: Incompatibility, old: Schema, app: App) -> str:
+    """The name in `removed` for the class, method or member whose absence this finding reports."""
     was = old[f"{finding.kind}s"].get(str(finding.id))
-    taken: Schema = was.get("taken", {}) if was else {}
-    drops = bool(finding.lost_field)
-    if taken.get("kind") == "on_timer" and (drops or finding.breaks):
-        is_migrated = any(taken["actor"] in each.actor_types for each in starting.values())
-        return evolve(finding, breaks=not is_migrated)
+    if finding.lost_member or was is None:
+        return finding.lost_member
     if finding.kind == "actor":
-        migrations = [*applied.values(), *starting.values()]
-        if not drops:
-            return finding
-        if not is_read(finding.id, finding.lost_field.rpartition(".")[2], migrations):
-            sentence = f"{finding.sentence} To move it, read it with `former` in a migration."
-            return evolve(finding, breaks=True, sentence=sentence)
-        sentence = f"{was['name']}: {finding.lost_field} is gone; only what a migration takes from it is kept."
-        return evolve(finding, breaks=False, sentence=sentence)
-    is_effect = finding.id in effect_classes(old)
-    return evolve(finding, breaks=True) if drops and is_effect else finding
+        return "" if finding.id in app.actor_types else was["name"]
+    new = app.shared_schema()
+    if "taken" not in was or "taken" in new["messages"].get(str(finding.id), ()):
+        return ""
+    return name_of_method(was["taken"], old, new, app.removed)
 
 
-def _classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
-    """Yield the kind, the id and the versions of each actor and message class."""
-    for id, actor in sorted(app.actor_types.items()):
-        yield "actor", id, actor.versions
-    for id, cls in sorted(app.messages.items()):
-        yield "message", id, message_versions(cls)
+def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem]]:
+    """Yield each loss and each change of meaning that is not declared, after its class's kind and id."""
+    old_classes = StoredClasses(old)
+    new_classes = StoredClasses(app.shared_schema(), app)
+    for kind, id, versions in classes_of(app):
+        was = old_classes.find(f"{kind}s", id)
+        now = new_classes.find(f"{kind}s", id)
+        if was is None or now is None or versions.refusal(was.body["version"]):
+            continue
+        change = ClassChange(was, now, Declarations.of(app.removed, versions, was.body["version"]))
+        problems = set(change.risks)
+        if change.declared.is_upcast:
+            for sample, upcast in upcast_samples(old, was.body, versions):
+                problems |= change.problems_after(sample, [upcast])
+        for problem in sorted(problems):
+            if not problem.is_named and (problem.is_loss or problem.harm is Harm.MISREAD):
+                yield kind, id, problem
 
 
 def _changed_keys(old: Schema, new: Schema) -> Iterator[Incompatibility]:
@@ -112,55 +166,57 @@ def _changed_keys(old: Schema, new: Schema) -> Iterator[Incompatibility]:
             yield Incompatibility("actor", int(id), False, sentence)
 
 
-def _unmet_dependencies(old: Schema, app: App) -> Iterator[Incompatibility]:
-    for kind, id, versions in _classes_of(app):
-        was = old[f"{kind}s"].get(str(id))
-        if was and (problem := unmet_dependency(app, versions, was["version"], old.get("ids", {}))):
-            yield Incompatibility(kind, id, True, problem)
+# Migrations
 
 
-def _harms(
-    old: Schema, new: Schema, app: App, migrations: list[AppliedMigration]
-) -> Iterator[Incompatibility]:
-    """What meanings.py finds, beyond the comparison of types."""
-    must_not_lose = TIMERS.classes(old) | effect_classes(old)
-    for kind, id, versions in _classes_of(app):
-        was = StoredClasses(old).find(f"{kind}s", id)
-        now = StoredClasses(new).find(f"{kind}s", id)
-        if was is None or now is None or versions.refusal(was.body["version"]):
-            continue
-        for problem in sorted(_problems_of(was, now, versions)):
-            if problem.is_removal and kind == "actor" and is_read(id, problem.name, migrations):
-                continue
-            breaks = not problem.is_removal or kind == "actor" or id in must_not_lose
-            if problem.is_removal and kind == "actor" and _follows_a_backfill(old, id, versions):
-                breaks = False  # Only the cluster knows which fields the backfill has read.
-            remedy = remedy_for(problem, now.name, was.body["version"], versions.current)
-            yield Incompatibility(kind, id, breaks, f"{was.name}: {problem}; {remedy}.")
+def _deleted_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
+    for id, was in old["messages"].items():
+        name = was["name"]
+        if "migration" in was and int(id) not in app.messages and name not in app.past_migrations:
+            sentence = (
+                f"The migration {name} is gone. So that a cluster which has not run it refuses this "
+                f'build, write App(..., past_migrations=["{name}"]); if it was renamed, write '
+                f'@migration(was="{name}").'
+            )
+            yield Incompatibility("message", int(id), True, sentence)
 
 
-def _follows_a_backfill(old: Schema, actor_type: int, versions: Versions) -> bool:
-    """Whether a new upcaster's `after=` names a migration that has run a command of its class."""
-    receivers = (message["taken"] for message in old["messages"].values() if "taken" in message)
-    commands = {
-        each["method"].rpartition(".")[2]
-        for each in receivers
-        if each["kind"] == "handler" and each["actor"] == actor_type
-    }
-    applied = applied_migrations(old)
-    return any(
-        name in applied and not commands.isdisjoint(applied[name].attributes)
-        for _, name in dependencies(versions, old["actors"][str(actor_type)]["version"])
-    )
+def _returning_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
+    others = {*app.migrations_after(old.get("ids", {})), *old.get("past_migrations", ())}
+    for name, route in app.migrations.items():
+        options = mark_of(route)
+        is_returning = name not in others and str(route.message_id) not in old["messages"]
+        if is_returning and not (options.after_rollback or options.repeatable):
+            yield Incompatibility("message", route.message_id, True, returning_fault(name))
 
 
-def _problems_of(was: StoredClass, now: StoredClass, versions: Versions) -> set[Problem]:
-    version = was.body["version"]
-    is_upcast = versions.current > version
-    may_rename = not was.is_message and not is_upcast
-    meanings = Meanings(was, now, intent_of(versions, version), may_rename=may_rename)
-    if not is_upcast:
-        return {risk for risk in meanings.risks if risk.harm is Harm.MISREAD}
-    samples = upcast_samples(was.schema, was.body, versions)
-    problems = {problem for sample in samples for problem in meanings.problems(*sample)}
-    return {problem for problem in problems if problem.harm is not Harm.UNREADABLE}
+def _unmet_requirements(old: Schema, app: App) -> Iterator[Incompatibility]:
+    required = [("app", 0, "The App", name) for name in app.past_migrations]
+    for kind, id, versions in classes_of(app):
+        if was := old[f"{kind}s"].get(str(id)):
+            required += ((kind, id, *each) for each in dependencies(versions, was["version"]))
+    known = {*old.get("ids", ()), *old.get("past_migrations", ())}
+    for kind, id, dependent, name in required:
+        route = app.migrations.get(name)
+        if known.isdisjoint(message_names(route.message) if route else [name]):
+            sentence = (
+                f"{dependent} relies on the migration {name}, which has not run under the saved "
+                "schema: correct the name, or first release and freeze a build that has it."
+            )
+            yield Incompatibility(kind, id, True, sentence)
+
+
+def _overtaking_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
+    """Only a cluster knows whether a migration starts a job, so these are warnings."""
+    backfills: list[str] = []
+    for name in app.migrations_after(old.get("ids", {})):
+        route = app.migrations[name]
+        for other in backfills:
+            if other not in mark_of(route).overtakes:
+                sentence = (
+                    f"The migration {name} is refused if {other} starts a backfill: release it later, "
+                    f'define it first, or write @migration(overtakes=["{other}"]).'
+                )
+                yield Incompatibility("message", route.message_id, False, sentence)
+        if "for_each" in names_used_by(app, route):
+            backfills.append(name)

@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 from decimal import Decimal
+from unittest.mock import patch
 
 import pytest
 from samples.accounts import account, act, errors, migration, started, try_again, upcaster
@@ -9,7 +10,8 @@ from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, former, upcast
 from leftfold.actors.errors import ContextMisuse
-from leftfold.actors.machine.upgrade.converting.lost_fields import Losses
+from leftfold.actors.machine.legacy.releases import actor_check
+from leftfold.actors.machine.upgrade.judging.actor_check import ActorCheck
 from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -96,10 +98,16 @@ def test_so_does_a_field_of_a_nested_class(release, field, value):
     assert "Hold.note is gone" in errors(old, new)
 
 
-def test_a_build_that_drops_nothing_looks_at_no_actor(release, monkeypatch):
+@pytest.mark.parametrize(
+    ("options", "check"), [("", actor_check.ActorCheck), ("strict_releases=True", ActorCheck)]
+)
+def test_only_a_build_that_may_drop_something_looks_at_actors(release, options, check):
     fold = started(release(account()), a="self.cents = 1")
-    monkeypatch.delattr(Losses, "count")
-    fold.upgrade(release(account(SAVINGS)).app)
+    with patch.object(check, "examine", autospec=True, side_effect=check.examine) as examine:
+        fold.upgrade(release(account(SAVINGS), options=options).app)
+        assert examine.call_count == 0
+        fold.upgrade(release(account(), options=options).app)
+        assert examine.call_count == 1
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,20 @@
+"""The rules of `App(strict_releases=True)`. A stored value keeps its meaning, and disappears only if
+the build names it or an operator consents.
+
+A verdict depends on declarations, schemas and stored values, and never on source, bytecode or
+samples. Each replay computes it again, so changing one takes a new rule in protocol/rules.py.
+
+strict_judge.py     gives the verdict
+migration_rules.py  which migrations run, and which must have run
+refusals.py         the wording of a refusal
+build_pair.py       the two builds that are compared
+declarations.py     the fields that a build names, and the problems that a field can have
+type_changes.py     what could go wrong with a class, judged by two schemas
+class_change.py     what does go wrong with one stored object
+actor_check.py      applies that to actors
+key_check.py        applies it to their keys
+event_keys.py       applies it to the keys of retained events
+message_check.py    applies it to the rest of the inventory
+former_events.py    applies it to the events that only an earlier build describes
+audit.py            counts what a release drops, also under the frozen rules
+"""

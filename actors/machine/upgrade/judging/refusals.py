@@ -1,0 +1,87 @@
+"""The stored values that stand in the way of a build, and the wording of its refusal."""
+
+from heapq import nsmallest
+
+from attrs import frozen
+
+from ....errors import BuildRefused
+from ....protocol.error_texts import DROPS
+from ....schema.routes import ActorType
+from ..converting.findings import Instances
+from ..inventory import Harm
+from ..report import counted
+from .declarations import GONE, Problem
+
+KEYS_SHOWN_MAX = 5
+ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"
+
+
+@frozen
+class Obstacle:
+    """Stored values that a build would drop or misread."""
+
+    problem: str
+    remedy: str
+    can_be_dropped: bool = True
+    """Whether an operator's consent lifts it."""
+
+
+def refusal_for(obstacles: list[Obstacle], *, is_rollback: bool) -> BuildRefused:
+    """The error for these obstacles. It asks for consent only if that would lift them all."""
+    firm = [each for each in obstacles if not each.can_be_dropped]
+    shown = firm or obstacles
+    verdict = "it cannot read stored values as they were meant" if firm else DROPS
+    problems = "; ".join(each.problem for each in shown)
+    remedy = "; ".join(dict.fromkeys(each.remedy for each in shown))
+    if is_rollback and not firm:
+        remedy = ROLLBACK_REMEDY
+    return BuildRefused(f"{verdict}: {problems}. {remedy[0].upper()}{remedy[1:]}")
+
+
+def holding(problem: Problem, count: int, noun: str) -> str:
+    """Say how many things have a problem."""
+    if not problem.name:  # It is about a whole message.
+        return f"{problem}, and has {counted(count, noun)}"
+    verb = "holds" if count == 1 else "hold"
+    if problem.change == GONE:
+        return f"{problem}, and {counted(count, noun)} {verb} a value in it"
+    return f"{problem}, and {counted(count, noun)} {verb} such a value"
+
+
+def some_keys(actor: ActorType, keys: Instances) -> str:
+    """Name a few actors. The choice does not depend on the order in which they were examined."""
+    shown = [repr(actor.decode_key(key)) for key in nsmallest(KEYS_SHOWN_MAX, keys)]
+    others = " and others" if len(keys) > len(shown) else ""
+    return f"{actor.name} {', '.join(shown)}{others}"
+
+
+def declaring(problem: Problem) -> str:
+    """The remedy for a problem that a declaration settles."""
+    assert problem.declaration
+    if problem.harm is Harm.MISREAD:
+        return f"once the upcaster converts {problem.name}, write {problem.declaration}"
+    dropping = f"to drop it, write {problem.declaration}"
+    if not problem.name:
+        method = problem.owner.rpartition(".")[2]
+        return f'if {method} was renamed, give the new method was="{method}"; {dropping}'
+    if problem.change != GONE:
+        return f"return {problem.name} from the upcaster, under that name; or {dropping}"
+    name = problem.name
+    return f'if {name} was renamed, annotate the new field with Was("{name}"); {dropping}'
+
+
+def upcasting(problem: Problem, class_name: str, version: int) -> str:
+    """The remedy for a value that a class of this version cannot read as it was meant."""
+    naming = f', reinterprets=["{problem.subject}"]' if problem.harm is Harm.MISREAD else ""
+    return (
+        "keep it as it was (a renamed member of an enum needs an alias, OLD = NEW), or give "
+        f"{class_name} version={version + 1} and an @upcast(from_version={version}{naming})"
+    )
+
+
+def removing_class(name: str) -> str:
+    """The remedy for an actor class that is gone."""
+    return (
+        f'if it was renamed, give the new class was="{name}"; to drop its actors, write '
+        f'App(..., removed=["{name}"])'
+    )

@@ -1,0 +1,411 @@
+"""Decides whether a strict build may take over the state. judge_protocol.py describes its steps.
+
+It goes through the actors and the inventory, and looks at values only where a class has changed in a
+way that could harm them. A *fault* always refuses the build. An *obstacle* is a problem of stored
+values that the build has not named, and an operator's consent lifts those that only drop something.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager
+from functools import cached_property
+from typing import Any
+
+from attrs import evolve
+
+from ....context import CancelTimer, Lifetime, Output
+from ....errors import BuildRefused
+from ....machine_state.jobs import StoredJob
+from ....machine_state.pending_effects import EFFECT, decode_effect
+from ....machine_state.state import UNKNOWN_FINGERPRINT, State
+from ....machine_state.timers import Timer
+from ..converting.build_change import Actors, as_written
+from ..converting.findings import Check, Findings, Instances
+from ..converting.lost_fields import Losses
+from ..converting.removed_fields import strip_removed_fields
+from ..inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
+from ..judge_protocol import PendingTimer
+from ..report import Drop, counted
+from .actor_check import ActorCheck
+from .audit import drops_of_actors, drops_of_messages
+from .build_pair import BuildPair
+from .declarations import GONE, Problem, removal_of
+from .event_keys import events_with_harmed_keys, key_types_to_remember
+from .former_events import FormerEvents
+from .key_check import KEY, KEY_REMEDY, KeyCheck
+from .message_check import Harmed, MessageCheck
+from .migration_rules import MigrationRules
+from .refusals import (
+    Obstacle,
+    declaring,
+    holding,
+    refusal_for,
+    removing_class,
+    some_keys,
+    upcasting,
+)
+
+
+class StrictJudge:
+    """The judge of one release or rollback."""
+
+    def __init__(
+        self, builds: BuildPair, state: State, may_drop: bool, dropped_classes: Collection[str]
+    ) -> None:
+        """`dropped_classes`: the classes whose actors an operator wants a rollback to drop."""
+        self.old = builds.old
+        self.new = builds.new
+        self.state = state
+        self.may_drop = may_drop
+        self.dropped: list[str] = []
+        self.given_up: list[str] = []
+        self._builds = builds
+        self._is_rollback = builds.is_rollback
+        self._dropped_classes = dropped_classes
+        self._missing_types = {
+            id: actor
+            for id, actor in sorted(self.old.actor_types.items())
+            if id not in self.new.actor_types and not actor.is_keyless
+        }
+        self._migrations = MigrationRules(builds, state)
+        self._messages = MessageCheck(builds, state)
+        self._former_events = FormerEvents(builds.old_classes, builds.new_classes, self.new, state)
+        self._aside: dict[int, PendingTimer] = {}
+        """The timers that the new build cannot take, by id, while they are not in the state."""
+        self._to_give_up: list[tuple[Part, Any]] = []
+
+    @property
+    def pending(self) -> list[str]:
+        return self._migrations.pending
+
+    @property
+    def compares_types(self) -> bool:
+        return False
+
+    @cached_property
+    def checks(self) -> dict[int, Check]:
+        checks: dict[int, Check] = {}
+        for id in sorted(self.old.actor_types.keys() & self.new.actor_types.keys()):
+            before = self.old.actor_types[id]
+            after = self.new.actor_types[id]
+            keys = KeyCheck.between(before, after)
+            if id in self._builds.changed["actor"] or keys:
+                change = self._builds.actor_change(id)
+                check = ActorCheck(before, after, self.new, change, keys, bool(self.pending))
+                if change.risks or check.converts or keys:
+                    checks[id] = check
+        return checks
+
+    @cached_property
+    def losses(self) -> dict[int, Losses]:
+        old = self._builds.old_classes.schema
+        new = self._builds.new_classes.schema
+        return {
+            id: Losses(old, new, old["actors"][str(id)], new["actors"][str(id)])
+            for id in self.checks
+            if self.old.actor_types[id].version == self.new.actor_types[id].version
+        }
+
+    def converting(self) -> AbstractContextManager[None]:
+        return self._builds.converting()
+
+    # The steps
+
+    def judge(self, prepared: Mapping[int, Findings]) -> dict[int, Actors]:
+        self._drop_operators_classes()
+        self.judge_code()
+        converted: dict[int, Actors] = {}
+        for id, check in self.checks.items():
+            if id in prepared:
+                check.findings = prepared[id]
+            elif instances := self.state.actors.get(id):
+                with self.converting():
+                    passed = check.examine(
+                        as_written(self.old.actor_types[id], instances, self.state)
+                    )
+                if check.converts:
+                    converted[id] = Actors(passed, {}, untracked=passed)
+        obstacles = [*self._actor_obstacles(), *self._message_obstacles()]
+        if not self.pending:
+            obstacles += self._unconverted_timers(())
+        self.dropped += self._overcome(obstacles)
+        return converted
+
+    def judge_code(self) -> None:
+        classes = filter(None, map(self._fault_of_class, sorted(self.old.actor_types)))
+        _refuse_for([*classes, *self._unawaited_effects(), *self._migrations.faults()])
+
+    def judge_actors(self) -> None:
+        self._overcome(list(self._actor_obstacles()))
+
+    def judge_migrations(self, outputs: Iterable[Output]) -> None:
+        """Raises BuildRefused if the migrations with these outputs must be rolled back."""
+        outputs = list(outputs)
+        started = [output for output in outputs if isinstance(output, StoredJob)]
+        _refuse_for(list(self._migrations.faults_after(started)))
+        self.dropped += self._overcome(list(self._unconverted_timers(outputs)))
+
+    def state_to_convert(self) -> State:
+        state = self.state
+        gone = self._missing_types
+        return evolve(
+            state,
+            actors={id: each for id, each in state.actors.items() if id not in gone},
+            actors_count=state.actors_count - sum(len(state.actors.get(id, ())) for id in gone),
+            quarantined={who: why for who, why in state.quarantined.items() if who[0] not in gone},
+        )
+
+    def finish(self, state: State) -> None:
+        assert state is not self.state, "a refusal must find the old state as it was"
+        for part, thing in self._to_give_up:
+            if part.give_up is not None:
+                part.give_up(state, thing)
+        strip_removed_fields(
+            state, self._builds.old_classes.schema, self._builds.new_classes.schema
+        )
+        if self._missing_types:
+            for name in [name for name, _ in state.creations if name[0] in self._missing_types]:
+                state.creations.remove(name)
+        state.fingerprints.update(self._fingerprints())
+        state.former_events = self._former_events.after_switch()
+        state.former_keys = key_types_to_remember(self.old, self.new, self.state)
+        self._migrations.record(state)
+
+    def drops(self) -> Iterator[Drop]:
+        """Yield what the release drops, as far as `judge` has come."""
+        for id, actor in self._missing_types.items():
+            if instances := self.state.actors.get(id):
+                name = actor.cls.__name__
+                declaration = removal_of(name, self._builds.new_classes.schema)
+                yield Drop(name, len(instances), "actor", name in self._builds.removed, declaration)
+        for id, check in self.checks.items():
+            yield from drops_of_actors(self.old.actor_types[id].name, check.findings.holders)
+        yield from drops_of_messages(self._messages, with_methods=True)
+
+    def _overcome(self, obstacles: list[Obstacle]) -> list[str]:
+        """Return what the operator's consent drops. Raises if any obstacle remains."""
+        if all(self.may_drop and each.can_be_dropped for each in obstacles):
+            return [each.problem for each in obstacles]
+        raise refusal_for(obstacles, is_rollback=self._is_rollback)
+
+    # Classes
+
+    def _drop_operators_classes(self) -> None:
+        """Set aside the timers and effects of the actors that an operator drops."""
+        ids = {actor.name: id for id, actor in self._missing_types.items()}
+        timers = self.state.timers.by_id
+        for name in dict.fromkeys(self._dropped_classes):
+            if name not in ids:
+                raise BuildRefused(
+                    f"--drop-actors takes a class that only the active build has, and {name} is none"
+                )
+            self.dropped.append(counted(len(self.state.actors.get(ids[name], ())), f"{name} actor"))
+            if any(actor_type == ids[name] for _, actor_type in timers.kinds()):
+                self._set_aside([each for each in timers.values() if each.actor_type == ids[name]])
+
+    def _fault_of_class(self, id: int) -> str:
+        actor = self.old.actor_types[id]
+        heir = self.new.actor_types.get(id)
+        instances = self.state.actors.get(id)
+        if not instances or actor.is_keyless:
+            return ""
+        if heir is None:
+            if actor.cls.__name__ in self._builds.removed or actor.name in self._dropped_classes:
+                return ""
+            remedy = removing_class(actor.cls.__name__)
+            if self._is_rollback:
+                remedy = f"to drop them, run `leftfold upgrade --back --drop-actors {actor.name}`"
+            actors = counted(len(instances), "actor")
+            return f"it lacks the class {actor.name}, which has {actors}: {remedy}"
+        if heir.key is not actor.key:
+            remedy = "" if self._is_rollback else f": {KEY_REMEDY}"
+            return f"the keys of {actor.name} have another type in it{remedy}"
+        if heir.version < actor.version and id not in self.state.fingerprints:
+            return self._version_has_risen(id)
+        if heir.versions.oldest > actor.version:
+            return (
+                f"the actors of {actor.name} have version {actor.version}, which it no longer reads: "
+                f"write oldest={actor.version}, and keep the upcasters from there on"
+            )
+        return ""
+
+    def _version_has_risen(self, id: int) -> str:
+        actor = self.old.actor_types[id]
+        cause = f"an upcaster or a command has written actors of version {actor.version}"
+        if self.state.fingerprints.get(id) == UNKNOWN_FINGERPRINT:
+            cause = (
+                "since a quarantine it is unknown whether its actors still have their old values"
+            )
+        return f"{actor.name} has version {self.new.actor_types[id].version} in it, and {cause}"
+
+    def _unawaited_effects(self) -> Iterator[str]:
+        gone = self.old.results.keys() - self.new.results.keys()
+        timers = timers_with(self.state, {EFFECT} if gone else ())
+        counts = Counter(
+            (timer.actor_type, decode_effect(timer.body).message_id) for timer in timers
+        )
+        for waiting in sorted(gone & counts.keys()):
+            route = self.old.results[waiting]
+            effects = counted(counts[waiting], "pending effect")
+            yield (
+                f"{route.actor.name} has {effects} of the class {route.message.__qualname__}, and no "
+                "method for it: keep the class and the method until `leftfold effects` lists none"
+            )
+
+    # Actors
+
+    def _actor_obstacles(self) -> Iterator[Obstacle]:
+        for id, check in self.checks.items():
+            findings = check.findings
+            is_lowered = self.new.actor_types[id].version < self.old.actor_types[id].version
+            is_written = findings.fingerprint != self.state.fingerprints.get(id)
+            if is_lowered and findings.hashes and is_written:
+                raise BuildRefused(self._version_has_risen(id))
+            for problem in sorted(findings.holders):
+                if not problem.is_named:
+                    yield self._actor_obstacle(id, problem, findings.holders[problem])
+
+    def _actor_obstacle(self, id: int, problem: Problem, holders: Instances) -> Obstacle:
+        actor = self.old.actor_types[id]
+        heir = self.new.actor_types[id]
+        sentence = holding(problem, len(holders), f"{actor.name} actor")
+        if problem.is_loss:
+            return Obstacle(sentence, declaring(problem))
+        has_text_keys = actor.has_text_keys or heir.has_text_keys
+        if has_text_keys and (problem.owner, problem.name) == (actor.name, KEY):
+            remedy = "delete these actors, and try again" if self._is_rollback else KEY_REMEDY
+        elif self._is_rollback:
+            remedy = "change these actors with commands or `leftfold set`, and try again"
+        elif problem.declaration:
+            remedy = declaring(problem)
+        else:
+            remedy = upcasting(problem, heir.name, actor.version)
+        return Obstacle(f"{sentence} ({some_keys(actor, holders)})", remedy, can_be_dropped=False)
+
+    def _fingerprints(self) -> Iterator[tuple[int, int]]:
+        """Yield the items of `State.fingerprints` for the new build."""
+        in_quarantine = {actor_type for actor_type, _ in self.state.quarantined}
+        for id, check in self.checks.items():
+            if self.new.actor_types[id].version <= self.old.actor_types[id].version:
+                continue
+            if id in in_quarantine:
+                yield id, UNKNOWN_FINGERPRINT
+            elif len(check.findings.hashes) == len(self.state.actors.get(id, ())):
+                yield id, check.findings.fingerprint
+
+    # Messages
+
+    def _message_obstacles(self) -> Iterator[Obstacle]:
+        yield from self._obstacles_in(TIMERS, self._timers_to_name())
+        for part in PARTS:
+            if part is TIMERS:
+                continue
+            harmed = list(self._unsettled(part))
+            if part in (EVENTS, HELD_EVENTS):
+                yield from self._event_key_obstacles(part)
+                with self.converting():
+                    harmed += self._former_events.misread(part, besides=harmed)
+            self._to_give_up += ((part, thing) for thing, _ in harmed)
+            obstacles = self._obstacles_in(part, harmed)
+            if part.stake is Stake.SPARE:
+                self.given_up += (each.problem for each in obstacles)
+            else:
+                yield from obstacles
+
+    def _unsettled(self, part: Part) -> Iterator[Harmed]:
+        """Yield the things in a part that have problems which no declaration settles."""
+        for thing, problems in self._messages.harmed(part):
+            if left := {each for each in problems if not (each.is_named and _can_name(each, part))}:
+                yield thing, left
+
+    def _event_key_obstacles(self, part: Part) -> Iterator[Obstacle]:
+        harms = self._messages.harms_to(part)
+        harmed = list(events_with_harmed_keys(self.old, self.new, self.state, part, harms))
+        self._to_give_up += ((part, slot) for slot, _ in harmed)
+        remedy = f"keep the type of the key until no such {part.noun} is left"
+        return self._obstacles_in(evolve(part, remedy=remedy), harmed)
+
+    def _obstacles_in(self, part: Part, harmed: Iterable[Harmed]) -> Iterator[Obstacle]:
+        counts = Counter(problem for _, problems in harmed for problem in problems)
+        for problem, count in sorted(counts.items()):
+            if self._is_rollback:
+                remedy = f"wait until no such {part.noun} is left"
+            else:
+                remedy = declaring(problem) if _can_name(problem, part) else part.remedy
+            can_be_dropped = problem.is_loss or part.stake is not Stake.UNDER_WAY
+            yield Obstacle(holding(problem, count, part.noun), remedy, can_be_dropped)
+
+    # Timers
+
+    def _timers_to_name(self) -> Iterator[Harmed]:
+        """Yield the problems that need a declaration, even if a migration takes their timers."""
+        for timer, problems in self._unsettled(TIMERS):
+            yield timer, {problem for problem in problems if problem.declaration}
+
+    def _unconverted_timers(self, outputs: Iterable[Output]) -> Iterator[Obstacle]:
+        """The other problems, of the timers that the migrations with these outputs have left."""
+        cancelled = set[tuple[object, int, bytes]]()
+        deleted = set[tuple[int, bytes]]()
+        for output in outputs:
+            if type(output) is CancelTimer:
+                cancelled.add((output.id, output.actor_type, output.key))
+            elif type(output) is Lifetime and not output.begins:
+                deleted.add((output.actor_type, output.key))
+        left = (
+            (timer, {problem for problem in problems if not problem.declaration})
+            for timer, problems in self._messages.harmed(TIMERS)
+            if (timer.id, timer.actor_type, timer.key) not in cancelled
+            and (timer.actor_type, timer.key) not in deleted
+        )
+        return self._obstacles_in(TIMERS, left)
+
+    def set_timers_aside(self) -> None:
+        harmed = self._messages.harmed(TIMERS)
+        self._set_aside([timer for timer, problems in harmed if not all(map(_can_run, problems))])
+
+    def _set_aside(self, timers: list[Timer]) -> None:
+        for timer in timers:
+            assert timer.id not in self._aside
+            self._aside[timer.id] = self.with_details(timer)
+            self.state.timers.take(timer.id)
+
+    def restore_timers(self) -> None:
+        timers = self.state.timers
+        for id, pending in self._aside.items():
+            timers.restore(pending.timer)
+            if pending.parked is not None:
+                timers.parked[id] = pending.parked
+            if pending.schedule is not None:
+                timers.schedules[id] = pending.schedule
+        self._aside.clear()
+
+    def with_details(self, timer: Timer) -> PendingTimer:
+        timers = self.state.timers
+        id = timer.id
+        return self._aside.get(id) or PendingTimer(
+            timer, timers.parked.get(id), timers.schedules.get(id)
+        )
+
+    def timers_with(self, messages: Collection[int]) -> list[Timer]:
+        aside = (pending.timer for pending in self._aside.values())
+        return [*timers_with(self.state, messages), *(t for t in aside if t.message_id in messages)]
+
+
+def _refuse_for(faults: list[str]) -> None:
+    if faults:
+        raise BuildRefused("; ".join(faults))
+
+
+def _can_name(problem: Problem, part: Part) -> bool:
+    """Whether a declaration settles this problem in this part of the state."""
+    if not problem.declaration:
+        return False
+    if not problem.name:  # A job or a will without its method is left to an operator.
+        return part is TIMERS
+    # A retry refuses an unknown field, and a stored answer would show a default in its place.
+    return problem.is_upcast or part.stake is not Stake.SPARE
+
+
+def _can_run(problem: Problem) -> bool:
+    """Whether the new build can run a timer despite this problem."""
+    return problem.is_loss or (problem.is_named and problem.change != GONE)

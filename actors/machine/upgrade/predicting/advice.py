@@ -1,0 +1,46 @@
+"""Warnings about an app's releases. None of them refuses a build, or changes an exit code."""
+
+from ....app import App
+from ....app_warnings import warn
+from ....schema.compatibility import compare
+from ..report import ReleaseReport
+from ..stored_classes import changed_classes
+
+SWITCH = (
+    "This app has upcasters, migrations or removals, and leftfold guesses from its code which stored "
+    "values a release may drop. Write App(..., strict_releases=True), so that a release drops only what "
+    "it names. That works in any release, and `leftfold schema check` prints what else to add."
+)
+
+
+def advice_for(app: App) -> list[str]:
+    """What the author should change, whichever build is active."""
+    advice = [f"{sentence}." for sentence in app.stray_migrations()]
+    if not app.strict_releases and (app.migrations or app.removed or app.has_upcasters):
+        advice.append(SWITCH)
+    return advice
+
+
+def warnings_in(report: ReleaseReport) -> list[str]:
+    """What the author should know about a release that has taken effect."""
+    undeclared = (
+        f"The release drops {drop}, without declaring that. If it is intended, write "
+        f"{drop.declaration}."
+        for drop in report.undeclared
+    )
+    return [*undeclared, *report.warnings]
+
+
+def warn_of_broken_methods(old: App, new: App) -> None:
+    """Call it when `new` has become active."""
+    for change in compare(old.shared_schema(), new.shared_schema(), only=changed_classes(old, new)):
+        was = (old.commands | old.queries).get(change.id)
+        if change.breaks and change.kind == "message" and was and not was.method.internal:
+            now = (new.commands | new.queries).get(change.id, was)
+            warn(
+                "W206",
+                f"The new build breaks older clients. {change.sentence.removesuffix('.')}",
+                "Otherwise update every client that calls it",
+                at=now.method.function,
+                about=change.sentence,
+            )

@@ -1,0 +1,106 @@
+"""Looks for the mistakes in a strict build that only its code, or a trial on samples, can show.
+
+These are guesses, so no entry depends on them. The leader asks before it proposes a build, and puts
+an objection into the log as a plain refusal, which replays without any rule.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from itertools import islice
+
+from ....app import App
+from ....codec.integers import decode_any, encode
+from ....errors import ActorsError, UpcastFailed
+from ....machine_state.state import AppliedMigration, State
+from ....protocol.build_record import BuildRecord
+from ....protocol.rules import Rules
+from ....schema.compatibility import Incompatibility
+from ....schema.field_compatibility import Schema
+from ....versions import Fields
+from ...legacy.releases import upcaster_trials
+from ...legacy.releases.frozen_schema import classes_of
+from ...legacy.releases.meanings import Intent, Meanings
+from ...legacy.releases.migration_code import applied_by, described, repeated_migration
+from ...legacy.releases.version_9 import SAMPLE_BYTES_MAX
+from ..activation import Upgradable
+from ..converting.build_change import ids_with
+from ..converting.findings import converting
+from ..judging.declarations import Declarations
+from ..stored_classes import StoredClasses
+
+
+def objection_to(machine: Upgradable, record: BuildRecord) -> str:
+    """Why this build should not be proposed; empty if there is no reason, or it is not strict."""
+    if machine.load is None or machine.build is None:
+        return ""
+    old, state, rules = machine.app, machine.state, Rules(record.rules)
+    schema = old.shared_schema()  # Each build is described while its own modules are loaded.
+    try:
+        new = machine.load(record)
+        if new.written is old.written or not new.is_strict_under(rules):
+            return ""
+        new = new.numbered(ids_with(new, old, state))
+        upcaster_trials.try_upcasters(old, new, rules)
+        found = [
+            *faulty_upcasters(schema, new, partial(_some_actors, old, state, rules)),
+            *repeated_migrations(new, state.ids, applied_by(old, state)),
+        ]
+        return "; ".join([*(each.sentence for each in found), *new.stray_migrations()])
+    except UpcastFailed as objection:
+        return str(objection)
+    except ActorsError:  # The entry refuses the build for it.
+        return ""
+    finally:
+        machine.load(machine.build)
+
+
+def faulty_upcasters(
+    old: Schema, new: App, stored_actors: Callable[[int], list[Fields]] | None = None
+) -> Iterator[Incompatibility]:
+    """Yield the upcasters that keep state, invent a field, or leave out a nested one."""
+    named = set(new.removed)
+    for _, _, versions in classes_of(new):
+        named |= Declarations.of(new.removed, versions, 0).drops
+    yield from upcaster_trials.impure_upcasters(old, new, stored_actors)
+    yield from upcaster_trials.invented_fields(old, new, _field_names(frozenset(named)))
+    yield from _nested_fields_left_out(old, new)
+
+
+def repeated_migrations(
+    new: App, ids: Mapping[str, int], applied: Mapping[str, AppliedMigration]
+) -> Iterator[Incompatibility]:
+    """Yield the new migrations that seem to be applied ones under another name."""
+    for name in new.migrations_after(ids):
+        migration = described(new, new.migrations[name])
+        if problem := repeated_migration(new, name, migration, applied):
+            yield Incompatibility("message", new.ids[name], True, problem)
+
+
+def _nested_fields_left_out(old: Schema, new: App) -> Iterator[Incompatibility]:
+    new_classes = StoredClasses(new.shared_schema(), new)
+    for kind, id, versions in classes_of(new):
+        was = StoredClasses(old).find(f"{kind}s", id)
+        now = new_classes.find(f"{kind}s", id)
+        if not (was and now and versions.oldest <= was.body["version"] < versions.current):
+            continue
+        drops = _field_names(Declarations.of(new.removed, versions, was.body["version"]).drops)
+        meanings = Meanings(was, now, Intent(drops, drops), may_rename=False)
+        samples = upcaster_trials.upcast_samples(old, was.body, versions)
+        for problem in sorted({each for sample in samples for each in meanings.problems(*sample)}):
+            if problem.is_loss and not problem.is_removal and problem.owner != was.name:
+                line = f'@upcast(..., drops=["{problem.owner}.{problem.name}"])'
+                sentence = f"{problem} of {now.name}: return it, or to drop it, write {line}"
+                yield Incompatibility(kind, id, True, sentence)
+
+
+def _field_names(names: frozenset[str]) -> frozenset[str]:
+    return frozenset(name.rpartition(".")[2] for name in names)
+
+
+def _some_actors(app: App, state: State, rules: Rules, actor_type: int) -> list[Fields]:
+    """The plain values of up to two actors, for an upcaster that rejects made-up ones."""
+    instances = state.actors.get(actor_type) or {}
+    keys = [key for key in islice(instances, 2) if (actor_type, key) not in state.quarantined]
+    with converting(app.shared_schema(), rules, sorts_sets=app.sorts_sets(rules)):
+        bodies = [encode(instances[key]) for key in keys]
+    return [decode_any(body) for body in bodies if len(body) <= SAMPLE_BYTES_MAX]

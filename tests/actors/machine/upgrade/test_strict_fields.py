@@ -1,0 +1,278 @@
+"""A strict release drops only what it names, and each refusal prints the line to add."""
+
+import pytest
+from samples.accounts import account, act, errors, migration, refusal, started, try_again, upcaster
+from samples.releases import release, strict  # noqa: F401 (fixtures)
+
+from leftfold import DefinitionError
+from leftfold.actors.machine.legacy.releases import migration_code
+from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
+from leftfold.testing import AppWarning, ReleaseWarning, UpgradeRefused
+
+# ruff: noqa: F811 (tests take those fixtures)
+pytestmark = pytest.mark.filterwarnings("ignore:W206")
+
+NOTE = "note: str = ''"
+HOLD = "@dataclass(frozen=True)\nclass Hold:\n    id: int\n    {}\n"
+STATUS = "class Status(Enum):\n    {}\n"
+REMIND = "    @timer\n    def remind(self{}) -> None:\n        self.cents += 1\n"
+SET_TIMER = "self.context.set_timer({}, after=timedelta(seconds=5))"
+
+
+def drops(fold):
+    return [(str(drop), drop.is_declared) for drop in fold.machine.release.drops]
+
+
+def upcast_account(fields, code, options=""):
+    return account(fields, upcaster(code, options=options), ", version=1")
+
+
+def test_a_field_goes_only_by_name(strict):
+    old = strict(account(NOTE))
+    fold = started(old, a="self.note = 'a'", b="self.note = 'b'", c="self.cents = 1")
+    unnamed = strict(account() + migration("read", "former(each).note"))
+    line = 'class Account(Actor[...], removed=["note"])'
+    assert line in refusal(fold, unnamed)
+    assert line in errors(old, unnamed)
+    assert drops(fold) == [("Account.note, in 2 Account actors", False)]
+    assert not fold.machine.release.changes_values
+
+    named = strict(account(options=', removed=["note"]'))
+    assert not errors(old, named)
+    fold.upgrade(named.app)
+    assert drops(fold) == [("Account.note, in 2 Account actors", True)]
+    assert fold.machine.release.changes_values
+    fold.check_replay()
+
+
+def test_a_field_with_only_defaults_needs_a_name_only_in_the_schema_check(strict):
+    old, new = strict(account(NOTE)), strict(account())
+    fold = started(old, a="self.cents = 1")
+    fold.upgrade(new.app)
+    assert not fold.machine.release.changes_values
+    assert "Account.note is gone" in errors(old, new)
+
+
+def test_an_operator_can_drop_a_field(strict):
+    fold = started(strict(account(NOTE)), a="self.note = 'a'")
+    refusal(fold, strict(account()))
+    try_again(fold, drop_values=True)
+    assert not fold.machine.refused_build
+    assert drops(fold) == [("Account.note, in 1 Account actor", False)]
+
+
+def test_a_name_gives_no_consent_to_a_rollback(strict):
+    fold = started(strict(account(options=', removed="note"')))
+    new = strict(account(NOTE))
+    fold.upgrade(new.app)
+    act(fold, new, "a", "self.note = 'a'")
+    with pytest.raises(UpgradeRefused, match="--back --drop-values"):
+        fold.roll_back()
+    fold.roll_back(drop_values=True)
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        ("x: Hold | None = None", "Hold(1, 'a')"),
+        ("x: dict[str, list[Hold]] = {}", "{'k': [Hold(1), Hold(2, 'a')]}"),
+        ("x: tuple[int, Hold] | None = None", "(1, Hold(1, 'a'))"),
+        ("x: frozenset[Hold] = frozenset()", "frozenset([Hold(1, 'a')])"),
+    ],
+)
+def test_a_nested_field_is_named_in_the_app(strict, field, value):
+    old = strict(HOLD.format(NOTE) + account(field))
+    fold = started(old, a=f"self.x = {value}")
+    source = HOLD.format("") + account(field, options=', removed=["note"]')
+    assert 'App(..., removed=["Hold.note"])' in refusal(fold, strict(source))
+    named = strict(source, options='removed=["Hold.note"]')
+    fold.upgrade(named.app)
+    assert not errors(old, named)
+
+
+@pytest.mark.parametrize(
+    ("hold", "fields", "code", "option"),
+    [
+        (NOTE, "x: Hold | None = None", "del fields['note']", 'drops=["note"]'),
+        (NOTE, f"x: Hold | None = None; {NOTE}", "del fields['note']", 'drops=["note"]'),
+        (
+            NOTE,
+            "x: Hold | None = None; memo: Annotated[str, Was('note')] = ''",
+            "fields = {'cents': 0, 'x': fields['x'], 'memo': fields.get('memo', '')}",
+            'drops=["note"]',
+        ),
+        ("", f"x: Hold | None = None; {NOTE}", "pass", 'drops=["Hold.note"]'),
+        ("", f"x: list[Hold] = []; {NOTE}", "fields['x'] = [fields['x']]", 'drops=["Hold.note"]'),
+        (NOTE, f"x: Hold | None = None; {NOTE}", "del fields['x']['note']", 'drops=["Hold.note"]'),
+        (NOTE, f"x: int = 0; {NOTE}", "fields['x'] = fields['x']['id']", 'reinterprets=["x"]'),
+    ],
+)
+def test_an_upcaster_names_what_it_loses(strict, hold, fields, code, option):
+    old = strict(HOLD.format(NOTE) + account(f"x: Hold | None = None; {NOTE}"))
+    fold = started(old, a="self.note = 'a'; self.x = Hold(1, 'b')")
+    unnamed = strict(HOLD.format(hold) + upcast_account(fields, code))
+    assert option in refusal(fold, unnamed)
+    assert option in errors(old, unnamed)
+    named = strict(HOLD.format(hold) + upcast_account(fields, code, f", {option}"))
+    fold.upgrade(named.app)
+    assert not errors(old, named)
+    fold.check_replay()
+
+
+def test_naming_a_field_does_not_name_its_nested_namesake(strict):
+    old = strict(HOLD.format(NOTE) + account(f"x: Hold | None = None; {NOTE}"))
+    fold = started(old, a="self.x = Hold(1, 'b')")
+    new = HOLD.format("") + upcast_account("x: Hold | None = None", "pass", ', drops=["note"]')
+    assert "Hold.note is gone" in refusal(fold, strict(new))
+
+
+def test_a_skipped_release_loses_nothing_that_its_upcaster_wrote(strict):
+    fold = started(strict(account(NOTE)), a="self.note = 'a'")
+    first = upcaster("fields['memo'] = fields.pop('note')", options=', drops=["note"]')
+    both = first + upcaster("del fields['memo']", version=1)
+    assert "memo is left out" in refusal(
+        fold, strict(account("memo: str = ''", both, ", version=2"))
+    )
+    assert "memo is gone" in refusal(fold, strict(account("", both, ", version=2")))
+    assert "writes 'memo'" in refusal(fold, strict(account("", first, ", version=1")))
+    fold.upgrade(strict(account("", first, ', version=1, removed=["memo"]')).app)
+
+
+@pytest.mark.parametrize(("members", "converted"), [("A = 2; B = 1", 2), ("A = 10; B = 20", 10)])
+def test_a_renumbered_enum_is_named_whatever_the_upcaster_returns(strict, members, converted):
+    field = "status: Status | None = None"
+    fold = started(
+        strict(STATUS.format("A = 1; B = 2") + account(field)), a="self.status = Status.A"
+    )
+    enum, code = STATUS.format(members), f"fields['status'] = {converted}"
+    assert "version=1" in refusal(fold, strict(enum + account(field)))
+    assert 'reinterprets=["status"]' in refusal(fold, strict(enum + upcast_account(field, code)))
+    named = strict(enum + upcast_account(field, code, ', reinterprets=["status"]'))
+    fold.upgrade(named.app)
+    assert fold.actor(named.Account, "a").status is named.Status.A
+
+
+def test_an_unused_member_may_go_and_a_text_may_be_renamed(strict):
+    body = account("status: Status | None = None")
+    old = strict(STATUS.format("A = 'a'; B = 'b'") + body)
+    source = STATUS.format("FIRST = 'a'") + body
+    assert 'removed=["Status.B"]' in errors(old, strict(source))
+    new = strict(source, options='removed=["Status.B"]')
+    assert not errors(old, new)
+    assert "no longer hold Status.B" in refusal(started(old, a="self.status = Status.B"), new)
+    fold = started(old, a="self.status = Status.A")
+    assert "would read" in refusal(fold, strict(STATUS.format("A = 'b'; B = 'a'") + body))
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").status is new.Status.FIRST
+
+
+def test_a_named_class_goes_with_its_timers(strict):
+    lamp = f"class Lamp(Actor[str]):\n    cents: int = 0\n{REMIND.format('')}"
+    old = strict(account() + lamp, "Account, Lamp")
+    fold = started(
+        old, a="self = Lamp.at('x'); self.cents = 1; " + SET_TIMER.format("Lamp.remind()")
+    )
+    line = 'removed=["Lamp"]'
+    assert line in refusal(fold, strict(account()))
+    assert line in errors(old, strict(account()))
+    assert "failed" in refusal(fold, strict(account() + migration("fail", "1 / 0"), options=line))
+
+    named = strict(account(), options=line)
+    assert not errors(old, named)
+    fold.upgrade(named.app)
+    assert drops(fold) == [("Lamp, in 1 actor", True), ("Lamp.remind, in 1 pending timer", True)]
+    assert (fold.machine.state.actors_count, len(fold.machine.state.timers.by_id)) == (1, 0)
+    fold.check_replay()
+
+
+@pytest.mark.parametrize(
+    ("body", "name", "runs"), [("", "remind", 0), (REMIND.format(""), "remind.note", 1)]
+)
+def test_timer_methods_and_their_arguments_are_named(strict, body, name, runs):
+    old = strict(account(body=REMIND.format(", note: str")))
+    fold = started(old, a=SET_TIMER.format("Account.remind('a')"))
+    taking = strict(account(body=body) + migration("take", "take_timers(each, 'remind')"))
+    line = f'removed=["{name}"]'
+    assert line in refusal(fold, taking)
+    assert line in errors(old, taking)
+    named = strict(account(body=body, options=f", {line}"))
+    assert not errors(old, named)
+    fold.upgrade(named.app)
+    fold.advance(seconds=10)
+    assert fold.actor(named.Account, "a").cents == runs
+
+
+def test_a_migration_may_take_the_timers_whose_arguments_change(strict):
+    old = strict(account(body=REMIND.format(", note: str")))
+    fold = started(old, a=SET_TIMER.format("Account.remind('a')"))
+    source = account(body=REMIND.format(", note: int"))
+    assert "1 pending timer" in refusal(fold, strict(source))
+    assert "1 pending timer" in refusal(fold, strict(source + migration("idle", "pass")))
+    fold.upgrade(strict(source + migration("take", "assert take_timers(each, 'remind')")).app)
+
+
+@pytest.mark.parametrize(
+    ("head", "verb", "holder"),
+    [
+        ("@event{}\nclass Sent", "emit", "retained event"),
+        ("@effect{}\nclass Sent(Effect[str])", "start", "pending effect"),
+    ],
+)
+def test_fields_of_events_and_effects_are_named(strict, head, verb, holder):
+    def source(body, options=""):
+        sending = (
+            f"    @command\n    def send(self) -> None:\n        self.context.{verb}(Sent(1))\n"
+        )
+        return f"{head.format(options)}:\n    id: int\n    {body}\n" + account(body=sending)
+
+    old = strict(source(NOTE))
+    fold = started(old, a=f"self.context.{verb}(Sent(1, 'a'))")
+    line = 'removed=["Sent.note"]'
+    assert line in refusal(fold, strict(source("")))
+    assert line in errors(old, strict(source("")))
+    forgetful = source(NOTE + upcaster("del fields['note']"), "(version=1)")
+    assert 'drops=["note"]' in refusal(fold, strict(forgetful))
+    fold.upgrade(strict(source(""), options=line).app)
+    assert drops(fold) == [(f"Sent.note, in 1 {holder}", True)]
+    fold.check_replay()
+
+
+@pytest.mark.parametrize(
+    "name", ["Account", "Account.cents", "Account.y", "Account.remind", "Hold.id"]
+)
+def test_a_removed_name_cannot_be_in_use(strict, name):
+    source = HOLD.format("") + account("x: Annotated[list[Hold], Was('y')] = []", REMIND.format(""))
+    with pytest.raises(DefinitionError, match=f"{name} is listed in `removed`"):
+        strict(source, options=f"removed=[{name!r}]")
+
+
+def test_the_entry_reads_no_code_and_tries_no_sample(strict, monkeypatch):
+    fold = started(strict(account() + migration("first", "pass")), a="self.cents = 7")
+    watched = upcast_account("", "ACTIONS[fields['cents']] = None")
+    new = strict(watched + migration("second", "each.cents += 1"))
+    monkeypatch.setattr("leftfold.actors.testing.objection_to", lambda *_: "")
+    monkeypatch.delattr(migration_code, "dis")
+    monkeypatch.delattr(migration_code, "ast")
+    fold.upgrade(new.app)
+    assert [*new.ACTIONS] == [7]
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        account() + migration("read", "former(each).note"),
+        upcast_account("", "del fields['note']"),
+        upcast_account(NOTE, "del fields['note']"),
+    ],
+)
+def test_another_app_is_warned_of_each_undeclared_loss(release, source):
+    old, new = release(account(NOTE)), release(source)
+    fold = started(old, a="self.note = 'a'", b="self.note = 'b'", c="self.cents = 1")
+    with pytest.warns(ReleaseWarning) as warned:
+        fold.upgrade(new.app)
+    loss, switch = (str(each.message) for each in warned)
+    assert "drops Account.note, in 2 Account actors" in loss
+    assert "strict_releases=True" in switch
+    assert not issubclass(ReleaseWarning, AppWarning)
+    (finding,) = findings_for(to_freeze(None, old.app), new.app)
+    assert "Account.note" in finding.sentence and not finding.breaks
