@@ -5,8 +5,8 @@ message is written with the *oldest* ones, because it outlives its build: older 
 it waits in timers, effects and retained events. So a rename changes no byte of any message. JSON
 has a field under *all* of its names, because nothing tells which one its reader knows.
 
-msgspec knows only the current names, so the others are replaced in the plain values. A process that
-defines no former name pays nothing for this.
+msgspec knows only the current names, so the others are replaced in the plain values. That is slow,
+but most messages never get here: C reads and writes their oldest names (message_codec.py).
 """
 
 from collections.abc import Callable, Iterable

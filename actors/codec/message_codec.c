@@ -34,10 +34,13 @@ static inline PyObject *read_value(struct reader *reader, unsigned int holds)
 }
 
 /* A value nested in this many lists. */
-static PyObject *read_nested(struct reader *reader, unsigned int holds, unsigned int lists)
+static PyObject *read_nested(const struct message_codec *codec, const struct codec_field *field, struct reader *reader,
+                             unsigned int lists)
 {
+    if (!lists && field->form && reader->at < reader->end && *reader->at != 0xc0)
+        return read_typed(reader, field->form, &codec->typed[field - codec->fields]);
     if (!lists)
-        return read_value(reader, holds);
+        return read_value(reader, field->holds);
     const uint8_t *head = next(reader, 1);
     if (!head)
         return NULL;
@@ -46,7 +49,7 @@ static PyObject *read_nested(struct reader *reader, unsigned int holds, unsigned
         return NULL;
     PyObject *list = count <= (uint64_t)(reader->end - reader->at) ? PyList_New((Py_ssize_t)count) : NULL;
     for (uint64_t at = 0; list && at < count; at++) {
-        PyObject *item = read_nested(reader, holds, lists - 1);
+        PyObject *item = read_nested(codec, field, reader, lists - 1);
         if (!item || PyList_SetItem(list, (Py_ssize_t)at, item) < 0)
             Py_CLEAR(list);
     }
@@ -55,9 +58,7 @@ static PyObject *read_nested(struct reader *reader, unsigned int holds, unsigned
 
 PyObject *read_field(const struct message_codec *codec, const struct codec_field *field, struct reader *reader)
 {
-    if (field->form && reader->at < reader->end && *reader->at != 0xc0)
-        return read_typed(reader, field->form, &codec->typed[field - codec->fields]);
-    return read_nested(reader, field->holds, field->lists);
+    return read_nested(codec, field, reader, field->lists);
 }
 
 /* Read the name of a field; NULL: the class has no such field. Usually it is the expected one. */
@@ -143,10 +144,10 @@ size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size
 
 /* Writing */
 
-size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES])
+size_t codec_encode_within(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity)
 {
     uint8_t *at = text;
-    const uint8_t *end = text + CODEC_TEXT_BYTES;
+    const uint8_t *end = text + capacity;
     *at++ = (uint8_t)(0x80 | codec->count);
     for (size_t field_at = 0; field_at < codec->count; field_at++) {
         const struct codec_field *field = &codec->fields[field_at];
@@ -209,21 +210,26 @@ static int set_form(struct message_codec *codec, size_t at, PyObject *descriptio
     return 1;
 }
 
-static int add_field(struct message_codec *codec, PyObject *pair, PyObject *forms)
+static int add_field(struct message_codec *codec, PyObject *pair, PyObject *forms, PyObject *written_names)
 {
     const char *name;
     struct codec_field *field = &codec->fields[codec->count];
     if (!PyArg_ParseTuple(pair, "sI|IO", &name, &field->holds, &field->lists, &field->default_value))
         return 0;
-    size_t length = strlen(name);
+    PyObject *other_name = written_names ? PyDict_GetItemString(written_names, name) : NULL;
+    const char *written = other_name ? PyUnicode_AsUTF8AndSize(other_name, NULL) : name;
+    if (!written)
+        return 0;
+    size_t length = strlen(written);
     if (length > 31) {
         PyErr_SetString(PyExc_ValueError, "a name has at most 31 bytes");
         return 0;
     }
     field->name[0] = (uint8_t)(0xa0 | length);
-    memcpy(field->name + 1, name, length);
+    memcpy(field->name + 1, written, length);
     field->name_bytes = 1 + length;
     Py_XINCREF(field->default_value);
+    codec->has_forms |= field->lists != 0;
     size_t at = codec->count++;
     if (!codec->is_in_dict && !(field->offset = slot_offset(codec->type, name)))
         return 0;
@@ -236,9 +242,10 @@ static int add_field(struct message_codec *codec, PyObject *pair, PyObject *form
 static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
-    PyObject *class, *fields, *forms = NULL;
+    PyObject *class, *fields, *forms = NULL, *written_names = NULL;
     int is_in_dict = 0;
-    if (!PyArg_ParseTuple(arguments, "O!O!|O!p", &PyType_Type, &class, &PyTuple_Type, &fields, &PyDict_Type, &forms, &is_in_dict))
+    if (!PyArg_ParseTuple(arguments, "O!O!|O!pO!", &PyType_Type, &class, &PyTuple_Type, &fields, &PyDict_Type, &forms,
+                          &is_in_dict, &PyDict_Type, &written_names))
         return NULL;
     if (PyTuple_Size(fields) > CODEC_FIELDS_MAX) {
         PyErr_SetString(PyExc_ValueError, "too many fields");
@@ -253,7 +260,7 @@ static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *na
     codec->is_in_dict = is_in_dict;
     for (Py_ssize_t at = 0; at < PyTuple_Size(fields); at++) {
         PyObject *pair = PyTuple_GetItem(fields, at);
-        if (!PyTuple_Check(pair) || !add_field(codec, pair, forms)) {
+        if (!PyTuple_Check(pair) || !add_field(codec, pair, forms, written_names)) {
             if (!PyErr_Occurred())
                 PyErr_SetString(PyExc_TypeError, "a field is a name and what it holds");
             Py_DECREF((PyObject *)codec);
@@ -361,7 +368,7 @@ static PyMethodDef methods[] = {
 
 static PyType_Slot parts[] = {
     {Py_tp_doc, "(class, ((field, what it holds[, lists[, default]]), ...) in the map's order[, {field: form}[, whether "
-                "the fields are in a __dict__]]): reads and writes its messages."},
+                "the fields are in a __dict__[, {field: its name in the map}]]]): reads and writes its messages."},
     {Py_tp_new, plain_new},
     {Py_tp_dealloc, end},
     {Py_tp_traverse, traverse},

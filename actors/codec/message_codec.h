@@ -7,7 +7,7 @@
 #pragma once
 #include "table.h"
 
-enum { CODEC_FIELDS_MAX = 15, CODEC_TEXT_BYTES = 512 };
+enum { CODEC_FIELDS_MAX = 15, CODEC_TEXT_BYTES = 512, CODEC_REPLY_BYTES = 16384 };
 
 /* What a field may hold: a set of these. */
 enum { HOLDS_NONE = 1, HOLDS_BOOL = 2, HOLDS_INT = 4, HOLDS_FLOAT = 8, HOLDS_STR = 16, HOLDS_BYTES = 32 };
@@ -19,7 +19,7 @@ struct typed_field {
     PyObject *name;
     PyObject *owned; /* everything below points into this */
     PyTypeObject *type;
-    PyObject *read; /* ENUM: the members by value. RECORD: its codec. TEXT and MOMENT: a function, as is `write` */
+    PyObject *read; /* ENUM: the members or literals by value. RECORD: its codec. Others: a function, as is `write` */
     PyObject *write;
 };
 
@@ -29,7 +29,7 @@ struct codec_field {
     size_t name_bytes;
     size_t offset; /* of the value in the object */
     unsigned int holds;
-    unsigned int lists;      /* list nesting depth of the values; msgspec writes those */
+    unsigned int lists;      /* list nesting depth of the values */
     PyObject *default_value; /* a plain value, or NULL */
 };
 
@@ -38,7 +38,7 @@ struct message_codec {
     PyTypeObject *type;
     struct message_class *class; /* message_base.h; may be NULL */
     size_t count;
-    int has_forms;  /* writing a message may then allocate objects */
+    int has_forms;  /* or lists. A message may then hold mutable values, and writing it may allocate objects */
     int is_in_dict; /* of a nested record without slots, whose fields have no offsets */
     struct codec_field fields[CODEC_FIELDS_MAX];
     struct typed_field typed[CODEC_FIELDS_MAX]; /* apart, so that plain messages touch less memory */
@@ -77,7 +77,13 @@ PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, s
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
                     unsigned int key_kind, uint64_t hashes[CODEC_FIELDS_MAX]);
 /* Write the body of a message of this class. Returns its length, or 0 to leave it to msgspec. Sets no exception. */
-size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES]);
+size_t codec_encode_within(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity);
+
+static inline size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES])
+{
+    return codec_encode_within(codec, message, text, CODEC_TEXT_BYTES);
+}
+
 /* Check that the fields of an actor hold what a snapshot can keep. An integer in a field for floats becomes a float, as
  * it would in a snapshot. Returns 0 with an exception that names the offending field. */
 int codec_check(const struct message_codec *codec, PyObject *actor);

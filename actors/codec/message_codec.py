@@ -1,8 +1,8 @@
 """Finds the messages that C can read and write itself (message_codec.h), which is faster than
 msgspec.
 
-Their fields hold int, bool, float, str, bytes or None, or lists of these; or else a Decimal, an enum,
-a date, a UUID or a record of such fields. No code of the app runs when a message is decoded. msgspec
+Their fields hold int, bool, float, str, bytes or None; or a Decimal, an enum, a literal, a date, a UUID
+or a record of such fields; or lists of these. No code of the app runs when a message is decoded. msgspec
 still defines the bytes: the order of the fields is taken from what it writes, and it gets every
 message that is unusual in any way.
 """
@@ -12,7 +12,7 @@ from enum import EnumType, Flag, IntEnum
 from functools import lru_cache
 from inspect import getattr_static
 from types import FunctionType, MemberDescriptorType, NoneType, UnionType
-from typing import Annotated, Any, Final, Union, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin, get_type_hints
 
 import attrs
 import msgspec
@@ -45,21 +45,22 @@ Typed = tuple[int, type, object, object]
 @lru_cache(CLASSES_MAX)
 def codec_for(cls: type) -> _native.MessageCodec | None:
     """The codec for the messages of this class; None: msgspec must read and write them."""
-    if cls is NoneType or not is_bare(cls) or former_names_of(cls):
+    if cls is NoneType or not is_bare(cls):
         return None
     return _codec(cls, get_type_hints(cls, include_extras=True))
 
 
 def _codec(
-    cls: type, hints: dict[str, Any], outer: tuple[type, ...] = ()
+    cls: type, hints: dict[str, Any], outer: tuple[type, ...] = (), *, is_row: bool = False
 ) -> _native.MessageCodec | None:
-    """`outer`: the classes in which this one is nested."""
+    """`outer`: the classes in which this one is nested. A row is state, which has the newest names."""
     names, is_in_dict = field_names(cls), cls.__dictoffset__ != 0
     defaults = {} if outer else {field.name: field.default for field in attrs.fields(cls)}
     holds = {name: _described(defaults.get(name, attrs.NOTHING), hints[name]) for name in names}
     forms: dict[str, Typed] = {}
     for name in [name for name in names if not holds[name]]:
-        hint, is_optional = _without_none(hints[name])
+        item, lists = _without_lists(hints[name])
+        hint, is_optional = _without_none(item)
         try:
             form = _form_of(hint, (*outer, cls))
         except Exception:  # noqa: BLE001 (such as a type that is not defined yet; C is optional)
@@ -67,11 +68,14 @@ def _codec(
         if form is None:
             return None
         default = [None] if is_optional and name in defaults and defaults[name] is None else []
-        forms[name], holds[name] = form, (KINDS[NoneType] * is_optional, 0, *default)
+        forms[name], holds[name] = form, (KINDS[NoneType] * is_optional, lists, *default)
     is_stored = _is_dict_entry if is_in_dict else _has_own_slot
     if len(names) > FIELDS_MAX or (forms and vars(cls).get("__union_fields__")):
         return None
-    if any(len(name.encode()) > NAME_BYTES_MAX or not is_stored(cls, name) for name in names):
+    written = {} if is_row else _oldest_names(cls)
+    if any(len(written.get(name, name).encode()) > NAME_BYTES_MAX for name in names):
+        return None
+    if not all(is_stored(cls, name) for name in names):
         return None
     empty = cast(Any, object).__new__(cls)
     for name in names:
@@ -81,7 +85,19 @@ def _codec(
     if set(order) != set(names) or body != msgspec.msgpack.encode(order):
         return None
     fields = tuple((name, *holds[name]) for name in order)
-    return _native.MessageCodec(cls, fields, forms, is_in_dict)
+    return _native.MessageCodec(cls, fields, forms, is_in_dict, written)
+
+
+def _oldest_names(cls: type) -> dict[str, str]:
+    return {name: former[-1] for name, former in former_names_of(cls).items()}
+
+
+def _without_lists(hint: Any) -> tuple[Any, int]:
+    """X and 2 for `list[list[X]]`."""
+    lists = 0
+    while get_origin(hint) is list and len(get_args(hint)) == 1:
+        hint, lists = get_args(hint)[0], lists + 1
+    return hint, lists
 
 
 def _without_none(hint: Any) -> tuple[Any, bool]:
@@ -98,6 +114,10 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
     if hint in LEAVES:
         form, cls = (Form.MOMENT, MOMENT) if hint in MOMENTS else (Form.TEXT, hint)
         return form, cls, msgspec.msgpack.Decoder(hint).decode, msgspec.msgpack.Encoder().encode
+    if get_origin(hint) is Literal:
+        values = get_args(hint)
+        if set(map(type, values)) in ({str}, {int}):
+            return Form.ENUM, values[0].__class__, {value: value for value in values}, None
     if type(hint) is EnumType:
         members = list(cast(Any, hint))
         kinds = {type(cast(object, member._value_)) for member in members}
@@ -116,7 +136,7 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
 
 def _is_passive_record(cls: Any) -> bool:
     """Whether it is a record that msgspec reads and writes as its fields, and runs no code of."""
-    if not is_record(cls) or _native.ActorBase in cls.__mro__ or former_names_of(cls):
+    if not is_record(cls) or _native.ActorBase in cls.__mro__:
         return False
     # msgspec writes whatever is in the __dict__ or the slots of an attrs instance.
     if hasattr(cls, "__attrs_attrs__") and (
@@ -150,7 +170,7 @@ def row_codec(cls: type) -> _native.MessageCodec | None:
         is_row = (
             bool(attrs.fields(cls)) and is_flat and is_bare(cls) and not hasattr(cls, "__del__")
         )
-        return _codec(cls, hints) if is_row else None
+        return _codec(cls, hints, is_row=True) if is_row else None
     except Exception:  # noqa: BLE001 (such as a type that is not defined yet; rows are optional)
         return None
 
@@ -164,9 +184,7 @@ def _has_own_slot(cls: type, name: str) -> bool:
 def _described(default: object, hint: Any) -> tuple[Any, ...]:
     """What a field holds, its list nesting depth, and its default if that is a plain value. Empty
     if C cannot read it."""
-    lists = 0
-    while get_origin(hint) is list and len(get_args(hint)) == 1:
-        hint, lists = get_args(hint)[0], lists + 1
+    hint, lists = _without_lists(hint)
     kinds = kinds_of(hint)
     known = [default] if type(default) in KINDS else []
     return (kinds, lists, *known) if kinds else ()

@@ -137,13 +137,23 @@ static inline int write_name(uint8_t **at, const uint8_t *end, const struct code
 
 /* typed_values.c */
 int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct typed_field *field, PyObject *value);
+int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *list,
+               unsigned int lists);
 
-/* The value of the codec's field with this number; NULL: it is not set. */
+/* A value of the codec's field with this number, nested in this many lists; NULL: it is not set. */
+static inline int write_nested(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number,
+                               PyObject *value, unsigned int lists)
+{
+    if (lists)
+        return write_list(at, end, codec, number, value, lists);
+    enum form form = codec->fields[number].form;
+    if (form && value && Py_TYPE(value) == codec->typed[number].type && !kind_of(value)) /* a literal is plain */
+        return write_typed(at, end, form, &codec->typed[number], value);
+    return write_value(at, end, value);
+}
+
 static inline int write_field_value(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number,
                                     PyObject *value)
 {
-    enum form form = codec->fields[number].form;
-    if (form && value && Py_TYPE(value) == codec->typed[number].type)
-        return write_typed(at, end, form, &codec->typed[number], value);
-    return write_value(at, end, value);
+    return write_nested(at, end, codec, number, value, codec->fields[number].lists);
 }

@@ -1,4 +1,4 @@
-/* The values of message_codec.h that are not plain: decimals, enums, dates, UUIDs and nested records.
+/* The values of message_codec.h that are not plain: decimals, enums, dates, UUIDs, nested records and lists.
  *
  * Only an instance of exactly the declared class is written, and only the form that msgspec writes is read. No code of
  * the app runs here, so whatever is declined can go to msgspec afterwards as if nothing had happened.
@@ -187,6 +187,20 @@ static int write_record(uint8_t **at, const uint8_t *end, const struct message_c
                                         : get_dict_field(record, codec->typed[number].name, (Py_ssize_t)number + 1);
         done = write_name(at, end, field) && write_field_value(at, end, codec, number, value);
     }
+    return done;
+}
+
+int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *list,
+               unsigned int lists)
+{
+    if (!list || !PyList_Check(list))
+        return write_value(at, end, list);
+    Py_ssize_t count = Py_SIZE(list);
+    int done = count <= end - *at && write_array_head(at, end, (size_t)count);
+    Py_INCREF(list); /* an allocation may run finalizers, which may replace or shorten it */
+    for (Py_ssize_t item = 0; done && item < count; item++)
+        done = item < Py_SIZE(list) && write_nested(at, end, codec, number, PyList_GetItem(list, item), lists - 1);
+    Py_DECREF(list);
     return done;
 }
 

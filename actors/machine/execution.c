@@ -285,7 +285,7 @@ struct encoded {
     const uint8_t *text; /* points into `new_text` or `buffer` */
     size_t length;
     PyObject *new_text;
-    uint8_t buffer[CODEC_TEXT_BYTES];
+    uint8_t buffer[CODEC_REPLY_BYTES];
 };
 
 /* Look up the id and codec of this reply's class. Returns 0 with an exception if the class was not declared. */
@@ -321,7 +321,8 @@ static int encode(struct command_loop *self, struct target *target, PyObject *re
     encoded->text = encoded->buffer;
     if (!encoded->id)
         return 1;
-    if (target->reply_codec && (encoded->length = codec_encode(target->reply_codec, result, encoded->buffer)))
+    if (target->reply_codec &&
+        (encoded->length = codec_encode_within(target->reply_codec, result, encoded->buffer, sizeof encoded->buffer)))
         return 1;
     Py_ssize_t length;
     encoded->new_text = PyObject_CallFunctionObjArgs(self->encode, result, NULL);

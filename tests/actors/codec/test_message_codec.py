@@ -267,9 +267,7 @@ def test_missing_fields_and_invalid_utf8_are_left_to_msgspec(body: bytes) -> Non
     assert codec(Short).decode(body) is None
 
 
-@pytest.mark.parametrize(
-    "cls", [Ranged, Chosen, Listed, Either, Validated, Hooked, LongNamed, type(None)]
-)
+@pytest.mark.parametrize("cls", [Ranged, Listed, Either, Validated, Hooked, LongNamed, type(None)])
 def test_classes_that_need_more_than_their_fields_are_left_to_msgspec(cls: type) -> None:
     assert codec_for(cls) is None
 

@@ -1,4 +1,4 @@
-"""What C reads and writes of decimals, enums, dates, UUIDs and records is what msgspec does."""
+"""What C reads and writes of decimals, enums, dates, UUIDs, records and lists is what msgspec does."""
 
 import decimal
 import gc
@@ -9,14 +9,14 @@ from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag, IntEnum, StrEnum
 from itertools import product
-from typing import Annotated, Any, ClassVar, Optional
+from typing import Annotated, Any, ClassVar, Literal, Optional
 from uuid import UUID
 
 import attrs
 import msgspec
 import pytest
 
-from leftfold import message
+from leftfold import Was, message
 from leftfold.actors.codec.integers import decoder, encode
 from leftfold.actors.codec.message_codec import codec_for
 
@@ -83,6 +83,15 @@ class Parcel:
     arrived: Stamp | None
 
 
+@attrs.define
+class Renamed:
+    """Its names sort in another order than its former ones."""
+
+    amount: Annotated[Decimal, Was("price", "total")]
+    since: Annotated[datetime, Was("at")]
+    lines: list[Line]
+
+
 def holder(hint):
     return message(id=1)(type("Holder", (), {"__annotations__": {"value": hint, "after": int}}))
 
@@ -107,6 +116,14 @@ USUAL = {
     Special: [Special(Decimal(2), None, 3, "é")],
     Stamp: [Stamp(NOON, "ann")],
     Parcel: [Parcel(0.5, LINE, Stamp(NOON, "")), Parcel(-0.0, LINE, None)],
+    Literal["red", "1"]: ["red", "1"],
+    Literal[1, -200] | None: [1, -200, None],
+    list[int]: [[], [*range(20)]],
+    list[Decimal | None]: [[None, Decimal(1)]],
+    list[list[Color]]: [[[], list(Color)]],
+    list[Line]: [[LINE, LINE]],
+    Annotated[str, Was("text")]: ["value", "text"],
+    list[Renamed]: [[Renamed(Decimal(1), moment, [LINE])] for moment in MOMENTS],
 }
 HOLDERS = {hint: holder(hint) for hint in USUAL}
 INCOMPLETE, EXTENDED = Line(Decimal(1)), Line(Decimal(1))
@@ -119,6 +136,8 @@ ANY: list[Any] = [
     *(NOON.replace(tzinfo=None), NOON.astimezone(timezone(timedelta(hours=1)))),
     *(datetime.max.replace(tzinfo=UTC), datetime.min.replace(tzinfo=UTC)),
     *(Line(Decimal(1), None, 1 << 70), Line(LINE), Line(msgspec.UNSET), Stamp(NOON, "\ud800")),
+    *((1, 2), [True], [1 << 70], [Special(Decimal(1))], [INCOMPLETE], [LINE] * 50),
+    [Renamed(1, datetime.max.replace(tzinfo=UTC), None)],
     *(True, 1, 1.0, b"red", "red", "1", "", "-", "1e3", " 1", "1_0", "1E+" + "9" * 30, "\ud800"),
 ]
 
@@ -129,6 +148,8 @@ def exactly(value):
         declared = fields(value) if is_dataclass(value) else attrs.fields(type(value))
         parts = [exactly(getattr(value, each.name)) for each in declared]
         return type(value), parts, list(getattr(value, "__dict__", ()))
+    if type(value) is list:
+        return [*map(exactly, value)]
     return type(value), repr(value)
 
 
@@ -242,8 +263,8 @@ class Hidden:
 @pytest.mark.parametrize(
     "hint",
     [
-        *(Hooked, Validated, Chain, Hidden, Rights, list[Decimal], Line | Stamp, Decimal | int),
-        Annotated[int, msgspec.Meta(ge=0)] | None,
+        *(Hooked, Validated, Chain, Hidden, Rights, list[Hooked], Line | Stamp, Decimal | int),
+        *(Annotated[int, msgspec.Meta(ge=0)] | None, Literal[1, "1"], list[Line | Stamp]),
     ],
     ids=str,
 )
