@@ -32,6 +32,7 @@ KEY = "constraints"
 LIBRARIES = ("annotated_types", "pydantic")
 HARMLESS = ("strict", "unit", "documentation", "fail_fast", "union_mode")
 """Metadata that asks for nothing, or for what leftfold does anyway."""
+MAPPINGS = (dict, Table)
 Check = Callable[[Any], str | None]
 """Returns the path to the first value that violates a constraint, and how; or None."""
 
@@ -202,7 +203,14 @@ def _tests(member: Member, with_limits: bool = False) -> list[Constraint]:
 def _first(checks: list[Check]) -> Check:
     if len(checks) == 1:
         return checks[0]
-    return lambda value: next(filter(None, (check(value) for check in checks)), None)
+
+    def check_all(value: Any) -> str | None:
+        for check in checks:
+            if problem := check(value):
+                return problem
+        return None
+
+    return check_all
 
 
 def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
@@ -213,12 +221,15 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
         if not isinstance(member.info, inspect.NoneType)
     ]
 
+    if len(pairs) == 1 and (only := pairs[0][1]):
+        return lambda value: None if value is None else only(value)
+
     def check_member(value: Any) -> str | None:
         if value is None:
             return None
         fitting = (check for cls, check in pairs if isinstance(value, cls))
         numeric = (check for cls, check in pairs if cls in (float, Decimal))
-        check = pairs[0][1] if len(pairs) == 1 else next(fitting, next(numeric, None))
+        check = next(fitting, next(numeric, None))
         return check and check(value)
 
     return check_member
@@ -252,33 +263,42 @@ class _Compiler:
             inner = self._classes[info.cls] = []  # The class may hold itself.
             inner += [self.check(part) for part in _parts(info)]
 
+        is_record = isinstance(info, inspect.DataclassType)
+        check_parts = _check_fields if is_record else _check_items
+        has_checked_parts = is_record or any(inner)  # Those of a class may not be compiled yet.
+
         def check(value: Any) -> str | None:
             for test in tests:
                 if problem := test.violation(value):
                     return f" {problem}"
-            for step, part, check_part in _items(info, value, inner) if any(inner) else ():
-                if check_part and (problem := check_part(part)):
-                    is_field = isinstance(info, inspect.DataclassType)
-                    return f".{step}{problem}" if is_field else f"[{shown(step)}]{problem}"
-            return None
+            return check_parts(info, value, inner) if has_checked_parts else None
 
         return check
 
 
-def _items(info: Any, value: Any, checks: list[Any]) -> Iterator[tuple[Any, Any, Check | None]]:
-    """The parts of a value, each with its name or key and its check. A value of the wrong type
-    has none: that is for others to refuse."""
-    if isinstance(info, inspect.DataclassType):
-        is_dict = isinstance(info, TypedDictType) and hasattr(value, "get")
-        for field, check in zip(info.fields, checks, strict=True):
-            part: Any = value.get(field.name) if is_dict else getattr(value, field.name, None)
-            yield field.name, part, check
-    elif isinstance(value, dict | Table):
-        for key, item in dict[Any, Any](value.items()).items():  # pyright: ignore[reportUnknownArgumentType]
-            yield from ((key, key, checks[0]), (key, item, checks[-1]))
-    elif hasattr(value, "__len__"):
+def _check_fields(info: Any, record: Any, checks: list[Check | None]) -> str | None:
+    is_dict = type(info) is TypedDictType and hasattr(record, "get")
+    for number, check in enumerate(checks):
+        if check:
+            name = info.fields[number].name
+            if problem := check(record.get(name) if is_dict else getattr(record, name, None)):
+                return f".{name}{problem}"
+    return None
+
+
+def _check_items(info: Any, container: Any, checks: list[Check | None]) -> str | None:
+    """A value of the wrong type has no items: that is for others to refuse."""
+    if issubclass(container.__class__, MAPPINGS):
+        check_key, check_item = checks[0], checks[-1]
+        for key, item in [*container.items()]:
+            if problem := (check_key and check_key(key)) or (check_item and check_item(item)):
+                return f"[{shown(key)}]{problem}"
+    elif hasattr(container, "__len__"):
         each = checks if isinstance(info, inspect.TupleType) else repeat(checks[0])
-        yield from zip(range(len(value)), value, each, strict=False)
+        for number, item, check in zip(range(len(container)), container, each, strict=False):
+            if check and (problem := check(item)):
+                return f"[{shown(number)}]{problem}"
+    return None
 
 
 def are_enforced() -> bool:

@@ -7,7 +7,7 @@ such as `["EURUSD",3]`. So the log, the protocols and the tools need no further 
 from collections.abc import Callable
 from datetime import date
 from enum import Enum
-from typing import Any, get_origin
+from typing import Any, get_args, get_origin
 from uuid import UUID
 
 import attrs
@@ -46,6 +46,12 @@ class TextKey:
     def name(self) -> str:
         """As its class declares it."""
         return str(self.hint) if get_origin(self.hint) else self.hint.__qualname__
+
+    @property
+    def plain_parts(self) -> tuple[type, ...]:
+        """The classes of a tuple's parts, if any instances of exactly those make a key; else empty."""
+        parts = get_args(self.hint) if get_origin(self.hint) is tuple else ()
+        return parts if all(part in PARTS for part in parts) else ()
 
     def decode(self, text: str) -> Any:
         """Raises ValueError unless this is the one spelling of a key."""

@@ -35,7 +35,7 @@ class Domain(NamedTuple):
     def check(self, value: object) -> None:
         """Warn if the field never equals this scalar."""
         kind = type(value)
-        if kind in self.classes or kind not in ENCODERS:
+        if kind in self.classes or kind not in ENCODERS or (kind is str and value in self.choices):
             return
         with suppress(RecursionError):
             if not is_nan(value) and value not in self.choices:

@@ -4,7 +4,7 @@ An index serves equality on its first fields, and then a range or an order on th
 hold actors that do not meet the conditions, unless it `is_exact`.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from functools import partial
 from itertools import groupby
@@ -259,19 +259,6 @@ def _cut(within: Range, spans: list[Span]) -> Iterator[Range]:
         start, end = max(within.start, base + low), min(within.end, base + high)
         if start < end:
             yield Range(within.fixed, start, end)
-
-
-def exact_prefix(declared: DeclaredIndex, values: Iterable[Any]) -> bytes | None:
-    """How the entries with these first values begin; None if that takes a `Path`."""
-    prefix = b""
-    for field, value in zip(declared.fields, values, strict=False):
-        if type(comparable(value)) is not field.kind:
-            return None
-        try:
-            prefix += field.encode(value)
-        except TypeError:
-            return None
-    return prefix
 
 
 def _points(field: IndexedField, values: Sequence[Any]) -> list[tuple[bytes, bytes]]:

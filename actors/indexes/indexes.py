@@ -6,9 +6,11 @@ machine is created, so snapshots do not contain it. index.c keeps it up to date.
 """
 
 from collections.abc import Callable, Container
+from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
 from functools import partial
+from itertools import chain
 from math import ceil, floor, inf
 from operator import attrgetter
 from types import NoneType
@@ -94,12 +96,14 @@ class IndexedField:
     """The type of its values; for an enum, the type of the members' values."""
     convert: Callable[[Any], Any]
     where: str
+    constants: dict[int, bytes] = attrs.field(factory=dict[int, bytes], eq=False, repr=False)
+    """The encodings of None and of an enum's members, by `id`, since a member's hash runs Python."""
 
     def encode(self, value: Any) -> bytes:
         """Encode a value. No encoding is a prefix of another."""
-        if value is None:
-            return ABSENT
         if type(value) is not self.kind:
+            if encoded := self.constants.get(id(value)):
+                return encoded
             value = self.convert(value)
         try:
             return ENCODERS[self.kind](value.value if isinstance(value, Enum) else value)
@@ -208,7 +212,13 @@ def _indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
             "datetime or an enum, with or without `| None`. For a tuple, make a field of each "
             'part, and write indexes=[Index("first", "second")]'
         )
-    return IndexedField(name, kinds.pop(), converter(hint_of(info), is_state=False), where)
+    convert = converter(hint_of(info), is_state=False)
+    field = IndexedField(name, kinds.pop(), convert, where, {id(None): ABSENT})
+    enums = [each.info.cls for each in members(info) if isinstance(each.info, inspect.EnumType)]
+    for member in chain.from_iterable(enums):
+        with suppress(TypeError):  # The command that stores it will fail.
+            field.constants[id(member)] = field.encode(member)
+    return field
 
 
 def _kinds(info: inspect.Type) -> set[type]:
@@ -256,7 +266,12 @@ def build(
     rank = None if order_of(actor, rules).parts is None else rank_of_parts
     for name, declared in kept(actor, rules).items():
         slots = tuple(
-            (slot_owner(actor.cls, field.name), field.name, KINDS.get(field.kind, 0))
+            (
+                slot_owner(actor.cls, field.name),
+                field.name,
+                KINDS.get(field.kind, 0),
+                field.constants,
+            )
             for field in declared.fields
         )
         refuse = partial(_refuse, f"another {actor.name} has this {name.replace(', ', ' and ')}")

@@ -31,10 +31,10 @@ from .criteria import (
     comparable,
     incomparable,
 )
-from .index_paths import Exhausted, Path, Range, exact_prefix, path_of
+from .index_paths import Exhausted, Path, Range, path_of
 from .indexes import KEY, DeclaredIndex, kept
 from .keys import STARTS_WITH, KeyOrder, order_of, rank_of_parts
-from .sortable import END, prefix_end
+from .shortcuts import Shortcut, shortcut_for
 
 SCAN_MAX = 100_000
 """The most actors that one lookup may examine. Changing it needs a new rule."""
@@ -42,11 +42,17 @@ FEW = 256
 """Up to this many actors with one value are sorted instead of scanning the `order_by` index."""
 COUNT_MAX = 1 << 62
 """For lookups without a limit, such as those of invariants."""
+FORMS_MAX = 256
+"""The most shortcuts that are remembered for a class. Clients may choose a query's order."""
+COUNTED = object()
+"""Stands for the order in the form of a `count`."""
 KEY_CONDITIONS = {
     f"{KEY}__{suffix}" if suffix else KEY: suffix for suffix in (*OPERATORS, IN, STARTS_WITH)
 }
 
 OrderBy = str | Sequence[str] | None
+Form = tuple[Any, ...]
+"""What a lookup is without its values: its `order_by`, and then the names of its conditions."""
 
 
 class Search(NamedTuple):
@@ -76,11 +82,14 @@ class Lookup:
     _declared: dict[str, DeclaredIndex] = attrs.field(init=False)
     _keys: KeyOrder = attrs.field(init=False)
     _by_key: Order = attrs.field(init=False)
+    _fields: frozenset[str] = attrs.field(init=False)
+    _shortcuts: dict[Form, Shortcut | None] = attrs.field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.is_planned, self.is_paged = self.rules.lookups_planned, self.rules.lookups_paged
         self._declared, self._keys = kept(self.actor, self.rules), order_of(self.actor, self.rules)
         self._by_key = Order((), (False,), text_of_key if self._keys.parts is None else _tuple_rank)
+        self._fields = frozenset(field_names(self.actor.cls))
 
     def all(self) -> list[Any]:
         """All actors, in creation order."""
@@ -123,6 +132,8 @@ class Lookup:
         """See `Actor.count`."""
         if not self.is_planned:
             raise AttributeError("count needs cluster version 7: upgrade all replicas")
+        if filters and (count := self._count_without_plan(filters)) is not None:
+            return count
         conditions = self._conditions(filters)
         if not conditions:
             return len(self.state.actors[self.actor.id]) - sum(
@@ -197,7 +208,7 @@ class Lookup:
         if name in KEY_CONDITIONS and self.is_paged:
             return self._key_condition(name, value)
         field, _, suffix = name.rpartition("__")
-        if field and suffix == IN and self.is_planned and name not in field_names(self.actor.cls):
+        if field and suffix == IN and self.is_planned and name not in self._fields:
             self._check_field(field)
             return Condition(field, IN, tuple(map(comparable, _choices(name, value))))
         if not field or suffix not in OPERATORS:
@@ -216,63 +227,65 @@ class Lookup:
         return Condition(KEY, AMONG, keys)
 
     def _check_field(self, name: str) -> None:
-        if name not in field_names(self.actor.cls):
+        if name not in self._fields:
             raise ContextMisuse(
                 f"find: {self.actor.name} has no field {name}; write field=value, or "
                 "field__gt, __gte, __lt or __lte"
                 + (", or field__in=[...]" if self.is_planned else "")
             )
 
-    # Plans
+    # Shortcuts
 
     def _keys_without_plan(
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None
     ) -> list[bytes] | None:
-        """The most common lookups are one read of an index: of a value, or from either end of
-        the entries whose first fields are given."""
         if limit is None:
-            limit = (min(COUNT_MAX, self.scan_max)) + 1
+            limit = min(COUNT_MAX, self.scan_max) + 1
         elif type(limit) is not int or not 0 < limit <= self.scan_max:
             return None
-        if order_by is None and len(filters) == 1:
-            ((name, value),) = filters.items()
-            index = self.indexes.get(name)  # For that of the key, `keys_of` returns None.
-            keys = None if index is None else index.keys_of(value, limit)
-            if not keys and (domain := self.actor.domains.get(name)):
-                domain.check(value)
-            return keys
-        if type(order_by) is str and (last := order_by.removeprefix("-")) != "key":
-            name = ", ".join(names := (*filters, last))
-            declared = self._declared.get(name)
-            if declared and declared.is_ordered and declared.names == names:
-                start = exact_prefix(declared, filters.values())
-                if start is not None:  # If there are none, the plan checks the values.
-                    return (
-                        self.indexes[name].keys(start, start + END, last != order_by, limit) or None
-                    )
-        elif order_by is None or type(order_by) in (tuple, list):
-            return self._keys_by_several(filters, order_by or (), limit)
-        return None
+        if order_by is not None and type(order_by) is not str:
+            if type(order_by) not in (tuple, list) or not set(map(type, order_by)) <= {str}:
+                return None
+            order_by = tuple(order_by)
+        form = (order_by, *filters)
+        shortcut = self._shortcuts.get(form) or self._choose_shortcut(form)
+        if shortcut is None or (span := shortcut.span(filters)) is None:
+            return None
+        start, end = span
+        keys = shortcut.entries.keys(start, end, shortcut.is_backward, limit)
+        if not keys:
+            self._check_domains(filters)
+        return keys
 
-    def _keys_by_several(
-        self, filters: dict[str, Any], order_by: Sequence[Any], limit: int
-    ) -> list[bytes] | None:
-        """The same for a compound index of just these fields, if they share one direction."""
-        if not set(map(type, order_by)) <= {str}:
+    def _count_without_plan(self, filters: dict[str, Any]) -> int | None:
+        form = (COUNTED, *filters)
+        shortcut = self._shortcuts.get(form) or self._choose_shortcut(form)
+        if shortcut is None or (span := shortcut.span(filters)) is None:
             return None
-        names = (*filters, *[term.removeprefix("-") for term in order_by])
-        name = ", ".join(names)
-        declared = self._declared.get(name)
-        directions = {term.startswith("-") for term in order_by}
-        if declared is None or declared.names != names or len(names) < 2 or len(directions) > 1:
-            return None
-        if not self.actor.domains.keys().isdisjoint(filters):
-            self._conditions(filters)  # It checks the values.
-        start = exact_prefix(declared, filters.values())
-        if start is None:
-            return None
-        end = prefix_end(start) if start else END
-        return self.indexes[name].keys(start, end, True in directions, limit)
+        start, end = span
+        count = shortcut.entries.count(start, end, len(self.state.actors[self.actor.id]))
+        if not count:
+            self._check_domains(filters)
+        return count
+
+    def _choose_shortcut(self, form: Form) -> Shortcut | None:
+        if form not in self._shortcuts:
+            order_by, *filtered = form
+            try:
+                order = None if order_by is COUNTED else self.order(order_by)
+            except ContextMisuse:
+                return None  # The plan decides which mistake it reports.
+            if len(self._shortcuts) >= FORMS_MAX:
+                self._shortcuts.clear()
+            self._shortcuts[form] = shortcut_for(self._declared, self.indexes, filtered, order)
+        return self._shortcuts[form]
+
+    def _check_domains(self, filters: dict[str, Any]) -> None:
+        for name, value in filters.items():
+            if domain := self.actor.domains.get(name):
+                domain.check(value)
+
+    # Plans
 
     def _planned(self, search: Search, paths: list[Path] | None = None) -> list[Any]:
         """Read an index that has the order, or else sort the smallest set of candidates. `paths`

@@ -5,26 +5,28 @@ recorded ranges, or one of the actors that it has reached changes. A lookup that
 recorded as a read of the whole class. Recording changes no result.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, cast
 
-from attrs import define, field, frozen
+from attrs import define, field
 
 from .. import _native
 from ..errors import LimitExceeded
 from .index_paths import Path
-from .indexes import DeclaredIndex
+from .keys import Span
 from .lookups import Lookup, Search
 
+ReadRange = tuple[int, str, bytes, bytes]
+"""An actor type, the name of an index, and its entries from the first bound to before the second."""
 
-@frozen
-class ReadRange:
-    """The entries of an index from `start` to before `end`."""
 
-    actor_type: int
-    index_name: str
-    start: bytes
-    end: bytes
+@define
+class Reads:
+    """What the running live query has read. Each query of a machine empties and reuses it."""
+
+    actors: set[tuple[int, bytes | None]] = field(factory=set[tuple[int, bytes | None]])
+    """The type and the key of each actor that was looked for. The key None stands for all."""
+    ranges: list[ReadRange] = field(factory=list[ReadRange])
 
 
 @define
@@ -32,9 +34,10 @@ class TrackedIndex:
     """Has the methods by which lookups read an index, and reports the range that each has covered."""
 
     index: _native.Index
-    declared: DeclaredIndex
+    actor_type: int
+    name: str
     instances: Mapping[bytes, Any]
-    note: Callable[[bytes, bytes], None]
+    ranges: list[ReadRange]
 
     def keys(self, start: bytes, end: bytes, is_backward: bool, count: int) -> list[bytes]:
         """Return the first keys of a range. Nothing beyond a full page can change them."""
@@ -45,29 +48,24 @@ class TrackedIndex:
                 start = last
             else:
                 end = last + b"\0"  # No byte string lies between the two.
-        self.note(start, end)
+        self.ranges.append((self.actor_type, self.name, start, end))
         return keys
 
-    def keys_of(self, value: object, count: int) -> list[bytes] | None:
-        """Return the first keys with a value, or None if the index cannot encode it by itself."""
-        if self.index.keys_of(value, 0) is None:
-            return None
-        start, end = self.declared.fields[0].bounds(value)
-        return self.keys(start, end, False, count)
+    def span(self, names: tuple[str, ...], values: dict[str, Any]) -> Span | None:
+        """Return the bounds of a range, which reads nothing."""
+        return self.index.span(names, values)
 
     def count(self, start: bytes, end: bytes, enough: int) -> int:
         """Return the number of entries in a range, up to `enough`."""
-        self.note(start, end)
+        self.ranges.append((self.actor_type, self.name, start, end))
         return self.index.count(start, end, enough)
 
 
 @define
 class TrackedLookup(Lookup):
-    """The lookups of one actor type in a live query."""
+    """The lookups of one actor type in live queries."""
 
-    reads: set[Any] = field(kw_only=True)
-    """It gets (actor type id, key) for a key that was looked for, and (id, None) for a scan."""
-    ranges: list[ReadRange] = field(kw_only=True)
+    reads: Reads = field(kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
@@ -75,16 +73,11 @@ class TrackedLookup(Lookup):
 
     def _tracked(self, name: str) -> _native.Index:
         id = self.actor.id
-        ranges = self.ranges
-
-        def note(start: bytes, end: bytes) -> None:
-            ranges.append(ReadRange(id, name, start, end))
-
-        index = TrackedIndex(self.indexes[name], self._declared[name], self.state.actors[id], note)
+        index = TrackedIndex(self.indexes[name], id, name, self.state.actors[id], self.reads.ranges)
         return cast(_native.Index, index)
 
     def _note_whole_class(self) -> None:
-        self.reads.add((self.actor.id, None))
+        self.reads.actors.add((self.actor.id, None))
 
     def count(self, filters: dict[str, Any]) -> int:
         if not filters:
@@ -96,14 +89,14 @@ class TrackedLookup(Lookup):
         return super()._all(search)
 
     def _by_listed_keys(self, keys: list[bytes], search: Search) -> list[Any]:
-        self.reads.update((self.actor.id, key) for key in keys)
+        self.reads.actors.update((self.actor.id, key) for key in keys)
         return super()._by_listed_keys(keys, search)
 
     def _smallest(self, paths: list[Path]) -> tuple[int, Path | None]:
         # These counts only choose the plan, and every plan has the same result.
-        noted = len(self.ranges)
+        noted = len(self.reads.ranges)
         smallest = super()._smallest(paths)
-        del self.ranges[noted:]
+        del self.reads.ranges[noted:]
         return smallest
 
     def _too_many(self, search: Search) -> LimitExceeded:

@@ -15,12 +15,24 @@ PyObject *call_context_method(PyObject *context, const char *name, PyObject *con
     return new_result;
 }
 
+static int is_plain_tuple_key(const struct actors *actors, PyObject *key)
+{
+    if (!PyTuple_CheckExact(key) || !Py_SIZE(key) || Py_SIZE(key) != Py_SIZE(actors->key_parts))
+        return 0;
+    for (Py_ssize_t at = 0; at < Py_SIZE(key); at++)
+        if ((PyObject *)Py_TYPE(PyTuple_GetItem(key, at)) != PyTuple_GetItem(actors->key_parts, at))
+            return 0;
+    return 1;
+}
+
 PyObject *encode_key(const struct transaction *self, const struct actors *actors, PyObject *key)
 {
     PyObject *new_bytes = NULL;
-    if (Py_TYPE(key) != actors->key_type)
-        return NULL;
-    if (PyUnicode_CheckExact(key)) {
+    if (Py_TYPE(key) != actors->key_type) {
+        if (!is_plain_tuple_key(actors, key))
+            return NULL;
+        new_bytes = PyObject_Vectorcall(actors->encode_json, &key, 1, NULL);
+    } else if (PyUnicode_CheckExact(key)) {
         Py_ssize_t length;
         const char *text = PyUnicode_AsUTF8AndSize(key, &length);
         new_bytes = text ? PyBytes_FromStringAndSize(text, length) : NULL;
@@ -86,15 +98,28 @@ int find_output_fields(struct output_class *class, const char *const *fields)
     return 1;
 }
 
+/* `copy_message` for one with lists, records or other values that are not plain. */
+static PyObject *copy_by_encoding(const struct transaction *self, const struct message_codec *codec, PyObject *message)
+{
+    uint8_t body[CODEC_TEXT_BYTES];
+    size_t length = codec_encode(codec, message, body);
+    PyObject *new_copy = length && (Py_ssize_t)length <= self->message_bytes_max ? codec_decode(codec, body, length) : NULL;
+    if (!new_copy)
+        PyErr_Clear();
+    return new_copy;
+}
+
 /* The message as its receiver would decode it; NULL, without an exception: it is left to Python. */
 static PyObject *copy_message(const struct transaction *self, const struct route *route, PyObject *message)
 {
     const struct message_codec *codec = route->codec;
+    if (codec && codec->has_forms)
+        return copy_by_encoding(self, codec, message);
     Py_ssize_t bytes = 1;
     for (size_t at = 0; codec && at < codec->count; at++) {
         const struct codec_field *field = &codec->fields[at];
         PyObject *value = *field_address(message, field);
-        unsigned int kind = value && !field->lists ? kind_of(value) & field->holds : 0;
+        unsigned int kind = value ? kind_of(value) & field->holds : 0;
         Py_ssize_t length = kind == HOLDS_BYTES ? Py_SIZE(value) : 0;
         int overflow = 0;
         if (kind == HOLDS_INT)
@@ -122,7 +147,8 @@ static const struct route *prepare_call(struct transaction *self, PyObject *cons
         !(*new_key = encode_key(self, route->actors, arguments[0])))
         return NULL;
     if ((*new_message = copy_message(self, route, arguments[1]))) {
-        reuse_later(self, arguments[1]);
+        if (!route->codec->has_forms) /* as in `emit` */
+            reuse_later(self, arguments[1]);
         return route;
     }
     Py_DECREF(*new_key);

@@ -25,10 +25,12 @@ from msgspec import UNSET
 from .. import _native
 from ..access import OWNER, USERS, Guard, is_among
 from ..app import App
+from ..codec.former_names import Renamer
 from ..codec.message_codec import codec_for
 from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
 from ..errors import Rejected, StrictViolation
+from ..indexes.tracked_lookups import Reads
 from ..limit_warnings import (
     ACTORS_REMEDY,
     KEY_REMEDY,
@@ -202,14 +204,15 @@ class Executor(ABC):
         RUNNING_ENTRY.encodes_deques = encodes_deques
         RUNNING_ENTRY.encodes_object_keys = rules.object_keys_encoded
         self.change_log = ChangeLog()
+        self.live_reads = Reads()
         self.transaction: _native.Transaction | None = None
         self._prepare()
 
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:  # noqa: B027
         """See `Machine.observe`."""
 
-    def observe_ranges(self, ranges: list[Any] | None) -> None:  # noqa: B027
-        """Have observed lookups add the ranges that they read to a list, in place of whole types."""
+    def observe_ranges(self, observes: bool) -> None:  # noqa: B027
+        """Have lookups add the ranges that they read to `live_reads`, in place of whole types."""
 
     def follow_changes(self, on_change: Callable[[], None]) -> None:
         """See `Machine.follow_changes`. Without commits, an execution ends where the next begins."""
@@ -292,6 +295,8 @@ class Executor(ABC):
     def targets_in_c(self) -> dict[int, dict[str, Any]]:
         """What command_loop.c may run, by message id. Up to cluster version 6 a command's result can
         depend on its path (see `run_creation`), so guards and leaving stay in Python there."""
+        if Renamer.is_needed and not self._rules.any_integer:
+            return {}  # C writes a field under its oldest name, and these rules know only its newest.
         return {
             id: target
             for id, target in self.targets().items()

@@ -6,7 +6,7 @@
 #include "plain.h"
 #include "tracked.h"
 
-enum { ACTOR, CALLER, CHECK_CREATION, NOTE_CREATION, RECHECK_FIELDS, NAMES };
+enum { ACTOR, CALLER, CHECK_CREATION, NOTE_CREATION, NAMES };
 static PyObject *names[NAMES];
 
 static int64_t count_actors(const struct transaction *self) { return read_counter(self->lifetimes.state, self->lifetimes.count_at); }
@@ -45,15 +45,31 @@ static int note_creation(struct transaction *self, const struct actors *actors, 
     return done;
 }
 
-static int check_defaults(struct transaction *self, const struct shape *shape, PyObject *instance)
+/* A default is wrong or missing. The handler may still replace it, so each field is written again, which makes the commit
+ * check it. That includes the valid ones, because the number of a command's changes is replicated state. */
+static int recheck_fields(const struct actors *actors, PyObject *instance)
 {
-    struct check check = {.validates = 1, .is_whole = 1};
+    PyObject *new_placeholder = PyType_GenericAlloc(&PyBaseObject_Type, 0);
+    int done = new_placeholder != NULL;
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(actors->field_names); at++) {
+        PyObject *name = PyTuple_GetItem(actors->field_names, at), *new_value = PyObject_GetAttr(instance, name);
+        done = new_value && PyObject_GenericSetAttr(instance, name, new_placeholder) == 0 &&
+               PyObject_GenericSetAttr(instance, name, new_value) == 0;
+        Py_XDECREF(new_value);
+    }
+    Py_XDECREF(new_placeholder);
+    return done;
+}
+
+static int check_defaults(const struct actors *actors, const struct shape *shape, PyObject *instance)
+{
+    struct check check = {.validates = 1, .is_whole = 1, .is_new = 1};
     if (check_object(&check, shape, instance, 0))
         return 1;
     if (!PyErr_ExceptionMatches(PyExc_TypeError))
         return 0;
     PyErr_Clear();
-    return tell_context(self, names[RECHECK_FIELDS], instance, NULL, NULL);
+    return recheck_fields(actors, instance);
 }
 
 int create_actor(struct transaction *self, const struct actors *actors, PyObject *key)
@@ -71,7 +87,7 @@ int create_actor(struct transaction *self, const struct actors *actors, PyObject
             ((struct keyed_actor *)new_instance)->key = Py_NewRef(key);
         done = index_actor(self, new_instance, 1);
     }
-    done = done && check_defaults(self, shape, new_instance);
+    done = done && check_defaults(actors, shape, new_instance);
     Py_XDECREF(new_instance);
     return done;
 }
@@ -123,13 +139,13 @@ PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t
 
 int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyTypeObject *context_type)
 {
-    static const char *strings[NAMES] = {"actor", "caller", "_check_creation", "_note_creation", "_recheck_fields"};
-    static char *parameters[] = {"state", "creation", "lifetime", "actors_max", "sample", NULL};
+    static const char *strings[NAMES] = {"actor", "caller", "_check_creation", "_note_creation"};
+    static char *parameters[] = {"state", "creation", "unset", "lifetime", "actors_max", "sample", NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return 0;
-    return parse_named(described, "OOO!nn", parameters, &self->state, &self->creation, &PyType_Type, &self->lifetime.type,
-                       &self->actors_max, &self->sample) &&
+    return parse_named(described, "OOOO!nn", parameters, &self->state, &self->creation, &unset_value, &PyType_Type,
+                       &self->lifetime.type, &self->actors_max, &self->sample) &&
            find_output_fields(&self->lifetime, (const char *[]){"actor_type", "key", "begins", "check", NULL}) &&
            (self->count_at = slot_offset(Py_TYPE(self->state), "actors_count")) &&
            (self->deletions_at = slot_offset(context_type, "_deletions")) &&

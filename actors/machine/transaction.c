@@ -590,7 +590,8 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
 {
     static char *of_actors[] = {"actor",    "id",           "cls",       "instances", "emits", "indexes",
                                 "key_type", "is_inspected", "keeps_key", "is_created_explicitly", "timers",
-                                "create", "has_text_keys", "posts", "has_audience", "emits_to_owner", NULL};
+                                "create", "has_text_keys", "posts", "has_audience", "emits_to_owner",
+                                "field_names", "key_parts", "encode_json", NULL};
     static char *of_route[] = {"actors",   "call",       "replies",  "codec",   "row",
                                "is_query", "is_command", "is_boxed", "creates", NULL};
     Py_ssize_t actors_count = PyTuple_Size(all_actors);
@@ -601,11 +602,12 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         return PyErr_NoMemory() != NULL;
     for (Py_ssize_t at = 0; at < actors_count; at++) {
         struct actors *actors = &self->all_actors[at];
-        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pppO!Opppp", of_actors, &actors->actor, &actors->id,
+        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pppO!OppppO!O!O", of_actors, &actors->actor, &actors->id,
                          &actors->class, table_type, &actors->instances, &PyDict_Type, &actors->emits, &PyTuple_Type,
                          &actors->indexes, &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key,
                          &actors->is_created_explicitly, &PyDict_Type, &actors->timers, &actors->create,
-                         &actors->has_text_keys, &actors->posts, &actors->has_audience, &actors->emits_to_owner))
+                         &actors->has_text_keys, &actors->posts, &actors->has_audience, &actors->emits_to_owner,
+                         &PyTuple_Type, &actors->field_names, &PyTuple_Type, &actors->key_parts, &actors->encode_json))
             return 0;
         actors->indexed_slots = indexed_slots(actors->indexes);
         self->has_indexes |= Py_SIZE(actors->indexes) != 0;

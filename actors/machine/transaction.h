@@ -20,7 +20,9 @@ struct actors {
     uint64_t indexed_slots; /* the fields in those */
     PyObject *emits; /* (message id, codec) by class, for the events that need no Python */
     PyObject *timers; /* the same for timers */
+    PyObject *field_names; /* a tuple */
     PyTypeObject *key_type;
+    PyObject *key_parts, *encode_json; /* `TextKey.plain_parts`, and the function that encodes such a tuple */
     int is_inspected; /* their depth has no bound, so it has to be watched */
     int keeps_key;    /* they are a struct keyed_actor */
     int is_created_explicitly; /* only by a route that `creates` */

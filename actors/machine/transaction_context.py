@@ -19,7 +19,6 @@ from attrs import Factory, define, field, setters
 from .. import _native
 from ..app_warnings import UNKNOWN
 from ..codec.message_codec import codec_for
-from ..codec.records import field_names
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, Output, SetTimer, hash_of
@@ -30,7 +29,7 @@ from ..fields.required_fields import NOT_SET, UNSET
 from ..fields.text_keys import Key
 from ..indexes import indexes
 from ..indexes.lookups import SCAN_MAX, CombinedLookup, Lookup
-from ..indexes.tracked_lookups import ReadRange, TrackedLookup
+from ..indexes.tracked_lookups import Reads, TrackedLookup
 from ..limit_warnings import (
     ACTORS_REMEDY,
     CHANGES_REMEDY,
@@ -86,8 +85,9 @@ class TransactionContext(Context):
     (actor type id, None) for a lookup."""
     _changes: set[object] | None = field(default=None, init=False)
     """The same for the transactions that change something."""
-    _ranges: list[ReadRange] | None = field(default=None, init=False)
-    """If it is a list, a lookup adds the ranges that it reads here, instead of its type to `_reads`."""
+    _live_reads: Reads | None = field(default=None, init=False)
+    """If it is set, a lookup adds the ranges that it reads there, instead of its type to `_reads`."""
+    _tracked_lookups: dict[type, Lookup] = field(factory=dict[type, Lookup], init=False)
     _on_change: Callable[[], None] | None = field(default=None, init=False)
     """See `Machine.follow_changes`."""
     _creations: CreationLog = field(factory=CreationLog, init=False)
@@ -305,8 +305,12 @@ class TransactionContext(Context):
         return [listed for listed in self._app._types if cls in listed.__mro__]
 
     def _lookup(self, cls: type) -> Lookup | CombinedLookup:
-        known = self._lookups.get(cls)
-        if known is not None and self._reads is None and known.scan_max == self._scan_max:
+        known = None
+        if self._live_reads is not None:
+            known = self._tracked_lookups.get(cls)
+        elif self._reads is None:
+            known = self._lookups.get(cls)
+        if known is not None and known.scan_max == self._scan_max:
             return known
         if cls not in self._app._types and (subclasses := self._subclasses(cls)):
             return CombinedLookup([self._own_lookup(subclass) for subclass in subclasses])
@@ -314,16 +318,15 @@ class TransactionContext(Context):
 
     def _own_lookup(self, cls: type) -> Lookup:
         actor = self._actor_type(cls)
-        if self._ranges is not None:
-            assert self._reads is not None
-            arguments = actor, self._state, self._indexes[actor.id], self._scan_max, self._rules
-            return TrackedLookup(*arguments, reads=self._reads, ranges=self._ranges)
-        self._note_read(actor, None)
-        known = self._lookups.get(cls)
-        if known is None or known.scan_max != self._scan_max:
+        if self._live_reads is None:
+            self._note_read(actor, None)
+            lookups, make = self._lookups, Lookup
+        else:
+            lookups, make = self._tracked_lookups, partial(TrackedLookup, reads=self._live_reads)
+        if cls not in lookups or lookups[cls].scan_max != self._scan_max:
             indexes = self._indexes[actor.id]
-            self._lookups[cls] = Lookup(actor, self._state, indexes, self._scan_max, self._rules)
-        return self._lookups[cls]
+            lookups[cls] = make(actor, self._state, indexes, self._scan_max, self._rules)
+        return lookups[cls]
 
     def _note_read(self, actor: ActorType, key: bytes | None) -> None:
         if self._reads is not None and self._asking is not None:
@@ -338,7 +341,7 @@ class TransactionContext(Context):
         raise Rejected(f"{_named(actor, key)} already exists")
 
     def _missing(self, cls: type, key: Key) -> MissingActor:
-        self._exists(cls, key)  # A live query must see its creation.
+        _native.actor_exists(cls, key)  # A live query must see its creation.
         return MissingActor(cls, key)
 
     def _bound_to(self, instance: object) -> "ContextOf":
@@ -373,14 +376,6 @@ class TransactionContext(Context):
         self._depths.pop((actor.id, key), None)
         if actor.id in self._posting:
             self._outputs.append(Lifetime(actor.id, key, begins=True))
-
-    def _recheck_fields(self, instance: object) -> None:
-        """A default is wrong or missing. The handler may still replace it, so the commit has to
-        check it."""
-        for name in field_names(type(instance)):
-            value = getattr(instance, name)
-            object.__setattr__(instance, name, object())
-            object.__setattr__(instance, name, value)
 
     def _check_actors(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
         """Check whole actors: all of them after a wrong write, and otherwise those that may

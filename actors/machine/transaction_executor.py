@@ -21,15 +21,20 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Literal, TypeVar
 
+import msgspec
+
 from .. import _native
 from ..access import Guard
 from ..access.private_events import only_the_owner
 from ..app_warnings import warn
 from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
+from ..codec.records import field_names
 from ..context import CancelTimer, JobSteps, Lifetime, OnTimerSet, Output
 from ..errors import BuildRefused, NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..fields.constraints import checker
+from ..fields.required_fields import UNSET
+from ..fields.text_keys import text_key_of
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, LATE_INDEX, LATE_SHIFT, ORDINAL_SHIFT, Timer, Timers
@@ -137,6 +142,7 @@ class TransactionExecutor(Executor):
             lifetimes={
                 "state": state,
                 "creation": creation,
+                "unset": UNSET,
                 "lifetime": Lifetime,
                 "actors_max": limits.actors_max,
                 "sample": DELETIONS_SAMPLE,
@@ -153,6 +159,7 @@ class TransactionExecutor(Executor):
             if route.actor is actor and (codec := codec_for(route.message))
             if not checker(route.message)
         }
+        text_key = text_key_of(actor.cls)
         return {
             "actor": actor,
             "id": actor.id,
@@ -161,6 +168,9 @@ class TransactionExecutor(Executor):
             "emits": emits,
             "timers": timers,
             "create": actor.create,
+            "field_names": tuple(field_names(actor.cls)),
+            "key_parts": text_key.plain_parts if text_key else (),
+            "encode_json": msgspec.json.encode,
             "has_text_keys": actor.has_text_keys,
             "has_audience": actor.audience is not None,
             "emits_to_owner": actor.audience is only_the_owner and not actor.has_text_keys,
@@ -187,8 +197,8 @@ class TransactionExecutor(Executor):
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:
         self.context._reads, self.context._changes = reads, changed
 
-    def observe_ranges(self, ranges: list[Any] | None) -> None:
-        self.context._ranges = ranges
+    def observe_ranges(self, observes: bool) -> None:
+        self.context._live_reads = self.live_reads if observes else None
 
     def follow_changes(self, on_change: Callable[[], None]) -> None:
         self.context._on_change = on_change

@@ -125,6 +125,23 @@ static PyObject *active_context(PyObject *module, PyObject *unused)
     return transaction ? Py_NewRef(transaction->context) : NULL;
 }
 
+/* The context has the rare cases: a base class, an unusual key, and a query whose reads are recorded. */
+static PyObject *actor_exists(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+{
+    (void)module;
+    struct transaction *transaction = active_transaction();
+    if (!transaction)
+        return NULL;
+    int is_common = count == 2 && *context_slot(transaction, transaction->reads_at) == Py_None;
+    const struct actors *actors = is_common ? actors_for(transaction, arguments[0]) : NULL;
+    PyObject *new_key = actors ? encode_key(transaction, actors, arguments[1]) : NULL;
+    if (!new_key)
+        return call_context_method(transaction->context, "_exists", arguments, count, NULL);
+    int exists = table_object(actors->instances, (uint8_t *)PyBytes_AsString(new_key), (uint32_t)Py_SIZE(new_key)) != NULL;
+    Py_DECREF(new_key);
+    return PyBool_FromLong(exists);
+}
+
 static PyObject *set_key(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -174,6 +191,7 @@ int add_actor_functions(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"active_context", active_context, METH_NOARGS, "The context of the running transaction."},
+        {"actor_exists", (PyCFunction)(void (*)(void))actor_exists, METH_FASTCALL, "(class, key): Actor.exists"},
         {"set_key", set_key, METH_VARARGS, "(actor, key as bytes): for one that no transaction has reached."},
         {"reach_actors", reach_actors, METH_VARARGS, "(class, keys as bytes): as `at` for each."},
         {"call_as", (PyCFunction)(void (*)(void))call_as, METH_FASTCALL | METH_KEYWORDS,

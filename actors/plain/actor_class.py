@@ -253,7 +253,7 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     @classmethod
     def exists(cls, key: K, /) -> bool:
         """Whether there is an actor with this key."""
-        return _context()._exists(cls, key)
+        return _native.actor_exists(cls, key)
 
     @classmethod
     def all(cls) -> list[Self]:

@@ -262,6 +262,8 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         return 1;
     const struct shape *shape = shape_for(declared, value);
     if (!shape) {
+        if (is_placeholder(value))
+            return 1;
         PyObject *new_converted = convert_value(declared, value);
         if (!new_converted) /* it was written to an object that has left the state since */
             return ignore_wrong_value();

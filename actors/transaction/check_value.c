@@ -5,6 +5,8 @@
  */
 #include "shape.h"
 
+PyObject *unset_value;
+
 static int is_settled_moment(const struct shape *declared, PyObject *value)
 {
     return Py_TYPE(value) == declared->type && is_in_utc(value) && !has_fold(value);
@@ -168,6 +170,10 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
     if (is_settled(declared, value) || declared->kind == ANYTHING)
         return 1;
     const struct shape *shape = shape_for(declared, value);
+    if (!shape && check->is_new && is_placeholder(value)) {
+        PyErr_SetNone(PyExc_TypeError);
+        return 0;
+    }
     /* A validator may replace the value. */
     PyObject *new_value = shape ? Py_NewRef(value) : convert_value(declared, value);
     if (!new_value)

@@ -21,6 +21,7 @@ struct check {
     struct undo_log *log;
     int validates;   /* whether validators and hooks run */
     int is_whole;    /* whether it also looks into containers that were in the state already */
+    int is_new;      /* whether its actor is being created, so that an unset field is expected, and needs no message */
     size_t height;   /* the deepest level that it has reached */
     PyObject *path;  /* a list that receives the path to an invalid value, innermost step first; or NULL */
 };

@@ -54,8 +54,9 @@ class ChangeLog:
 
     def follow(self, actor_type: int, name: str, index: _native.Index) -> int:
         """Record the changed entries of an index from now on. Returns its number in reports."""
-        unused = len(self._followed), set[bytes]()
-        number, collected = self._followed.setdefault((actor_type, name), unused)
+        if (actor_type, name) not in self._followed:
+            self._followed[actor_type, name] = len(self._followed), set()
+        number, collected = self._followed[actor_type, name]
         index.collect_changes(collected, ENTRIES_MAX)
         return number
 

@@ -5,12 +5,10 @@ admitted, and its answer is marked as shared only if it has not read who is call
 replicated state.
 """
 
-from collections.abc import Generator
-from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
-from attrs import define, field
+from attrs import define
 
 from ...app import App
 from ...context import Context
@@ -29,6 +27,17 @@ READS_MAX = 2_048
 each of them in memory."""
 
 
+Refusals = dict[str, Outcome]
+
+
+@define
+class ContextReads:
+    """What the running live query has asked of its context."""
+
+    time_ns: bool = False
+    caller: bool = False
+
+
 @define(eq=False)
 class TrackedQueries:
     """An instance lives for one request."""
@@ -36,77 +45,78 @@ class TrackedQueries:
     app: App
     state: State
     executor: Executor
-    _reads: set[tuple[int, bytes | None]] = field(factory=set[tuple[int, bytes | None]], init=False)
-    """The type and the key of each actor that was looked for. The key None stands for all."""
-    _ranges: list[ReadRange] = field(factory=list[ReadRange], init=False)
 
     def track(self, request: TrackQuery) -> Tracked:
         """Answer a query for all of its callers."""
+        executor, reads = self.executor, self.executor.live_reads
+        original = type(executor.context)
+        executor.context.__class__, has_read = _noting_reads(original)
+        has_read.time_ns = False
+        executor.observe(reads.actors, executor.change_log.changed)
+        executor.observe_ranges(request.with_ranges)
+        try:
+            outcome, refusals = self._run(request, has_read)
+            self._note_own_actor(request)
+            return self._report(outcome, refusals, has_read)
+        finally:
+            executor.observe_ranges(False)
+            executor.observe(None, executor.change_log.changed)
+            executor.context.__class__ = original
+            reads.actors.clear()
+            reads.ranges.clear()
+
+    def _run(self, request: TrackQuery, has_read: ContextReads) -> tuple[Outcome, Refusals]:
         callers = [request.caller, *request.other_callers]
-        with self._recording(request) as noted:
-            named = self._named_at_once(request, callers, noted)
-            refusals = {
-                caller: self._outcome(request, refusal)
-                for caller in callers
-                if caller not in named and (refusal := self._refusal(request, caller))
-            }
-            admitted = [caller for caller in callers if caller not in refusals]
-            noted.has_read_caller = False  # A guard may read it, and then runs for each caller.
-            if admitted:
-                outcome = self._outcome(request, self._run_body(request, admitted[0]))
-            else:
-                outcome = refusals[request.caller]
-        types = {id for id, _ in self._reads} | {each.actor_type for each in self._ranges}
+        named = self._named_at_once(request, callers, has_read) if request.other_callers else ()
+        refusals: Refusals = {}
+        for caller in callers:
+            if caller not in named and (refusal := self._refusal(request, caller)):
+                refusals[caller] = self._outcome(request, refusal)
+        has_read.caller = False  # A guard may read it, and then runs for each caller.
+        for caller in callers:
+            if caller not in refusals:
+                return self._outcome(request, self._run_body(request, caller)), refusals
+        return refusals[request.caller], refusals
+
+    def _note_own_actor(self, request: TrackQuery) -> None:
+        route, actors = self.app.queries.get(request.message_id), self.executor.live_reads.actors
+        if route is not None and route.actor.is_keyless:
+            # It has no state, but every function touches it.
+            actors.discard((route.actor.id, request.key))
+        elif route is not None:
+            actors.add((route.actor.id, request.key))
+
+    def _report(self, outcome: Outcome, refusals: Refusals, has_read: ContextReads) -> Tracked:
+        reads = self.executor.live_reads
+        types = {read[0] for read in (*reads.actors, *reads.ranges)}
         whole_types = self._whole_types(types)
         actors = [
             actor_hash(id, key)
-            for id, key in self._reads
+            for id, key in reads.actors
             if key is not None and id not in whole_types
         ]
-        ranges = [self._follow(each) for each in self._ranges if each.actor_type not in whole_types]
+        ranges = [self._follow(read) for read in reads.ranges if read[0] not in whole_types]
         return Tracked(
-            outcome=outcome,
-            actors=actors,
-            actor_types=[*types - whole_types],
-            whole_types=[*whole_types],
-            reads_time=noted.has_read_time,
-            ranges=tuple(ranges),
-            refusals=tuple(refusals.items()),
-            is_shared=not noted.has_read_caller,
+            outcome,
+            actors,
+            [*types - whole_types],
+            [*whole_types],
+            has_read.time_ns,
+            tuple(ranges),
+            tuple(refusals.items()),
+            not has_read.caller,
         )
 
-    @contextmanager
-    def _recording(self, request: TrackQuery) -> Generator[Any]:
-        """Record what the block reads. Yields the class that notes reads of the context."""
-        executor = self.executor
-        original = type(executor.context)
-        noting = _noting_reads(original)
-        noting.has_read_time = False
-        executor.context.__class__ = noting
-        executor.observe(self._reads, executor.change_log.changed)
-        if request.with_ranges:
-            executor.observe_ranges(self._ranges)
-        try:
-            yield noting
-        finally:
-            executor.observe_ranges(None)
-            executor.observe(None, executor.change_log.changed)
-            executor.context.__class__ = original
-        route = self.app.queries.get(request.message_id)
-        if route is not None and route.actor.is_keyless:
-            # It has no state, but every function touches it.
-            self._reads.discard((route.actor.id, request.key))
-        elif route is not None:
-            self._reads.add((route.actor.id, request.key))
-
-    def _named_at_once(self, request: TrackQuery, callers: list[str], noted: Any) -> set[str]:
+    def _named_at_once(
+        self, request: TrackQuery, callers: list[str], has_read: ContextReads
+    ) -> set[str]:
         """Return the callers whom one run of the guard admits, unless it depends on who calls."""
         id = request.message_id
-        if len(callers) == 1 or not self._is_guarded(id):
+        if not self._is_guarded(id):
             return set()
-        noted.has_read_caller = False
+        has_read.caller = False
         named = named_callers(self.executor, id, request.key, callers)
-        return set() if noted.has_read_caller else named
+        return set() if has_read.caller else named
 
     def _is_guarded(self, id: int) -> bool:
         return id in self.app.queries and id in self.executor.guarded
@@ -114,7 +124,8 @@ class TrackedQueries:
     def _refusal(self, request: TrackQuery, caller: str) -> Answer | None:
         id = request.message_id
         if id == SYSTEM:
-            answer = verdict(self.app, self.executor, request.body, caller, self._reads)
+            actors = self.executor.live_reads.actors
+            answer = verdict(self.app, self.executor, request.body, caller, actors)
             return None if answer[0] == Status.OK else answer
         if not self._is_guarded(id):
             return None
@@ -134,42 +145,41 @@ class TrackedQueries:
 
     def _outcome(self, request: TrackQuery, answer: Answer) -> Outcome:
         status, id, body = answer
-        if status == Status.REJECTED and not request.with_details:
+        if not request.with_details and status == Status.REJECTED:
             body = without_details(body)
         return Outcome(int(status), id, self.app.versions.get(id, 0), body)
 
     def _whole_types(self, types: set[int]) -> set[int]:
         """Return the types of which any actor may affect the answer."""
-        if len(self._reads) >= OBSERVED_MAX - 1:  # The set was full, perhaps with a keyless actor.
+        reads = self.executor.live_reads
+        if len(reads.actors) >= OBSERVED_MAX - 1:  # The set was full, perhaps with a keyless actor.
             return {*self.app.actor_types}
-        if len(self._reads) + len(self._ranges) > READS_MAX:
+        if len(reads.actors) + len(reads.ranges) > READS_MAX:
             return types
-        return {id for id, key in self._reads if key is None}
+        return {id for id, key in reads.actors if key is None}
 
     def _follow(self, read: ReadRange) -> IndexRange:
         """Have the changes of a range's index recorded from now on."""
         assert self.executor.indexes is not None
-        index = self.executor.indexes[read.actor_type][read.index_name]
-        number = self.executor.change_log.follow(read.actor_type, read.index_name, index)
-        return number, read.start, read.end
+        actor_type, name, start, end = read
+        index = self.executor.indexes[actor_type][name]
+        return self.executor.change_log.follow(actor_type, name, index), start, end
 
 
 @cache
-def _noting_reads(cls: type[Context]) -> Any:
-    """Make a subclass that notes reads of the time and the caller, so that commands need not."""
+def _noting_reads(cls: type[Context]) -> tuple[Any, ContextReads]:
+    """Make a subclass that notes reads of the time and the caller, so that commands need not. The
+    notes are kept apart, since each write to a class empties the interpreter's caches for it."""
+    has_read = ContextReads()
 
-    def noting(name: str, flag: str) -> property:
+    def noting(name: str) -> property:
         descriptor = getattr(cls, name)
 
         def read(context: Context) -> object:
-            setattr(type(context), flag, True)
+            setattr(has_read, name, True)
             return descriptor.__get__(context)
 
         return property(read)
 
-    members = {
-        "__slots__": (),
-        "time_ns": noting("time_ns", "has_read_time"),
-        "caller": noting("caller", "has_read_caller"),
-    }
-    return type(cls.__name__, (cls,), members)
+    members = {"__slots__": (), "time_ns": noting("time_ns"), "caller": noting("caller")}
+    return type(cls.__name__, (cls,), members), has_read
