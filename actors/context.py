@@ -117,6 +117,17 @@ class SetTimer:
     """What the body holds, if it is an effect."""
     cause: bytes | UnsetType = attrs.field(default=UNSET, repr=False)
 
+    def commit(self, state: State) -> None:
+        """Set the timer, unless its actor has been deleted."""
+        id, actor_type, key = self.id, self.actor_type, self.key
+        if key in state.actors[actor_type]:
+            timer = Timer(
+                id, self.deadline_ns, actor_type, key, self.message_id, self.body, self.cause
+            )
+            state.timers.restore(timer, self.effect)
+            if self.schedule is not None:
+                state.timers.schedules[id] = self.schedule
+
 
 @define(on_setattr=setters.NO_OP)
 class CancelTimer:
@@ -552,17 +563,17 @@ class Context:
         """
         self._check_handler("start")
         route, body = self._encode_outgoing(effect, "on_result")
-        return self._start(route, body, patience_ns(route.message), key)
-
-    def _start(self, route: Route, body: bytes, span_ns: int | None, name: str | None) -> str:
-        # A named effect is counted too, so that naming it does not pass its former key to the next.
-        identity = self._identify_start((route.actor.id, self._key, route.message_id))
-        key = effect_key(self._state, identity) if name is None else self._claim_key(name)
+        key, span_ns = self._key_of_effect(route, key), patience_ns(route.message)
         end_ns = NEVER_NS if span_ns is None else self.time_ns + span_ns
         version = route.versions.current
         pending = PendingEffect(key, route.message_id, version, body, self.time_ns, end_ns)
         self._put_timer(end_ns, route, EFFECT, pending)
         return key
+
+    def _key_of_effect(self, route: Route, name: object) -> str:
+        # A named effect is counted too, so that naming it does not pass its former key to the next.
+        identity = self._identify_start((route.actor.id, self._key, route.message_id))
+        return effect_key(self._state, identity) if name is None else self._claim_key(name)
 
     def _claim_key(self, name: object) -> str:
         """Return the key with this name, unless another effect has it."""
@@ -620,7 +631,7 @@ class Context:
         # positions there, so the time gives their effects different keys.
         cause = self._cause or (*position, self.time_ns)
         if type(self._cause) is str:
-            cause = OnBehalf.of_call(self._cause, self.position, self.time_ns)
+            cause = OnBehalf.of_call(self._cause, position, self.time_ns)
         elif type(cause) is Timer:
             original = cause_of(cause)
             actor_type, key, message_id = origin

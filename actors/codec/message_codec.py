@@ -162,6 +162,13 @@ def _is_dict_entry(cls: type, name: str) -> bool:
     return is_direct and name not in _slots_of(cls)
 
 
+def record_codec(cls: type) -> _native.MessageCodec:
+    """The codec of one of leftfold's own records, which C must be able to read."""
+    codec = _codec(cls, get_type_hints(cls, include_extras=True))
+    assert codec is not None and _is_passive_record(cls)
+    return codec
+
+
 def row_codec(cls: type) -> _native.MessageCodec | None:
     """The codec of a class whose instances are nothing but plain values, without lists."""
     try:

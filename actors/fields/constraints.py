@@ -253,6 +253,9 @@ class _Compiler:
         if not any(_tests(member, self.with_limits) for member in all_members(info)):
             return None
         choices = members(info)
+        others = [member for member in choices if not isinstance(member.info, inspect.NoneType)]
+        if len(others) == 1:
+            return self._member(others[0])
         return _by_member(choices, [self._member(member) for member in choices])
 
     def _member(self, member: Member) -> Check | None:
@@ -268,6 +271,8 @@ class _Compiler:
         has_checked_parts = is_record or any(inner)  # Those of a class may not be compiled yet.
 
         def check(value: Any) -> str | None:
+            if value is None:
+                return None
             for test in tests:
                 if problem := test.violation(value):
                     return f" {problem}"

@@ -29,11 +29,12 @@ class DefaultValue:
         self._shared = value
         # Under older rules, handlers mutate the shared value.
         self.original = float(value) if isinstance(value, int) else deepcopy(value)
+        self._is_empty = type(value) in (list, dict, set) and not value
 
     def __call__(self) -> object:
         if not RUNNING_ENTRY.rules.defaults_copied:
             return self._shared
-        return deepcopy(self.original)
+        return self.original.__class__() if self._is_empty else deepcopy(self.original)
 
 
 def with_own_defaults(

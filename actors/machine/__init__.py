@@ -5,6 +5,7 @@ execution.py      one command, timer or query, in every case       execution.c  
 transaction_executor.py  runs each as a transaction; transaction.c has its steps
 transaction_context.py  the context of their handlers; context_calls.c has its common cases
 timer_calls.c     those of timers       first_uuid.c    the first UUID of a command
+effect_calls.c    starts, leases and finishes the effects that simple_effects.py describes
 lifetime_calls.c  creates and deletes actors
 lifetimes.py      what follows from creating and deleting an actor
 due_timers.py     fires the timers of a TIME entry

@@ -119,6 +119,15 @@ static inline void set_context_slot(struct transaction *transaction, size_t offs
     Py_XDECREF(before);
 }
 
+/* The numbers of the system requests that C recognizes, besides those of for_callers.h. */
+enum { LEASE_EFFECT = 2, FINISH_EFFECT = 3, TRACK_QUERY = 35 };
+
+/* effect_calls.c */
+
+enum { LEFT_TO_PYTHON = -1 };
+/* Like `run`, for a LeaseEffect or a FinishEffect. If it returns LEFT_TO_PYTHON, nothing has changed. */
+int run_worker_request(struct command_loop *self, const struct execution *execution);
+
 /* named_callers.c */
 
 /* Describe the message within a system request, and return its target. NULL: the request is left to Python. */
@@ -127,8 +136,11 @@ struct target *unwrap(struct command_loop *self, const struct execution *wrapper
 int run_system_request(struct command_loop *self, const struct execution *execution, int has_skips);
 PyObject *answer_system_query(struct command_loop *self, const struct execution *execution);
 
-/* web_calls.c; _native.pyi describes them. */
+/* web_calls.c */
 
+/* Like `answer_execution`, for a TrackQuery. */
+PyObject *answer_live_query(struct command_loop *self, const struct execution *execution);
+/* _native.pyi describes these. */
 PyObject *run_enclosed(PyObject *self, PyObject *arguments);
 PyObject *admit_enclosed(PyObject *self, PyObject *arguments);
 PyObject *answer_admitted(PyObject *self, PyObject *arguments);

@@ -365,6 +365,17 @@ static PyObject *event_output(struct transaction *self, PyObject *id, const stru
     return new_output;
 }
 
+/* An event whose audience a function of the app names. Only that part is left to Python. */
+static PyObject *emit_to_listed(struct transaction *self, PyObject *id, const struct message_codec *codec, PyObject *message)
+{
+    uint8_t body[CODEC_TEXT_BYTES];
+    Py_ssize_t length = (Py_ssize_t)codec_encode(codec, message, body);
+    if (!length || length > self->message_bytes_max)
+        return call_context_method(self->context, "_emit", &message, 1, NULL);
+    PyObject *key = *context_slot(self, self->key_at);
+    return PyObject_CallMethod(self->context, "_emit_to", "O(OOOy#)O", message, self->current->id, key, id, body, length, Py_None);
+}
+
 /* A public event is buffered, unless it follows an output that is not. */
 static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
@@ -379,6 +390,8 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
         return call_context_method(self->context, "_emit", arguments, count, names);
     PyObject *id = PyTuple_GetItem(id_and_codec, 0);
     const struct message_codec *codec = (struct message_codec *)PyTuple_GetItem(id_and_codec, 1);
+    if (!names && self->current->has_audience && !self->current->emits_to_owner)
+        return emit_to_listed(self, id, codec, arguments[0]);
     if (names || self->current->has_audience || Py_SIZE(self->outputs)) {
         PyObject *new_output = event_output(self, id, codec, arguments[0], names ? arguments[1] : Py_None);
         if (!new_output)
@@ -476,6 +489,7 @@ static PyObject *add_context_methods(PyObject *module, PyObject *class)
         {"emit", FAST(emit), METH_FASTCALL | METH_KEYWORDS, "Context.emit"},
         {"set_timer", FAST(set_timer), METH_FASTCALL | METH_KEYWORDS, "Context.set_timer"},
         {"cancel_timer", FAST(cancel_timer), METH_FASTCALL | METH_KEYWORDS, "Context.cancel_timer"},
+        {"start", FAST(start_effect), METH_FASTCALL | METH_KEYWORDS, "Context.start"},
         {"delete", FAST(delete_actor), METH_FASTCALL | METH_KEYWORDS, "Context.delete"},
     };
     if (!PyType_Check(class))

@@ -41,7 +41,7 @@ from ..limit_warnings import (
 )
 from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from ..machine_state.jobs import StoredJob
-from ..machine_state.pending_effects import EFFECT
+from ..machine_state.pending_effects import EFFECT, PendingEffect
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Dropped, Timer
@@ -85,7 +85,8 @@ SKIPPED_TEXT = b"an operator had this command skipped"
 # status, id of the reply's message, body
 Answer = tuple[int, int, bytes]
 Watch = Callable[[int], None]
-AnswerSystem = Callable[[App, State, "Executor", int, bytes], Answer]
+AnswerSystem = Callable[..., Answer]
+"""`answer` of requests/system.py."""
 
 
 class Executor(ABC):
@@ -348,7 +349,7 @@ class Executor(ABC):
 
     def note_actor(self, route: Route, key: bytes) -> None:
         """Record the actor that is running, which is blamed if replicas diverge here."""
-        self.indirect.append((self.context.position, route, key))
+        self.indirect.append(((self.context._index, self._position[1]), route, key))
 
     def begin(self, ordinal: int, id: int) -> None:
         """Set the ordinal and the message of the next execution."""
@@ -418,6 +419,11 @@ class Executor(ABC):
             timers.park_run(timer, failure.replicated, position, self.timers_max, self._rules)
         elif failure is not None:
             timers.park(timer, failure.replicated)
+
+    def park_effect(self, timer: Timer, effect: PendingEffect, failure: Failure | None) -> None:
+        """The same for an effect that has ended, and is due from now on."""
+        due = attrs.evolve(timer, deadline_ns=self._state.time_ns, body=encode_body(effect))
+        self.park(due, failure)
 
     def run_result(
         self, actor_type: int, key: bytes, message: object, result: object, effect_key: str
@@ -494,6 +500,11 @@ class Executor(ABC):
             return self._answer_query(target, key, message)
         finally:
             self.context._asking = nobody
+
+    def answer_system_query(self, number: int, body: bytes) -> Answer:
+        """Answer a query for the machine itself, within a batch that C is answering."""
+        assert self._system is not None
+        return self._system(self._app, self._state, self, number, body, is_query=True)
 
     def check_query_access(self, id: int, key: bytes, caller: str) -> Answer | None:
         """As `check_access`, outside of a log entry."""
@@ -621,21 +632,8 @@ class Executor(ABC):
                 self._emit(*output.event, number, output.audience)
             elif type(output) is Lifetime:
                 self._commit_lifetime(output)
-            elif type(output) is SetTimer and output.key in state.actors[output.actor_type]:
-                state.timers.restore(
-                    Timer(
-                        output.id,
-                        output.deadline_ns,
-                        output.actor_type,
-                        output.key,
-                        output.message_id,
-                        output.body,
-                        output.cause,
-                    ),
-                    output.effect,
-                )
-                if output.schedule is not None:
-                    state.timers.schedules[output.id] = output.schedule
+            elif type(output) is SetTimer:
+                output.commit(state)
             elif type(output) is Post:
                 number += 1
                 self.emit_post(output, number)

@@ -79,6 +79,12 @@ int run_system_request(struct command_loop *self, const struct execution *execut
     struct execution inner;
     struct command command;
     PyObject *new_caller = NULL;
+    uint16_t number = execution->command->version;
+    if ((number == LEASE_EFFECT || number == FINISH_EFFECT) && may_run_inner(self, has_skips) && !self->slow) {
+        int done = run_worker_request(self, execution);
+        if (done != LEFT_TO_PYTHON)
+            return done;
+    }
     if (may_run_inner(self, has_skips) && unwrap(self, execution, &inner, &command))
         new_caller = decode_caller(&inner);
     if (!new_caller)
@@ -92,6 +98,8 @@ int run_system_request(struct command_loop *self, const struct execution *execut
 
 PyObject *answer_system_query(struct command_loop *self, const struct execution *execution)
 {
+    if (execution->command->version == TRACK_QUERY)
+        return answer_live_query(self, execution);
     struct execution inner;
     struct command query;
     PyObject *new_caller = unwrap(self, execution, &inner, &query) ? decode_caller(&inner) : NULL;

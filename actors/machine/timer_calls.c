@@ -8,7 +8,7 @@
 
 #include <structmember.h>
 
-enum { AFTER, AFTER_NS, NAMES };
+enum { AFTER, AFTER_NS, COMMIT, NAMES };
 static PyObject *names[NAMES];
 
 enum { DAYS, SECONDS, MICROSECONDS, DELAY_PARTS };
@@ -32,8 +32,7 @@ static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObj
     return time_ns < 0 || __builtin_add_overflow(time_ns, delay_ns, &deadline_ns) ? -1 : deadline_ns;
 }
 
-/* What `Timers.reserve` would return; negative: it is left to Python. */
-static int64_t next_id_of(const struct transaction *self)
+int64_t next_timer_id(const struct transaction *self)
 {
     const struct timer_calls *timers = &self->timers;
     int64_t index = read_counter(self->context, timers->index_at), next_id = read_counter(timers->all, timers->next_id_at);
@@ -107,7 +106,7 @@ PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t co
     if (codec && is_below_limit(self))
         length = codec_encode(codec, arguments[0], body);
     if (!length || (Py_ssize_t)length > self->message_bytes_max ||
-        (deadline_ns = deadline_of(self, PyTuple_GetItem(keywords, 0), arguments[1])) < 0 || (id = next_id_of(self)) < 0) {
+        (deadline_ns = deadline_of(self, PyTuple_GetItem(keywords, 0), arguments[1])) < 0 || (id = next_timer_id(self)) < 0) {
         PyErr_Clear();
         return call_context_method(context, "_set_timer", arguments, count, keywords);
     }
@@ -143,7 +142,7 @@ static PyObject *cancelled(const struct transaction *self, PyObject *output, int
 int is_timer_output(const struct transaction *self, PyObject *output)
 {
     return !self->timers.is_witnessed &&
-           (Py_TYPE(output) == self->timers.timer.type ||
+           (Py_TYPE(output) == self->timers.timer.type || Py_TYPE(output) == self->timers.setting.type ||
             (Py_TYPE(output) == self->timers.cancellation.type && PyLong_CheckExact(cancelled(self, output, CANCELLED_ID))));
 }
 
@@ -155,8 +154,7 @@ static int discard(PyObject *mapping, PyObject *key)
     return !contains || (contains > 0 && PyObject_DelItem(mapping, key) == 0);
 }
 
-/* `Timers.take`, for a timer that holds no effect. */
-static int take_timer(struct transaction *self, struct timer *timer)
+int take_timer(struct transaction *self, struct timer *timer)
 {
     struct timer_id id = timer->id;
     remove_timer((struct timer_table *)self->timers.by_id, timer);
@@ -181,6 +179,11 @@ int commit_timer(struct transaction *self, PyObject *output)
     struct timer_table *table = (struct timer_table *)self->timers.by_id;
     if (Py_TYPE(output) == self->timers.timer.type)
         return put_timer(table, output);
+    if (Py_TYPE(output) == self->timers.setting.type) {
+        PyObject *new_none = PyObject_CallMethodObjArgs(output, names[COMMIT], self->lifetimes.state, NULL);
+        Py_XDECREF(new_none);
+        return new_none != NULL;
+    }
     PyObject *key = cancelled(self, output, CANCELLED_KEY);
     struct timer *timer = find_timer(table, cancelled(self, output, CANCELLED_ID));
     long actor_type = PyLong_AsLong(cancelled(self, output, CANCELLED_ACTOR_TYPE));
@@ -254,8 +257,7 @@ static int commit_outputs(struct transaction *self, PyObject *commit)
     return !count || PyList_SetSlice(self->outputs, 0, count, NULL) == 0;
 }
 
-/* Run a timer's handler as a transaction. Returns None, or the exception with which it was rolled back. */
-static PyObject *run_timer(struct transaction *self, const struct route *route, PyObject *key, PyObject *message, PyObject *commit)
+PyObject *prepare_without_reply(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
     if (!begin_transaction(self, 0))
         return NULL;
@@ -266,6 +268,16 @@ static PyObject *run_timer(struct transaction *self, const struct route *route, 
     end_allowance(limits);
     if (!is_prepared)
         return roll_back_transaction(self) ? take_raised() : NULL;
+    Py_RETURN_NONE;
+}
+
+/* Run a timer's handler as a transaction. Returns None, or the exception with which it was rolled back. */
+static PyObject *run_timer(struct transaction *self, const struct route *route, PyObject *key, PyObject *message, PyObject *commit)
+{
+    PyObject *new_error = prepare_without_reply(self, route, key, message);
+    if (new_error != Py_None)
+        return new_error;
+    Py_DECREF(new_error);
     return commit_transaction(self) && commit_outputs(self, commit) ? Py_NewRef(Py_None) : NULL;
 }
 
@@ -314,18 +326,21 @@ static int find_delay_parts(struct timer_calls *self)
 
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type)
 {
-    static const char *strings[NAMES] = {"after", "after_ns"};
+    static const char *strings[NAMES] = {"after", "after_ns", "commit"};
     static char *parameters[] = {"all",        "by_id",    "parked",     "schedules",     "timer",       "cancellation",
                                  "delay_type", "position", "timers_max", "ordinal_shift", "index_shift", "late_index",
-                                 "late_shift", NULL};
+                                 "late_shift", "setting", NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return 0;
-    return parse_named(described, "OO!O!O!O!O!O!y*niiLi", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
+    return parse_named(described, "OO!O!O!O!O!O!y*niiLiO!", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
                        &self->parked, table_type, &self->schedules, &PyType_Type,
                        &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
-                       &self->timers_max, &self->ordinal_shift, &self->index_shift, &self->late_index, &self->late_shift) &&
+                       &self->timers_max, &self->ordinal_shift, &self->index_shift, &self->late_index, &self->late_shift,
+                       &PyType_Type, &self->setting.type) &&
            find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", NULL}) &&
+           find_output_fields(&self->setting, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body",
+                                                               "schedule", "effect", "cause", NULL}) &&
            find_output_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}) &&
            (self->time_at = slot_offset(context_type, "time_ns")) && (self->index_at = slot_offset(context_type, "_index")) &&
            (self->cause_at = slot_offset(context_type, "_cause")) && (self->next_id_at = slot_offset(Py_TYPE(self->all), "next_id")) &&

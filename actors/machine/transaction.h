@@ -76,7 +76,7 @@ struct buffered_timer {
 /* An attrs class whose instances C adds to the outputs. */
 struct output_class {
     PyTypeObject *type;
-    size_t count, offsets[7];
+    size_t count, offsets[10];
 };
 
 /* What timer_calls.c needs. */
@@ -84,6 +84,7 @@ struct timer_calls {
     PyObject *all, *by_id, *parked, *schedules; /* the `Timers` of the state, and its parts */
     int is_witnessed;                           /* Python has to see every output that is not an event */
     struct output_class timer, cancellation;
+    struct output_class setting; /* `SetTimer` of context.py, for effects and for the timers that Python sets */
     PyTypeObject *delay_type;
     Py_buffer position;
     Py_ssize_t timers_max;
@@ -91,6 +92,17 @@ struct timer_calls {
     long long late_index;
     size_t time_at, index_at, cause_at; /* slots of the context */
     size_t next_id_at, delay_at[3];     /* of `Timers`; of a timedelta's days, seconds and microseconds */
+};
+
+/* What effect_calls.c needs. */
+struct effect_calls {
+    struct simple_effect *simple; /* owned */
+    Py_ssize_t simple_count;
+    PyObject *index, *by_key; /* the `EffectIndex`, and its table */
+    PyObject *id_of;          /* of the App */
+    PyObject *ready, *running; /* phases */
+    struct output_class pending_class;
+    struct message_codec *pending, *lease_request, *lease, *finish_request, *done;
 };
 
 /* What lifetime_calls.c needs. */
@@ -115,6 +127,7 @@ struct transaction {
     int send_depth_max, is_strict; /* sizes and this depth are half of their limits: Python handles the rest */
     size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at, on_change_at, has_deleted_at; /* slots of the context */
     struct timer_calls timers;
+    struct effect_calls effects;
     struct lifetime_calls lifetimes;
 
     PyObject *marks; /* a reference, or NULL: see mark_touched */
@@ -249,6 +262,13 @@ uint64_t indexed_slots(PyObject *indexes);
 
 /* timer_calls.c */
 
+/* What `Timers.reserve` would return; negative: it is left to Python. */
+int64_t next_timer_id(const struct transaction *self);
+/* `Timers.take`, except that it leaves an effect in its index. */
+int take_timer(struct transaction *self, struct timer *timer);
+/* Begin a transaction, and run a handler whose reply nobody gets. Returns None if the transaction is ready for its commit,
+ * or the exception with which it was rolled back. */
+PyObject *prepare_without_reply(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type);
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
@@ -300,3 +320,9 @@ int unbuffer_outputs(struct transaction *self);
 /* The tuple of an output that is an event, else NULL. Sets `*audience`, to NULL for a public one. */
 PyObject *event_in(PyObject *output, PyObject **audience);
 int add_context_calls(PyObject *module);
+
+/* effect_calls.c */
+
+/* The routes must have been read. */
+int read_effect_calls(struct transaction *self, PyObject *described);
+PyObject *start_effect(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);

@@ -1,8 +1,8 @@
 """The context of handlers that run as transactions (cluster version 6 and later).
 
-`send`, `emit`, `ask`, `set_timer`, `cancel_timer` and `delete` are C (the files *_calls.c), which
-leaves all but the common case to the methods here. transaction.c also calls this class whenever it
-needs Python: it must not refer to the executor, or a machine that is replaced would wait for a
+`send`, `emit`, `ask`, `set_timer`, `cancel_timer`, `start` and `delete` are C (the files *_calls.c),
+which leaves all but the common case to the methods here. transaction.c also calls this class whenever
+it needs Python: it must not refer to the executor, or a machine that is replaced would wait for a
 garbage collection.
 """
 # pyright: reportPrivateUsage=false
@@ -18,13 +18,12 @@ from attrs import Factory, define, field, setters
 
 from .. import _native
 from ..app_warnings import UNKNOWN
-from ..codec.message_codec import codec_for
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, Output, SetTimer, hash_of
-from ..effect import Effect, patience_ns
+from ..effect import Effect
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
-from ..fields.constraints import StateCheck, checker
+from ..fields.constraints import StateCheck
 from ..fields.required_fields import NOT_SET, UNSET
 from ..fields.text_keys import Key
 from ..indexes import indexes
@@ -55,8 +54,6 @@ from .warnings.lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds
 from .warnings.second_references import SecondReferences
 
 Touched = list[tuple[ActorType, bytes, Any]]
-SimpleEffect = tuple[Route, _native.MessageCodec, int | None]
-"""The route of its result, its codec, and its `patience_ns`."""
 
 Depths = dict[tuple[int, bytes], tuple[int, int]]
 """For actors of a recursive type: an upper bound on their depth, which saves checks, and the bound
@@ -75,8 +72,6 @@ class TransactionContext(Context):
     _call_mode: int = field(default=0, kw_only=True, alias="call_mode")
     _indexes: dict[int, dict[str, _native.Index]] = field(kw_only=True, alias="indexes")
     _lookups: dict[type, Lookup] = field(factory=dict[type, Lookup], init=False)
-    _simple_effects: dict[tuple[object, type], SimpleEffect] = field(init=False)
-    """By actor type and class: the effects that C can encode, and that have no constraints."""
     _posting: set[int] = field(init=False)
     """The actor types to which posts may return."""
     _scan_max: int = field(default=SCAN_MAX, init=False)
@@ -113,12 +108,6 @@ class TransactionContext(Context):
         actors, results = self._app.actor_types, self._app.results
         self._indexes = self._indexes or {
             id: indexes.build(actor, self._state, self._rules) for id, actor in actors.items()
-        }
-        self._simple_effects = {
-            (route.actor, route.message): (route, codec, patience_ns(route.message))
-            for route in results.values()
-            if route.method.kind == "on_result" and not checker(route.message)
-            if (codec := codec_for(route.message))
         }
         self._posting = {
             id for (id, _), route in results.items() if route.method.kind == "on_returned"
@@ -209,11 +198,9 @@ class TransactionContext(Context):
         actor = self._actor
         if actor and not actor.is_keyless and self._key not in self._state.actors[actor.id]:
             raise self._effect_would_be_lost()
-        if (simple := self._simple_effects.get((actor, type(effect)))) and self._mode != "query":
-            route, codec, span_ns = simple
-            if (body := codec.encode(effect)) and codec.decode(body) is not None:
-                return self._start(route, body, span_ns, key)
         return Context.start(self, effect, key=key)
+
+    _start = start
 
     def _effect_would_be_lost(self) -> ContextMisuse:
         return ContextMisuse(
@@ -261,7 +248,7 @@ class TransactionContext(Context):
         outputs.append(output)
 
     def _count_start(self, starts: dict[Origin, int], origin: Origin) -> int:
-        count = Context._count_start(self, starts, origin)
+        starts[origin] = count = starts.get(origin, 0) + 1
         _native.on_rollback(starts.update, ((origin, count - 1),))
         return count
 

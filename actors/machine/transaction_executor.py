@@ -30,12 +30,13 @@ from ..app_warnings import warn
 from ..clock.instants import MICROSECOND
 from ..codec.message_codec import codec_for
 from ..codec.records import field_names
-from ..context import CancelTimer, JobSteps, Lifetime, OnTimerSet, Output
+from ..context import CancelTimer, JobSteps, Lifetime, OnTimerSet, Output, SetTimer
 from ..errors import BuildRefused, NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..fields.constraints import checker
 from ..fields.required_fields import UNSET
 from ..fields.text_keys import text_key_of
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
+from ..machine_state.pending_effects import FINISHED, Outcome, PendingEffect
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, LATE_INDEX, LATE_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed, message_version
@@ -52,6 +53,7 @@ from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
 from .execution import CODES, FATAL, SKIPPED_TEXT, Answer, Executor
 from .failures import Failure, frames_of_the_app, stack_of
+from .simple_effects import describe_effects
 from .targets import Target
 from .transaction_context import TransactionContext
 from .warnings import strict_mode
@@ -124,21 +126,8 @@ class TransactionExecutor(Executor):
             is_strict=self._strict,
             covers_all_writes=self._rules.all_writes_undone,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,
-            timers={
-                "all": state.timers,
-                "by_id": state.timers.by_id,
-                "parked": state.timers.parked,
-                "schedules": state.timers.schedules,
-                "timer": Timer,
-                "cancellation": CancelTimer,
-                "delay_type": type(MICROSECOND),
-                "position": self._position,
-                "timers_max": limits.timers_max,
-                "ordinal_shift": ORDINAL_SHIFT,
-                "index_shift": INDEX_SHIFT,
-                "late_index": LATE_INDEX,
-                "late_shift": LATE_SHIFT if self._rules.late_ids_packed else 0,
-            },
+            timers=self._describe_timers(),
+            effects=describe_effects(app, state.timers.effects, self._numbers),
             lifetimes={
                 "state": state,
                 "creation": creation,
@@ -148,6 +137,26 @@ class TransactionExecutor(Executor):
                 "sample": DELETIONS_SAMPLE,
             },
         )
+
+    def _describe_timers(self) -> dict[str, Any]:
+        """A `struct timer_calls`."""
+        timers = self._state.timers
+        return {
+            "all": timers,
+            "by_id": timers.by_id,
+            "parked": timers.parked,
+            "schedules": timers.schedules,
+            "timer": Timer,
+            "cancellation": CancelTimer,
+            "delay_type": type(MICROSECOND),
+            "position": self._position,
+            "timers_max": self._limits.timers_max,
+            "ordinal_shift": ORDINAL_SHIFT,
+            "index_shift": INDEX_SHIFT,
+            "late_index": LATE_INDEX,
+            "late_shift": LATE_SHIFT if self._rules.late_ids_packed else 0,
+            "setting": SetTimer,
+        }
 
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
         """A `struct actors`."""
@@ -291,6 +300,14 @@ class TransactionExecutor(Executor):
             position, Code.DROPPED, method.name, target.actor, key, error, is_kept
         )
         return drop if is_kept else None
+
+    def end_result(
+        self, error: BaseException, timer: Timer, effect: PendingEffect, outcome: Outcome
+    ) -> None:
+        """Keep a result whose method has raised in effect_calls.c."""
+        target = self._results[timer.actor_type, effect.message_id]
+        effect.phase, effect.outcome = FINISHED, outcome
+        self.park_effect(timer, effect, self._end_without_reply(error, target, timer.key))
 
     def run_plain_timers(self, due: list[Timer], ordinal: int) -> int:
         ordinal, error = self._transaction.fire(due, ordinal, self._timer_routes, self.commit)

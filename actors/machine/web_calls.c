@@ -5,6 +5,7 @@
  * other message. Each function returns None if the message is unusual. Nothing has changed then, and Python runs it.
  */
 #include "guards.h"
+#include "reply_slots.h"
 
 /* Fill in the message of an execution. 0: its key is too long for any slot. */
 static int enclose(struct execution *execution, struct command *message, Py_ssize_t key_bytes, Py_ssize_t body_bytes)
@@ -45,6 +46,16 @@ PyObject *run_enclosed(PyObject *object, PyObject *arguments)
     if (done && !new_answer)
         Py_RETURN_NONE;
     return new_answer;
+}
+
+/* Python has to open it, but calling that from here lets the batch go on. */
+PyObject *answer_live_query(struct command_loop *self, const struct execution *execution)
+{
+    if (self->transaction == Py_None || self->slow)
+        Py_RETURN_NONE;
+    return make_answer_from(self, execution,
+                            PyObject_CallMethod(self->executor, "answer_system_query", "iy#", TRACK_QUERY, execution->body,
+                                                (Py_ssize_t)execution->body_bytes));
 }
 
 typedef PyObject *query_step(struct command_loop *self, struct target *target, const struct execution *execution, PyObject *instance);

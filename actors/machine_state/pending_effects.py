@@ -13,6 +13,7 @@ from enum import StrEnum
 import msgspec
 from attrs import Factory, define, frozen, setters
 
+from ..codec.message_codec import record_codec
 from ..table import Table
 
 EFFECT = 0
@@ -63,11 +64,12 @@ class PendingEffect:
 
 
 _decoder = msgspec.msgpack.Decoder(PendingEffect)
+EFFECT_CODEC = record_codec(PendingEffect)
 
 
 def decode_effect(body: bytes) -> PendingEffect:
     """The effect in the body of a timer."""
-    return _decoder.decode(body)
+    return EFFECT_CODEC.decode(body) or _decoder.decode(body)
 
 
 class _WithUrl(msgspec.Struct):
@@ -119,7 +121,8 @@ class EffectIndex:
     def remove(self, effect: PendingEffect) -> None:
         """Record that the timer with this effect was removed."""
         self.by_key.pop(effect.key, None)
-        self.retried.pop(effect.key, None)
+        if self.retried:
+            self.retried.pop(effect.key, None)
         self._remove_ready(effect)
 
     def _remove_ready(self, effect: PendingEffect) -> None:

@@ -353,14 +353,19 @@ def _with_constraints(
         if checker(message, True) is None:
             return function
     skipped = len(signature.parameters) - len(field_names(message))
+    parameters = signature.parameters.values()
+    names = [*signature.parameters][skipped:]
+    may_be_positional = all(each.kind is not each.KEYWORD_ONLY for each in parameters)
 
     @wraps(function)
     def call(*arguments: Any, **named: Any) -> Any:
         check = checker(message, True)
         if check and are_enforced():
-            given = signature.bind(*arguments, **named).arguments
-            values = SimpleNamespace(**dict(list(given.items())[skipped:]))
-            if problem := check(values):
+            if may_be_positional and not named and len(arguments) == len(parameters):
+                given = zip(names, arguments[skipped:], strict=True)  # `bind` is slow.
+            else:
+                given = [*signature.bind(*arguments, **named).arguments.items()][skipped:]
+            if problem := check(SimpleNamespace(**dict(given))):
                 raise Rejected(problem.removeprefix("."))
         return function(*arguments, **named)
 

@@ -8,6 +8,8 @@ The result and the removal of the effect are one step of the log, so the actor g
 result for an effect that is gone changes nothing. Delays, leases and deadlines use log time. A
 running attempt is never abandoned, since its result may be on the way. A result for a quarantined
 actor is kept until the quarantine ends.
+
+effect_calls.c repeats the common case of `lease` and `finish`, and a test compares the two.
 """
 
 from collections.abc import Iterable, Iterator
@@ -83,9 +85,9 @@ class Effects:
         groups = (
             requests.ReadyGroup(id, host, [*islice(ready[id][host], most)]) for id, host in chosen
         )
-        return (
-            self._with_suspects(groups) if request.with_suspects else requests.Keys([], (*groups,))
-        )
+        if request.with_suspects and self.state.timers.effects.retried:
+            return self._with_suspects(groups)
+        return requests.Keys([], (*groups,))
 
     def _with_suspects(self, groups: Iterable[requests.ReadyGroup]) -> requests.Keys:
         """Workers report every error, so an attempt that ended without one has lost its worker. Once
@@ -272,8 +274,7 @@ class Effects:
         if failure is not None:
             if effect.phase is not Phase.FINISHED:  # It was abandoned: no worker may take it.
                 effect = evolve(effect, phase=Phase.PAUSED)
-            due = evolve(timer, deadline_ns=self.state.time_ns, body=encode_body(effect))
-            self.executor.park(due, failure)
+            self.executor.park_effect(timer, effect, failure)
 
     def _row(self, timer: Timer) -> requests.EffectRow:
         effect = decode_effect(timer.body)

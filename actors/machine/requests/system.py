@@ -13,6 +13,7 @@ import msgspec
 from attrs import evolve, fields, frozen
 
 from ...app import App
+from ...codec.integers import encode_64_bits
 from ...errors import Rejected
 from ...limits import ANSWER_BYTES_MAX, HOLD_BYTES, HOLDS_MAX, OUTSIDE_BYTES_MAX
 from ...machine_state.state import State
@@ -79,7 +80,8 @@ def answer(
         return reply.status, 0, reply.body
     if type(reply) is tuple:  # The answer of the application's message within it.
         return cast(Answer, reply)
-    encoded = encode_body(reply)
+    # The most frequent answer needs none of the conversions of the app's messages.
+    encoded = encode_64_bits(reply) if owner is TrackedQueries else encode_body(reply)
     if owner in (TerminalQueries, RowQueries) and len(encoded) > ANSWER_BYTES_MAX:
         sizes = len(encoded), ANSWER_BYTES_MAX
         return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes, and %d are allowed" % sizes

@@ -22,7 +22,6 @@ from leftfold import (
 )
 from leftfold.actors import _native
 from leftfold.actors.context import Context
-from leftfold.actors.machine import transaction_context
 from leftfold.actors.machine.transaction_context import TransactionContext
 from leftfold.actors.machine.warnings.lost_writes import DELETIONS_SAMPLE
 
@@ -115,7 +114,7 @@ def test_the_shortcuts_change_no_output_and_no_state(seed, monkeypatch):
     for name in ("set_timer", "cancel_timer", "uuid"):
         monkeypatch.setattr(TransactionContext, name, getattr(Context, name))
     monkeypatch.setattr(TransactionContext, "delete", TransactionContext._delete)
-    monkeypatch.setattr(transaction_context, "codec_for", lambda cls: None)
+    monkeypatch.setattr(TransactionContext, "start", TransactionContext._start)
 
     assert history(seed) == fast
 

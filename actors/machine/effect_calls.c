@@ -1,0 +1,377 @@
+/* The three steps of an effect that goes well: a handler starts it, a worker leases it, and its result arrives.
+ *
+ * Only the effects of simple_effects.py are done here. Each step first checks that nothing is unusual, and otherwise leaves
+ * everything to context.py and requests/effects.py, which define the behavior and every error. A test compares the two.
+ */
+#include "command_loop.h"
+#include "timer_table.h"
+#include "tracked.h"
+
+/* The largest effect or result, which is too small for any warning; and what a new `PendingEffect` adds, at most. */
+enum { BODY_BYTES = 4096, ENVELOPE_BYTES = 256, PENDING_BYTES = BODY_BYTES + ENVELOPE_BYTES };
+
+/* The fields of a `PendingEffect`, and then the other names that this file uses. */
+enum { KEY, MESSAGE_ID, VERSION, BODY, STARTED_NS, GIVE_UP_NS, PHASE, ATTEMPTS, LAST_ERROR, OUTCOME, PENDING_FIELDS,
+       IS_ALONE = PENDING_FIELDS, VALUE, KEY_OF_EFFECT, NOTE_ACTOR, END_RESULT, ADD, REMOVE, NAMES };
+static const char *strings[NAMES] = {"key", "message_id", "version", "body", "started_ns", "give_up_ns", "phase", "attempts",
+                                     "last_error", "outcome", "is_alone", "value", "_key_of_effect", "note_actor",
+                                     "end_result", "add", "remove"};
+static PyObject *names[NAMES];
+
+/* One class of effects, as one actor type starts it. */
+struct simple_effect {
+    const struct route *route; /* of its result; its codec is that of the effect */
+    PyObject *declared;        /* the same as a `Route` */
+    unsigned short actor_type, id, version;
+    long long patience_ns;     /* negative: it is never given up */
+    long long lease_ns;
+    PyObject *result_codecs;   /* by message id and version */
+    int is_boxed, may_return_none;
+};
+
+/* A field of one of our own records, which C has just decoded. It is borrowed from its slot. */
+static PyObject *field_of(PyObject *record, int name)
+{
+    PyObject *new_value = PyObject_GetAttr(record, names[name]);
+    Py_DECREF(new_value);
+    return new_value;
+}
+
+/* Steals the reference that a call has returned. */
+static int has_succeeded(PyObject *new_result)
+{
+    Py_XDECREF(new_result);
+    return new_result != NULL;
+}
+
+static PyObject *decode_bytes(const struct message_codec *codec, PyObject *body)
+{
+    return codec_decode(codec, (const uint8_t *)PyBytes_AsString(body), (size_t)Py_SIZE(body));
+}
+
+/* Starting */
+
+/* NULL unless the current actor exists, and has a method for the result of this class. */
+static const struct simple_effect *startable(const struct transaction *self, PyTypeObject *class)
+{
+    PyObject *key = *context_slot(self, self->key_at);
+    if (!table_object(self->current->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)))
+        return NULL;
+    for (Py_ssize_t at = 0; at < self->effects.simple_count; at++) {
+        const struct route *route = self->effects.simple[at].route;
+        if (route->actors == self->current && route->codec->type == class)
+            return &self->effects.simple[at];
+    }
+    return NULL;
+}
+
+/* Negative: it is left to Python. */
+static int64_t later_by(int64_t time_ns, int64_t span_ns)
+{
+    int64_t later_ns;
+    return time_ns < 0 || __builtin_add_overflow(time_ns, span_ns, &later_ns) ? -1 : later_ns;
+}
+
+/* `Context._put_timer` for a new effect. */
+static int add_effect_output(struct transaction *self, PyObject *pending)
+{
+    uint8_t body[PENDING_BYTES];
+    size_t length = codec_encode_within(self->effects.pending, pending, body, sizeof body);
+    int64_t id = next_timer_id(self);
+    if (!length || id < 0) {
+        PyErr_SetString(PyExc_AssertionError, "an effect was admitted, and cannot be stored");
+        return 0;
+    }
+    if (!write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1))
+        return 0;
+    PyObject *no_schedule = Py_None, *no_cause = ((struct timer_table *)self->timers.by_id)->no_cause;
+    PyObject *new_values[] = {PyLong_FromLongLong(id), Py_NewRef(field_of(pending, GIVE_UP_NS)), Py_NewRef(self->current->id),
+                              Py_NewRef(*context_slot(self, self->key_at)), PyLong_FromLong(EFFECT), bytes_from(body, length),
+                              Py_NewRef(no_schedule), Py_NewRef(pending), Py_NewRef(no_cause)};
+    return add_output(self, &self->timers.setting, new_values);
+}
+
+/* Returns the effect's key. NULL, without an exception: it is left to Python. */
+static PyObject *start_simple(struct transaction *self, const struct simple_effect *simple, PyObject *effect, PyObject *name)
+{
+    int64_t now_ns = read_counter(self->context, self->timers.time_at);
+    int64_t give_up_ns = simple->patience_ns < 0 ? INT64_MAX : later_by(now_ns, simple->patience_ns);
+    if (now_ns < 0 || give_up_ns < 0 || next_timer_id(self) < 0 || count_timers(self->timers.by_id) >= self->timers.timers_max)
+        return NULL;
+    uint8_t body[BODY_BYTES];
+    size_t length = codec_encode_within(simple->route->codec, effect, body, sizeof body);
+    if (!length || (Py_ssize_t)length + ENVELOPE_BYTES > self->message_bytes_max)
+        return NULL;
+    if (!has_succeeded(codec_decode(simple->route->codec, body, length))) /* it finds the values of a wrong type */
+        return NULL;
+    PyObject *new_key = PyObject_CallMethodObjArgs(self->context, names[KEY_OF_EFFECT], simple->declared, name, NULL);
+    if (!new_key)
+        return NULL;
+    PyObject *new_pending = make_output(&self->effects.pending_class, (PyObject *[]){
+        [KEY] = Py_NewRef(new_key),
+        [MESSAGE_ID] = PyLong_FromLong(simple->id),
+        [VERSION] = PyLong_FromLong(simple->version),
+        [BODY] = bytes_from(body, length),
+        [STARTED_NS] = PyLong_FromLongLong(now_ns),
+        [GIVE_UP_NS] = PyLong_FromLongLong(give_up_ns),
+        [PHASE] = Py_NewRef(self->effects.ready),
+        [ATTEMPTS] = PyLong_FromLong(0),
+        [LAST_ERROR] = PyUnicode_FromString(""),
+        [OUTCOME] = Py_NewRef(Py_None),
+    });
+    if (!new_pending || !add_effect_output(self, new_pending))
+        Py_CLEAR(new_key);
+    Py_XDECREF(new_pending);
+    return new_key;
+}
+
+PyObject *start_effect(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
+{
+    int is_named = keywords && Py_SIZE(keywords) == 1 && PyTuple_GetItem(keywords, 0) == names[KEY];
+    struct transaction *self = count == 1 && (!keywords || is_named) ? ready_for_output(context) : NULL;
+    const struct simple_effect *simple = self ? startable(self, Py_TYPE(arguments[0])) : NULL;
+    PyObject *new_key = simple ? start_simple(self, simple, arguments[0], is_named ? arguments[1] : Py_None) : NULL;
+    return new_key || PyErr_Occurred() ? new_key : call_context_method(context, "_start", arguments, count, keywords);
+}
+
+/* A worker's requests */
+
+/* A request, and the effect that it is about. */
+struct step {
+    struct command_loop *loop;
+    struct transaction *transaction;
+    const struct execution *execution;
+    const struct simple_effect *simple;
+    PyObject *new_request, *new_timer, *new_pending, *new_message;
+};
+
+static struct timer_table *timers_of(const struct step *step) { return (struct timer_table *)step->transaction->timers.by_id; }
+
+static PyObject *of_timer(const struct step *step, int field) { return timer_field(timers_of(step), step->new_timer, field); }
+
+/* NULL if the effect's class is not simple, or has had a new version since it was started. */
+static const struct simple_effect *class_of_pending(const struct step *step)
+{
+    const struct effect_calls *effects = &step->transaction->effects;
+    int64_t actor_type = natural_number(of_timer(step, TIMER_ACTOR_TYPE));
+    int64_t id = natural_number(field_of(step->new_pending, MESSAGE_ID));
+    int64_t version = natural_number(field_of(step->new_pending, VERSION));
+    for (const struct simple_effect *simple = effects->simple; simple < effects->simple + effects->simple_count; simple++)
+        if (simple->id == id && simple->actor_type == actor_type && simple->version == version)
+            return simple;
+    return NULL;
+}
+
+/* Fill in the rest of a step. 0: something is unusual, or an exception is set. */
+static int read_step(struct step *step, const struct message_codec *request_codec)
+{
+    const struct transaction *transaction = step->transaction;
+    if (!(step->new_request = codec_decode(request_codec, step->execution->body, step->execution->body_bytes)))
+        return 0;
+    PyObject *new_id = table_value(transaction->effects.by_key, field_of(step->new_request, KEY));
+    if (new_id && !PyDict_Contains(transaction->timers.parked, new_id))
+        step->new_timer = PyObject_GetItem(transaction->timers.by_id, new_id);
+    Py_XDECREF(new_id);
+    return step->new_timer && (step->new_pending = decode_bytes(transaction->effects.pending, of_timer(step, TIMER_BODY))) &&
+           (step->simple = class_of_pending(step)) &&
+           (step->new_message = decode_bytes(step->simple->route->codec, field_of(step->new_pending, BODY)));
+}
+
+/* From here on, the step is not left to Python any more. `message_id` is what operators see running. */
+static int begin_step(const struct step *step, uint16_t message_id)
+{
+    uint64_t *position = step->loop->position.buf;
+    position[1] = step->execution->ordinal;
+    position[2] = message_id;
+    step->loop->ran_system_request = 1;
+    step->loop->context_target = NULL;
+    PyObject *key = of_timer(step, TIMER_KEY);
+    return has_succeeded(PyObject_CallMethodObjArgs(step->loop->executor, names[NOTE_ACTOR], step->simple->declared, key, NULL));
+}
+
+/* Answer with a message of one field. */
+static int answer_step(const struct step *step, const struct message_codec *codec, PyObject *value)
+{
+    PyObject *new_reply = empty_message(codec->class, codec->type);
+    if (!new_reply)
+        return 0;
+    *field_address(new_reply, &codec->fields[0]) = Py_NewRef(value);
+    uint8_t text[PENDING_BYTES + ENVELOPE_BYTES];
+    size_t length = codec_encode_within(codec, new_reply, text, sizeof text);
+    release_message_of(codec, new_reply);
+    if (!length)
+        PyErr_SetString(PyExc_AssertionError, "a worker's request has run, and its reply cannot be encoded");
+    return length && answer(step->loop, step->execution, STATUS_OK, 0, text, length);
+}
+
+/* A worker must get the effect as the active build writes it, and an earlier build may have had other fields. */
+static int is_up_to_date(const struct step *step)
+{
+    uint8_t body[BODY_BYTES];
+    size_t length = codec_encode_within(step->simple->route->codec, step->new_message, body, sizeof body);
+    PyObject *stored = field_of(step->new_pending, BODY);
+    return (Py_ssize_t)length == Py_SIZE(stored) && memcmp(body, PyBytes_AsString(stored), length) == 0;
+}
+
+/* `Effects._keep` */
+static int keep_effect(const struct step *step, int64_t deadline_ns, const uint8_t *body, size_t length)
+{
+    PyObject *id = of_timer(step, TIMER_ID), *index = step->transaction->effects.index;
+    PyObject *new_values[] = {Py_NewRef(id), PyLong_FromLongLong(deadline_ns), Py_NewRef(of_timer(step, TIMER_ACTOR_TYPE)),
+                              Py_NewRef(of_timer(step, TIMER_KEY)), PyLong_FromLong(EFFECT), bytes_from(body, length),
+                              Py_NewRef(timers_of(step)->no_cause)};
+    PyObject *new_timer = make_output(&step->transaction->timers.timer, new_values);
+    int done = new_timer && put_timer(timers_of(step), new_timer) &&
+               has_succeeded(PyObject_CallMethodObjArgs(index, names[ADD], id, step->new_pending, NULL));
+    Py_XDECREF(new_timer);
+    return done;
+}
+
+/* `Effects.lease` */
+static int lease(const struct step *step)
+{
+    const struct effect_calls *effects = &step->transaction->effects;
+    PyObject *pending = step->new_pending;
+    int64_t now_ns = step->execution->time_ns, deadline_ns = later_by(now_ns, step->simple->lease_ns);
+    int is_ready = field_of(pending, PHASE) == effects->ready && natural_number(field_of(pending, GIVE_UP_NS)) > now_ns;
+    if (!is_ready || field_of(step->new_request, IS_ALONE) != Py_False || deadline_ns < 0 || !is_up_to_date(step))
+        return LEFT_TO_PYTHON;
+    PyObject *new_attempts = PyLong_FromLongLong(natural_number(field_of(pending, ATTEMPTS)) + 1);
+    int is_running = new_attempts && PyObject_SetAttr(pending, names[ATTEMPTS], new_attempts) == 0 &&
+                     PyObject_SetAttr(pending, names[PHASE], effects->running) == 0;
+    Py_XDECREF(new_attempts);
+    if (!is_running)
+        return 0;
+    uint8_t body[PENDING_BYTES];
+    size_t length = codec_encode_within(effects->pending, pending, body, sizeof body);
+    if (!length)
+        return LEFT_TO_PYTHON; /* only a copy has changed */
+    return begin_step(step, 0) && keep_effect(step, deadline_ns, body, length) && answer_step(step, effects->lease, pending);
+}
+
+/* NULL: it is unusual, or an exception is set. */
+static PyObject *decode_result(const struct simple_effect *simple, PyObject *outcome)
+{
+    PyObject *id = field_of(outcome, MESSAGE_ID), *body = field_of(outcome, BODY);
+    if (natural_number(id) == 0)
+        return simple->may_return_none && !Py_SIZE(body) ? Py_NewRef(Py_None) : NULL;
+    PyObject *new_name = PyTuple_Pack(2, id, field_of(outcome, VERSION));
+    PyObject *codec = new_name ? PyDict_GetItemWithError(simple->result_codecs, new_name) : NULL;
+    Py_XDECREF(new_name);
+    PyObject *new_result = codec && Py_SIZE(body) <= BODY_BYTES ? decode_bytes((struct message_codec *)codec, body) : NULL;
+    if (!new_result || !simple->is_boxed)
+        return new_result;
+    PyObject *new_value = Py_NewRef(field_of(new_result, VALUE));
+    release_message(new_result);
+    return new_value;
+}
+
+/* Run the @on_result method, and commit it or have Python keep the result. */
+static int transact(const struct step *step, PyObject *message_and_result)
+{
+    struct transaction *transaction = step->transaction;
+    PyObject *new_error = prepare_without_reply(transaction, step->simple->route, of_timer(step, TIMER_KEY), message_and_result);
+    int done = 0;
+    if (new_error == Py_None)
+        done = commit_transaction(transaction) && apply_outputs(step->loop, step->execution);
+    else if (new_error)
+        done = has_succeeded(PyObject_CallMethodObjArgs(step->loop->executor, names[END_RESULT], new_error, step->new_timer,
+                                                        step->new_pending, field_of(step->new_request, OUTCOME), NULL));
+    Py_XDECREF(new_error);
+    return done;
+}
+
+/* `Executor.run_result` */
+static int run_result(const struct step *step, PyObject *result)
+{
+    struct transaction *transaction = step->transaction;
+    PyObject *new_result_id = PyObject_CallFunctionObjArgs(transaction->effects.id_of, Py_TYPE(result), NULL);
+    PyObject *new_cause = new_result_id ? PyTuple_Pack(2, field_of(step->new_pending, KEY), new_result_id) : NULL;
+    PyObject *new_pair = new_cause ? PyTuple_Pack(2, step->new_message, result) : NULL;
+    int done = new_pair != NULL;
+    if (done) {
+        set_context_slot(transaction, transaction->timers.cause_at, new_cause);
+        done = transact(step, new_pair);
+        set_context_slot(transaction, transaction->timers.cause_at, Py_None);
+    }
+    Py_XDECREF(new_pair);
+    Py_XDECREF(new_cause);
+    Py_XDECREF(new_result_id);
+    return done;
+}
+
+/* `Effects.finish` */
+static int finish(const struct step *step)
+{
+    const struct effect_calls *effects = &step->transaction->effects;
+    PyObject *phase = field_of(step->new_pending, PHASE);
+    if ((phase != effects->running && phase != effects->ready) || PyDict_Size(step->transaction->quarantined))
+        return LEFT_TO_PYTHON;
+    PyObject *new_result = decode_result(step->simple, field_of(step->new_request, OUTCOME));
+    if (!new_result)
+        return LEFT_TO_PYTHON;
+    int done = begin_step(step, step->simple->id) &&
+               take_timer(step->transaction, find_timer(timers_of(step), of_timer(step, TIMER_ID))) &&
+               has_succeeded(PyObject_CallMethodObjArgs(effects->index, names[REMOVE], step->new_pending, NULL)) &&
+               run_result(step, new_result) && answer_step(step, effects->done, Py_True);
+    Py_DECREF(new_result);
+    return done;
+}
+
+int run_worker_request(struct command_loop *self, const struct execution *execution)
+{
+    struct step step = {.loop = self, .transaction = (struct transaction *)self->transaction, .execution = execution};
+    const struct effect_calls *effects = &step.transaction->effects;
+    int is_lease = execution->command->version == LEASE_EFFECT, done = LEFT_TO_PYTHON;
+    if (read_step(&step, is_lease ? effects->lease_request : effects->finish_request))
+        done = is_lease ? lease(&step) : finish(&step);
+    Py_XDECREF(step.new_message);
+    Py_XDECREF(step.new_pending);
+    Py_XDECREF(step.new_timer);
+    Py_XDECREF(step.new_request);
+    return PyErr_Occurred() ? 0 : done;
+}
+
+/* Construction */
+
+static int read_simple_effect(const struct transaction *self, PyObject *described, struct simple_effect *simple)
+{
+    static char *parameters[] = {"route",    "declared",      "actor_type", "id",              "version", "patience_ns",
+                                 "lease_ns", "result_codecs", "is_boxed",   "may_return_none", NULL};
+    Py_ssize_t number;
+    if (!parse_named(described, "nOHHHLLO!pp", parameters, &number, &simple->declared, &simple->actor_type, &simple->id,
+                     &simple->version, &simple->patience_ns, &simple->lease_ns, &PyDict_Type, &simple->result_codecs,
+                     &simple->is_boxed, &simple->may_return_none))
+        return 0;
+    if (number < 0 || number >= self->routes_count || !self->routes[number].codec) {
+        PyErr_SetString(PyExc_ValueError, "a simple effect needs a route with a codec");
+        return 0;
+    }
+    simple->route = &self->routes[number];
+    return 1;
+}
+
+int read_effect_calls(struct transaction *self, PyObject *described)
+{
+    static char *parameters[] = {"simple",  "index",         "by_key", "id_of",          "ready", "running",
+                                 "pending", "lease_request", "lease",  "finish_request", "done",  NULL};
+    for (int at = 0; at < NAMES; at++)
+        if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
+            return 0;
+    struct effect_calls *effects = &self->effects;
+    PyTypeObject *codec = message_codec_type;
+    PyObject *all;
+    if (!parse_named(described, "O!OO!OOOO!O!O!O!O!", parameters, &PyTuple_Type, &all, &effects->index, table_type,
+                     &effects->by_key, &effects->id_of, &effects->ready, &effects->running, codec, &effects->pending, codec,
+                     &effects->lease_request, codec, &effects->lease, codec, &effects->finish_request, codec, &effects->done))
+        return 0;
+    if (!(effects->simple = calloc((size_t)Py_SIZE(all) + 1, sizeof *effects->simple)))
+        return PyErr_NoMemory() != NULL;
+    for (; effects->simple_count < Py_SIZE(all); effects->simple_count++)
+        if (!read_simple_effect(self, PyTuple_GetItem(all, effects->simple_count), &effects->simple[effects->simple_count]))
+            return 0;
+    const char *fields[PENDING_FIELDS + 1] = {NULL};
+    memcpy(fields, strings, PENDING_FIELDS * sizeof *fields);
+    effects->pending_class.type = effects->pending->type;
+    return find_output_fields(&effects->pending_class, fields);
+}

@@ -1,0 +1,70 @@
+"""Describes to effect_calls.c the effects that it may start, lease and finish by itself.
+
+Those are the ones without constraints whose messages C can read and write. Leaving an effect or a
+result out changes nothing but its speed.
+"""
+
+from collections.abc import Mapping
+from types import NoneType
+from typing import Any
+
+from ..app import App
+from ..codec.message_codec import codec_for
+from ..effect import options_of, patience_ns
+from ..fields.constraints import checker
+from ..limits import SECOND_NS
+from ..machine_state.pending_effects import EFFECT_CODEC, NEVER_NS, READY, RUNNING, EffectIndex
+from ..message import is_boxed
+from ..schema.routes import Route, reply_types
+from ..system_messages.system_requests import Done, FinishEffect, Lease, LeaseEffect
+
+SPAN_S_MAX = NEVER_NS // SECOND_NS
+"""C counts nanoseconds in 64 bits."""
+NO_DEADLINE = -1
+
+
+def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int]) -> dict[str, Any]:
+    """A `struct effect_calls`. `numbers` are those by which C knows the routes."""
+    routes = filter(_is_simple, app.results.values())
+    return {
+        "simple": tuple(_describe(app, route, numbers[route]) for route in routes),
+        "index": index,
+        "by_key": index.by_key,
+        "id_of": app.id_of,
+        "ready": READY,
+        "running": RUNNING,
+        "pending": EFFECT_CODEC,
+        "lease_request": codec_for(LeaseEffect),
+        "lease": codec_for(Lease),
+        "finish_request": codec_for(FinishEffect),
+        "done": codec_for(Done),
+    }
+
+
+def _is_simple(route: Route) -> bool:
+    if route.method.kind != "on_result" or not codec_for(route.message) or checker(route.message):
+        return False
+    options = options_of(route.message)
+    spans_s = options.lease_s, options.retry.give_up_after_s or 0
+    return all(0 <= span_s < SPAN_S_MAX for span_s in spans_s)
+
+
+def _describe(app: App, route: Route, number: int) -> dict[str, Any]:
+    """A `struct simple_effect`."""
+    promised, span_ns = reply_types(route.message), patience_ns(route.message)
+    return {
+        "route": number,
+        "declared": route,
+        "actor_type": route.actor.id,
+        "id": route.message_id,
+        "version": route.versions.current,
+        "patience_ns": NO_DEADLINE if span_ns is None else span_ns,
+        "lease_ns": round(options_of(route.message).lease_s * SECOND_NS),
+        "result_codecs": {
+            (id, app.versions.get(id, 0)): codec
+            for cls in promised
+            if (id := app.id_of(cls)) and (codec := codec_for(cls))
+        },
+        "is_boxed": is_boxed(promised[0]),
+        "may_return_none": NoneType in promised,
+    }
