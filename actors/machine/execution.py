@@ -25,7 +25,6 @@ from msgspec import UNSET
 from .. import _native
 from ..access import OWNER, USERS, Guard, is_among
 from ..app import App
-from ..codec.former_names import Renamer
 from ..codec.message_codec import codec_for
 from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
@@ -296,7 +295,8 @@ class Executor(ABC):
     def targets_in_c(self) -> dict[int, dict[str, Any]]:
         """What command_loop.c may run, by message id. Up to cluster version 6 a command's result can
         depend on its path (see `run_creation`), so guards and leaving stay in Python there."""
-        if Renamer.is_needed and not self._rules.any_integer:
+        renames = ("__has_former_names__" in vars(cls) for cls in self._app.messages.values())
+        if not self._rules.any_integer and any(renames):
             return {}  # C writes a field under its oldest name, and these rules know only its newest.
         return {
             id: target

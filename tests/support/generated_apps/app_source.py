@@ -65,6 +65,10 @@ def search(cls, conditions, order, limit):
         paged.append(page[0].key)
         values = [getattr(page[0], name.lstrip("-")) for name in order]
         after = (*values, page[0].key) if order else page[0].key
+    if not all(map(cls.exists, paged)):
+        raise SystemError("an actor that was found does not exist")
+    if not order and [each.key for each in cls.find(order_by="-key", **conditions)] != paged[::-1]:
+        raise SystemError("the order by -key is not the reverse")
     return cls.count(**conditions), [found.key for found in find(limit=limit)], paged
 
 

@@ -62,11 +62,17 @@ class InProcess(World):
         if later == "returned":
             self.carry()
         elif later == "effect":
+            self._lease_newest()
             self._finish(call)
         elif later == "attempt":
             self._cancel_attempt(call)
         elif later in ("timer", "schedule", "cancelled", "job", "roll_call"):
             self.advance()
+
+    def _lease_newest(self):
+        *_, key = self.scenario.machine.state.timers.effects.by_key
+        self.scenario.ask_system(requests.LeaseEffect(key))
+        return key
 
     def _finish(self, call):
         actor = self.model.actors[call.actor]
@@ -77,8 +83,7 @@ class InProcess(World):
     def _cancel_attempt(self, call):
         """Make a worker's requests."""
         ask = self.scenario.ask_system
-        *_, key = self.scenario.machine.state.timers.effects.by_key
-        ask(requests.LeaseEffect(key))
+        key = self._lease_newest()
         expect("cancelled effects", ask(requests.FindCancelled([key])).keys, [])
         self.cancel_attempt(call, key)
         self.advance()

@@ -7,12 +7,24 @@ sql.py          `leftfold sql`, in each format
 console.py      the console's API
 operations.py   status, parked, effects, dead-letters, schema
 memory.py       `frees=True` and `--forget-after`
+fast_paths.py   replays with and without the machine's shortcuts
 corrections.py  `leftfold set`
 exports.py      each sink of `leftfold export`
 web.py          HTTP, server-sent events, the JavaScript client and its TypeScript types
 """
 
-from . import clients, console, corrections, exports, history, memory, operations, sql, web
+from . import (
+    clients,
+    console,
+    corrections,
+    exports,
+    fast_paths,
+    history,
+    memory,
+    operations,
+    sql,
+    web,
+)
 from .registry import READERS
 
 __all__ = [
@@ -21,6 +33,7 @@ __all__ = [
     "console",
     "corrections",
     "exports",
+    "fast_paths",
     "history",
     "memory",
     "operations",
