@@ -25,6 +25,8 @@ def build_of(app: App, module: str | None = None) -> Build:
     """The build of an app. `module` is the module of the `App` object, if its code is part of the
     build."""
     build = _build_by_name(app, module)
+    if app.strict_releases and (app.has_upcasters or app.migrations or app.stray_migrations()):
+        build = build.with_screening()
     return build.with_entropy() if app.needs_entropy else build
 
 

@@ -602,9 +602,12 @@ class Consensus:
 
     def _propose_build(self, kind: int, body: bytes, now_ns: int) -> int:
         """Like `propose`, for a build's record, whose sources may need entries of their own."""
+        parts, _ = self.upgrades.split(body)
+        append = self._follow_up_build if parts else self.propose
+        return append(kind, body, now_ns)
+
+    def _follow_up_build(self, kind: int, body: bytes, now_ns: int) -> int:
         parts, last = self.upgrades.split(body)
-        if not parts:
-            return self.propose(kind, body, now_ns)
         for part in parts:
             self._follow_up(EntryKind.BUILD_PART, part, now_ns)
         return self._follow_up(kind, last, now_ns)
@@ -724,6 +727,10 @@ class Consensus:
         record = None
         if self._is_alone or not self.serving:  # Otherwise clients would wait for the conversion.
             record = self.upgrades.at_term_start(is_alone=self._is_alone)
+        may_be_objected = self.build.needs_screening and self.raft.log.last_time_ns > 0
+        self.upgrades.awaits_screening = record is not None and may_be_objected and not self.serving
+        if self.upgrades.awaits_screening or self.upgrades.active.objection:
+            record = None
         bodies = self._names_of_build() if record is None else [record]
         parts, _ = self.upgrades.split(bodies[0])
         if parts:  # A term cannot begin with a part.
@@ -739,6 +746,19 @@ class Consensus:
         self.upgrades.proposed = self.serve_from  # An earlier leader may have changed the build.
         self.leader = self.queries.leads = True
         self.time_entry = 0
+
+    def _propose_screened_build(self, now_ns: int) -> None:
+        """Finish the start of the term, now that logic has had its chance to object to the build."""
+        upgrades = self.upgrades
+        upgrades.awaits_screening = False
+        record = upgrades.at_term_start(is_alone=self._is_alone)
+        if record is None:
+            return
+        if refusal := upgrades.noting_failure():
+            index = self._follow_up(EntryKind.UPGRADE, refusal, now_ns)
+        else:
+            index = self._follow_up_build(EntryKind.TERM_START, record, now_ns)
+        upgrades.proposed = self.serve_from = self._propose_entropy(now_ns) or index
 
     def _propose_entropy(self, now_ns: int) -> int:
         """Refresh the key of `context.secure_rng`, if the app uses it. Returns the entry's index, or 0."""
@@ -833,6 +853,9 @@ class Consensus:
             if self.repair.verdict.is_wrong:
                 self.queries.leads = False
                 self.repair.begin(now_ns)
+                return
+            if self.leader and self.upgrades.awaits_screening and not self.draining:
+                self._propose_screened_build(now_ns)
                 return
             self.serving = self.repair.is_verified = True
             self.feed.is_catching_up = False

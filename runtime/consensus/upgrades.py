@@ -8,6 +8,9 @@ same entry everywhere, after the last voter has been restarted with it.
 The leader does not re-propose a build that an operator rolled back or aborted, or that logic has
 refused. The replicas first prepare their state for it (preparations.py). But if a leader has not
 served yet, and the voters offer a new build, the first entry of its term names that build.
+
+Logic may object to a strict build, and the leader then records a refusal instead. Logic has to know
+the active build for that, so at the start of a term, such a build waits until the log is applied.
 """
 
 from collections.abc import Callable, Mapping
@@ -45,6 +48,8 @@ class Upgrades:
     proposed: int = field(default=0, init=False)
     """The last entry of this leader that may change the build: an UPGRADE, or the start of its term.
     Until logic has applied it, `active` may be out of date."""
+    awaits_screening: bool = field(default=False, init=False)
+    """Whether this term's first entry has left the offered build for later."""
     _different_since_ns: int = field(default=0, init=False)
     _is_reported: bool = field(default=False, init=False)
 
@@ -95,9 +100,10 @@ class Upgrades:
         self._different_since_ns, self._is_reported = 0, False
         return self.record(rules) if self._is_wanted(rules) else None
 
-    def noting_failure(self, failure: str) -> bytes | None:
-        """The body of an UPGRADE entry that records why the offered build could not be prepared;
-        None if nothing has failed, or if a voter would not understand it."""
+    def noting_failure(self, failure: str = "") -> bytes | None:
+        """The body of an UPGRADE entry that records why the offered build could not be prepared,
+        or logic's objection to it; None if there is neither, or if a voter would not understand it."""
+        failure = self.active.objection or failure
         if failure and Rules(self.common_version() or 0).refusals_remembered:
             return refusing(self.offered.names, failure)
         return None
@@ -120,6 +126,8 @@ class Upgrades:
             return self.active.no_way_back
         if self.common_version() is None:
             return f"The voters do not offer the same build: {self._differences()}."
+        if self.active.objection:
+            return f"The new build is refused: {self.active.objection}."
         return ""
 
     def refusal_to_drop(self, classes: Any, *, back: bool) -> str:

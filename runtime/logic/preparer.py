@@ -10,7 +10,8 @@ interrupts one that is stuck (runtime/supervisor/stalls.py). None is then run un
 replica is restarted, and the old build goes on serving.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
 from enum import Enum, auto
 
 from attrs import define, evolve, field
@@ -18,9 +19,11 @@ from attrs import define, evolve, field
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.converting.build_change import Indexes
 from ...actors.machine.upgrade.converting.preparation import Leftovers, Preparation
+from ...actors.machine.upgrade.predicting.screening import objection_to
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ..errors import OperatorError
+from ..protocol.build_names import Build
 from ..protocol.preparation import Goal, Progress, Stage
 from ..replica.running_command import IDLE, ORDINAL, PREPARING, RUNNING
 from .query_guard import QueryInterrupted
@@ -86,6 +89,22 @@ class Preparer:
     _slices: int = field(default=0, init=False)
     """Numbers the slices, so that the supervisor can tell a stuck one from a series of them."""
     _leftovers: Leftovers = field(factory=Leftovers, init=False)
+    _screened_after: bytes = field(default=b"", init=False)
+    """The active build for which `_objection` holds."""
+    _objection: str = field(default="", init=False)
+
+    def objection(self, machine: Machine) -> str:
+        """Why a leader should not propose the offered build; empty if there is no reason."""
+        is_other_code = machine.build is not None and not self.offered.is_called(machine.build.name)
+        if not (is_other_code and Build.read(self.offered.names).needs_screening):
+            return ""
+        if self._screened_after != machine.state.build:
+            self._screened_after = machine.state.build
+            self._objection = "one of its upcasters hangs or crashes"
+            if self.phase is not Phase.STOPPED:
+                with self._supervised(machine):
+                    self._objection = objection_to(machine, self.offered)
+        return self._objection
 
     def answer(self, machine: Machine, rules: int, goal: Goal) -> Progress:
         """Begin to prepare for this cluster version, or go on; with 0, stop."""
@@ -173,7 +192,8 @@ class Preparer:
         budget = min(SLICE_ACTORS + growth, SLICE_ACTORS_MAX)
         deadline_ns = self.clock_ns() + SLICE_NS * budget // SLICE_ACTORS
         backlog_before = preparation.backlog
-        self._run_slice(machine, budget, deadline_ns)
+        with self._supervised(machine):
+            machine.prepare_slice(budget, lambda: self.clock_ns() >= deadline_ns)
         if self.clock_ns() >= deadline_ns:
             converted = backlog_before - preparation.backlog
             attempt.slice_actors = max(1, min(converted, SLICE_ACTORS))
@@ -185,12 +205,14 @@ class Preparer:
             if attempt.backlog == 0 or attempt.allowance <= 0:
                 self.phase = Phase.KEEPING_UP
 
-    def _run_slice(self, machine: Machine, budget: int, deadline_ns: int) -> None:
+    @contextmanager
+    def _supervised(self, machine: Machine) -> Generator[None]:
+        """In this block the new build's code runs, and the supervisor may interrupt it."""
         self._slices += 1
         self.running_words[ORDINAL] = self._slices
         self.running_words[RUNNING] = PREPARING
         try:
-            machine.prepare_slice(budget, lambda: self.clock_ns() >= deadline_ns)
+            yield
         except QueryInterrupted:
             machine.stop_preparing()
             self._drop_if_ended(machine)

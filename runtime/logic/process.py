@@ -461,7 +461,8 @@ class Logic:
         is_refused = self.offered.is_called(self.machine.refused_name)
         self.counters.counters["build_refused"].set(is_refused)
         self.running_command.words[MAY_ARCHIVE] = may_archive(self.machine.app)
-        return evolve(active_build_of(self.machine), since=self.build_since)
+        objection = "" if self.replaying else self._preparer.objection(self.machine)
+        return evolve(active_build_of(self.machine), since=self.build_since, objection=objection)
 
     def _take_digests(self) -> bytes:
         """Return slots with each new entry's digest, by which consensus finds replicas that differ."""
@@ -626,6 +627,8 @@ class Logic:
         rescanning them."""
         self.replaying = False
         self.machine.dropped_holds.clear()
+        if self._preparer.objection(self.machine):
+            self._write(self.applied, pack_active_build(self._active_build()))
         self._check_rollback()
         analyze_release(self.machine, self.offered)
         withdrawn, build = self.machine.state.withdrawn_build, self.machine.build

@@ -15,6 +15,7 @@ from attrs import frozen
 
 FIRST = re.compile(r"([0-9a-f]{16}) leftfold-\S+ python-(\d+)\.(\d+)")
 ENTROPY = " with entropy"
+SCREENING = " with screening"
 
 
 @frozen
@@ -64,21 +65,31 @@ class Build:
 
     def with_entropy(self) -> "Build":
         """This build with one more name, which tells leaders that it uses `context.secure_rng`."""
-        first, *rest = self.names
-        return Build((first, first + ENTROPY, *(rest or [first])))
+        return self._with_suffix(ENTROPY)
 
     @property
     def needs_entropy(self) -> bool:
         """Whether `with_entropy` made it."""
         return any(name.endswith(ENTROPY) for name in self.names)
 
+    def with_screening(self) -> "Build":
+        """This build with one more name, which tells leaders that logic may object to it
+        (actors/machine/upgrade/predicting/screening.py)."""
+        return self._with_suffix(SCREENING)
+
+    @property
+    def needs_screening(self) -> bool:
+        """Whether `with_screening` made it."""
+        return any(name.endswith(SCREENING) for name in self.names)
+
     def with_data(self, files_hash: str) -> "Build":
         """This build with one more name, which also covers its data files. It stays the same build,
         and keeps its first and its last name."""
-        if not files_hash:
-            return self
+        return self._with_suffix(f"+{files_hash}") if files_hash else self
+
+    def _with_suffix(self, suffix: str) -> "Build":
         first, *rest = self.names
-        return Build((first, f"{first}+{files_hash}", *(rest or [first])))
+        return Build((first, first + suffix, *(rest or [first])))
 
     @property
     def data(self) -> str:

@@ -52,6 +52,8 @@ class ActiveBuild:
     """Why it failed."""
     dropped: str = field(default="", kw_only=True)
     """What the active build has dropped by an operator's consent, when it took over."""
+    objection: str = field(default="", kw_only=True)
+    """Why the build that this replica offers should not follow it; empty if nothing is known."""
     no_way_back: str = ""
     """Why the previous build can no longer be imported here; empty if it can."""
     is_first: bool = False
@@ -77,7 +79,8 @@ def pack_active_build(build: ActiveBuild) -> bytes:
         build,
         refusal=_shortened(build.refusal, TEXT_MAX // 2),
         dropped=_shortened(build.dropped, TEXT_MAX // 2),
-        no_way_back=_shortened(build.no_way_back, TEXT_MAX),
+        objection=_shortened(build.objection, TEXT_MAX // 2),
+        no_way_back=_shortened(build.no_way_back, TEXT_MAX // 2 if build.objection else TEXT_MAX),
     )
     return pack_build(json.dumps(asdict(short)), BUILD_ACTIVE)
 

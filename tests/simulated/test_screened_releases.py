@@ -1,0 +1,60 @@
+"""A leader refuses a strict build for a mistake in its code, on each route by which one takes effect."""
+
+import pytest
+from simulated_cluster import Cluster, build_of
+
+FIRST = """
+from leftfold import Actor, App, command, migration
+
+class Tally(Actor[int]):
+    count: int = 0
+
+    @command
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+@migration
+def double() -> None:
+    for tally in Tally.all():
+        tally.count *= 2
+
+app = App(actors=[Tally], strict_releases=True)
+"""
+RENAMED = FIRST.replace("double", "twice")
+ALONE = {"size": 1, "peer_address": ""}
+AGAIN = RENAMED.replace("@migration", "@migration(again=True)")
+
+
+def one_by_one(cluster, build):
+    for replica in [*cluster.followers(), cluster.leader()]:
+        cluster.restart(replica, build)
+
+
+def all_at_once(cluster, build):
+    for replica in cluster:
+        replica.kill()
+    for replica in cluster:
+        replica.start(build)
+    cluster.run_until(lambda: all(replica.is_ready for replica in cluster))
+
+
+@pytest.mark.parametrize(
+    ("options", "deploy"), [(ALONE, all_at_once), ({}, all_at_once), ({}, one_by_one)]
+)
+def test_a_renamed_migration_runs_again_only_if_its_author_says_so(options, deploy):
+    first, again = build_of(FIRST), build_of(AGAIN)
+    with Cluster(first, **options) as cluster:
+        cluster.ask(1, first.Tally.add())
+
+        deploy(cluster, build_of(RENAMED))
+        cluster.run_until(
+            lambda: all("same code" in each.machine.refused_build for each in cluster)
+        )
+        assert "same code" in str(cluster.control(cluster.leader(), "upgrade", operation="now"))
+        assert cluster.ask(1, first.Tally.add()) == 2
+
+        deploy(cluster, again)
+        cluster.run_until(lambda: all(each.machine.app.written is again.app for each in cluster))
+        assert cluster.ask(1, first.Tally.add()) == 5
+        cluster.converge()
