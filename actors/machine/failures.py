@@ -6,12 +6,17 @@ on the way to the client. Every replica records the failures that it applies, so
 explain a reply that is requested again. Nothing here is state.
 """
 
+import gc
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
+from contextlib import suppress
 from traceback import walk_tb
+from types import CellType
+from typing import Any, cast
 
 from attrs import frozen
 
+from .. import _native
 from ..fields.text_keys import Key
 from ..protocol.failure import Code, describe_error, encoded_text, reason_of
 from ..protocol.slot_layout import HEADER, REPLY, SlotType, Status, reply_slot
@@ -20,6 +25,7 @@ from ..schema.routes import ActorType, decode_key
 RECENT_MAX = 4_096
 OWN_FOLDER = __file__.rpartition("machine")[0]
 FRAMES_MAX = 30
+ACTORS_SHOWN_MAX = 3
 OWN = __name__.removesuffix("failures")
 
 
@@ -36,6 +42,23 @@ def stack_of(error: BaseException) -> tuple[tuple[str, int, str], ...]:
 def frames_of_the_app(stack: Iterable[tuple[str, int, str]]) -> list[tuple[str, int, str]]:
     """Without those of leftfold's actor library, such as a lookup that refuses its arguments."""
     return [frame for frame in stack if not frame[0].startswith(OWN_FOLDER)]
+
+
+def actors_reached(error: BaseException) -> list[str]:
+    """Name the actors in the variables of the app's frames, the outermost first. Call it before
+    the frames are cleared."""
+    variables: list[Any] = []
+    for frame, _ in walk_tb(error.__traceback__):
+        if not frame.f_code.co_filename.startswith(OWN_FOLDER):
+            # Unlike `f_locals`, this leaves no copy that would put off a finalizer.
+            for value in gc.get_referents(frame):
+                variables += gc.get_referents(value) if type(value) is CellType else [value]
+    names: dict[str, None] = {}
+    for value in variables:
+        if _native.ActorBase in type(cast(object, value)).__mro__:
+            with suppress(Exception):  # An actor that the code has constructed itself has no key.
+                names[f"{value.__class__.__name__} {value.key!r}"] = None
+    return [*names][:ACTORS_SHOWN_MAX]
 
 
 @frozen

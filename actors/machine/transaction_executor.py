@@ -52,7 +52,7 @@ from ..transaction import shapes
 from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
 from .execution import CODES, FATAL, SKIPPED_TEXT, Answer, Executor
-from .failures import Failure, frames_of_the_app, stack_of
+from .failures import Failure, actors_reached, frames_of_the_app, stack_of
 from .simple_effects import describe_effects
 from .targets import Target
 from .transaction_context import TransactionContext
@@ -338,8 +338,10 @@ class TransactionExecutor(Executor):
         self.context._scan_max = sys.maxsize
         self.context._on_timer_set = on_timer_set
         self._transaction.set_witnessed(True)  # The judge has to see their timers.
+        reached: list[str] = []
+        target = self._sends[last.message_id]
         try:
-            self._transact(self._sends[last.message_id], NO_KEY, last.message(), earlier, judge)
+            self._transact(target, NO_KEY, last.message(), earlier, judge, reached)
         except FATAL:
             raise
         except BuildRefused as refused:
@@ -352,6 +354,8 @@ class TransactionExecutor(Executor):
             name = next((name for name in names if name in called), " or ".join(names))
             own = frames_of_the_app(stack)
             where = f" (at {file_name(own[-1][0])}:{own[-1][1]})" if own else ""
+            if reached:
+                where += f", when it had reached {', '.join(reached)}"
             return f"the migration {name} failed: {describe_error(error)}{where}"
         self.witness.migrated(self.context.position, routes)
         return ""
@@ -363,9 +367,10 @@ class TransactionExecutor(Executor):
         message: object,
         earlier: Sequence[Route] = (),
         judge: Judge | None = None,
+        reached: list[str] | None = None,
     ) -> tuple[int, bytes]:
         """Commit a handler's work, and return its reply; or roll it back, and raise. `earlier`:
-        migrations to run before it."""
+        migrations to run before it. After a failure, `reached` has the actors that they were at."""
         transaction = self._transaction
         transaction.begin(False)
         try:
@@ -383,6 +388,8 @@ class TransactionExecutor(Executor):
             if judge is not None:
                 judge(self.outputs)
         except BaseException as error:
+            if reached is not None:
+                reached += actors_reached(error)
             self.context._keep_fields(error, [])
             self.context._release_locals(error)
             transaction.roll_back()

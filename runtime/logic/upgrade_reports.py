@@ -6,7 +6,11 @@ from typing import Any
 from ...actors.app import App
 from ...actors.machine.legacy.releases.migration_history import MigrationHistory
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.predicting.advice import warn_of_broken_methods, warnings_in
+from ...actors.machine.upgrade.predicting.advice import (
+    advice_for,
+    warn_of_broken_methods,
+    warnings_in,
+)
 from ..replica.reporting import reporting
 
 
@@ -30,7 +34,11 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
             if drop.is_declared:
                 report({"notice": f"The release drops {drop}, as it declares."})
         is_rollback = bool(machine.state.withdrawn_build)
-        for warning in _of_rollback(old, machine) if is_rollback else warnings_in(machine.release):
+        if is_rollback:
+            warnings = list(_of_rollback(old, machine))
+        else:
+            warnings = warnings_in(machine.release) + advice_for(machine.app)
+        for warning in warnings:
             report({"warning": warning})
 
 

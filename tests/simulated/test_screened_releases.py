@@ -1,7 +1,7 @@
 """A leader refuses a strict build for a mistake in its code, on each route by which one takes effect."""
 
 import pytest
-from simulated_cluster import Cluster, build_of
+from simulated_cluster import Cluster, Refused, build_of
 
 FIRST = """
 from leftfold import Actor, App, command, migration
@@ -51,7 +51,8 @@ def test_a_renamed_migration_runs_again_only_if_its_author_says_so(options, depl
         cluster.run_until(
             lambda: all("same code" in each.machine.refused_build for each in cluster)
         )
-        assert "same code" in str(cluster.control(cluster.leader(), "upgrade", operation="now"))
+        with pytest.raises(Refused, match="same code"):
+            cluster.control(cluster.leader(), "upgrade", operation="now")
         assert cluster.ask(1, first.Tally.add()) == 2
 
         deploy(cluster, again)

@@ -293,7 +293,7 @@ class Preparation:
                 plans,
                 lambda batch, id=id: self._recoded(id, batch),
                 {name: index for name, index in empty.items() if name not in kept},
-                self.judge and self.judge.checks.get(id),
+                self.judge.checks.get(id) if self.judge else None,
             )
 
     def check(self) -> None:

@@ -130,6 +130,20 @@ def test_former_gives_no_value_that_an_upcaster_has_changed(release, options, se
     assert earlier.machine.migrated == ["move"]
 
 
+@pytest.mark.parametrize("code", ["1 // each.cents", "[1 // each.cents for _ in 'x']"])
+def test_a_failed_migration_names_its_actor(release, code):
+    old = release(account())
+    fold = started(old, a="self.cents = 1", b="self.cents = 0", c="self.cents = 1")
+    reason = refusal(fold, release(account() + migration("divide", code)))
+    assert reason.endswith("when it had reached Account 'b'")
+
+
+def test_a_field_that_former_lacks_points_to_a_skipped_release(release):
+    fold = started(release(account()), a="self.cents = 1")
+    new = release(account() + migration("move", "former(each).note"))
+    assert "has skipped a release" in refusal(fold, new)
+
+
 def test_a_migration_that_no_app_picks_up_is_named(release, strict, monkeypatch):
     module = ModuleType("repairs")
     monkeypatch.setitem(sys.modules, "repairs", module)
