@@ -1,6 +1,6 @@
 """The App: the actors of one application, and which of them takes which message.
 
-    app = App(actors=[Account], name="bank")
+    app = App(actors=[Account], name="bank", strict_releases=True)
 
 It is created once, at import, and never changes. It checks what can only be checked when all
 classes are known: duplicate ids, mismatched replies and undefined types.
@@ -71,7 +71,7 @@ def _checked_limits(**limits: int | None) -> dict[str, int]:
 class App:
     """An application: the actor types that a replica runs, and the messages that they accept.
 
-        app = App(actors=[Account], name="bank")
+        app = App(actors=[Account], name="bank", strict_releases=True)
 
     Serve it with `leftfold run module:app`, or test it in memory with `Folded(app)`.
     """
