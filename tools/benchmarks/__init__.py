@@ -5,6 +5,8 @@
 
 bank.py         an actor for each account, through leftfold's own clients
 alternatives.py the same bank on PostgreSQL, Restate and DBOS
+untuned.py      three apps that nobody has tuned, next to their own Python
+orders.py       a warehouse's whole order, against PostgreSQL
 ring.py         messages between two processes
 machine.py      the state machine alone, in one process
 replica.py      one replica                       redis.py        one replica against Redis
@@ -33,6 +35,7 @@ grown.py        pauses with half a million accounts: releases, timers, deletions
 millions.py     ten million actors on one replica
 
 load/      clients that send encoded commands, in a closed loop or an open one
+mixes/     the untuned apps, and the calls that they get
 rivals/    the systems that leftfold is compared with
 measure/   measurements that several programs share, and report.py: options and output
 

@@ -65,7 +65,7 @@ class Case:
     status: Status = Status.OK
 
 
-def _cases(app: Any) -> dict[str, Case]:
+def _commands(app: Any) -> dict[str, Case]:
     account = app.Account
     cent = Decimal("0.01")
     card = UUID(int=7)
@@ -81,6 +81,10 @@ def _cases(app: Any) -> dict[str, Case]:
         "a new actor": Case(app.Tab.plain("bob", 1), creates=True),
         "a new actor, allow=function": Case(app.Tab.by_guest("bob", 1), creates=True),
         "a new actor with mutable defaults": Case(account.plain("bob", 1), creates=True),
+        "a new actor without defaults": Case(app.Receipt.issue("bob", 1), creates=True),
+        "a new actor through at()": Case(account.with_receipt("bob", 1)),
+        "exists": Case(account.if_known("bob", 1)),
+        "at() with a tuple": Case(account.for_seat("row", 1)),
         "an idempotency key": Case(account.plain("bob", 1), is_enclosed=True),
         "an idempotency key, allow=function": Case(account.by_member("bob", 1), is_enclosed=True),
         "context.caller": Case(account.with_caller("bob", 1)),
@@ -90,14 +94,21 @@ def _cases(app: Any) -> dict[str, Case]:
         "context.now": Case(account.with_time("bob", 1)),
         "a list of records": Case(account.with_records("bob", [app.Line("tea", 1)])),
         "a constrained argument": Case(account.with_bounded_argument("bob", 1)),
+        "a call with a constrained argument": Case(account.with_bounded_call("bob", 1)),
+        "a dict": Case(account.with_dict("bob", {"bob": 1})),
+        "Was": Case(account.renamed("bob", 1)),
+        "Was, beside a dict": Case(account.renamed_with_dict("bob", {"bob": 1})),
         "a constrained field": Case(account.with_bounded_field("bob", 1)),
         "__post_init__": Case(account.with_hook("bob", 1)),
         "an event": Case(account.with_event("bob", 1)),
         "an event for the owner": Case(app.Wallet.pay(8, 1), 7, "7"),
         "an event for a function's callers": Case(app.Club.pay("bob", 1)),
+        "an event with a dict": Case(account.with_dict_in_event("bob", 1)),
         "a timer": Case(account.with_timer("bob", 1)),
+        "a timer with at=": Case(account.with_deadline("bob", 1)),
         "context.rng": Case(account.with_random_number("bob", 1)),
         "an effect and its result": Case(account.with_effect("bob", 1)),
+        "an effect with a dict": Case(account.with_dict_in_effect("bob", 1)),
         "a rejection": Case(account.rejected("bob", 1), status=Status.REJECTED),
         "a rejection with fields": Case(
             account.rejected_with_fields("bob", 1), status=Status.REJECTED
@@ -105,8 +116,19 @@ def _cases(app: Any) -> dict[str, Case]:
         "a refused caller": Case(account.by_owner("bob", 1), caller="eve", status=Status.FORBIDDEN),
         "an indexed int": Case(app.Order.pay("bob", 1)),
         "an indexed Decimal": Case(app.Order.pay_decimal("bob", cent)),
+        "an indexed enum": Case(app.Bill.toggle()),
+        "an indexed datetime": Case(app.Bill.postpone()),
+    }
+
+
+def _reads(app: Any) -> dict[str, Case]:
+    account = app.Account
+    return {
+        "count": Case(app.Order.count_buying()),
         "find by one field": Case(app.Order.find_by_trader()),
         "find by five fields": Case(app.Order.find_best()),
+        "find by descending key": Case(app.Order.find_newest()),
+        "find the next page": Case(app.Order.find_next_page()),
         "find in a range": Case(app.Order.find_in_range()),
         "query": Case(account.balance()),
         'query, allow="owner"': Case(account.own_balance()),
@@ -114,12 +136,13 @@ def _cases(app: Any) -> dict[str, Case]:
         "query, caller=, allow=function": Case(account.shared_balance(), names_caller=True),
         "query, a function": Case(app.balance_of("ann"), NO_KEY),
         "query, live": Case(account.balance(), is_enclosed=True),
+        "query, live, find": Case(account.orders(), is_enclosed=True),
         "query, live, allow=function": Case(account.shared_balance(), is_enclosed=True),
     }
 
 
 APP: Any = options_app  # Type checkers take its `leftfold` for another package.
-CASES = _cases(APP)
+CASES = _commands(APP) | _reads(APP)
 
 
 @define(eq=False)
@@ -150,8 +173,9 @@ class Trial:
         keys = list(self._fold.machine.state.timers.effects.by_key)
         if not keys:
             return 0
-        poll = ReadyEffects([app.id_of(APP.Notify) or 0], len(keys), [], with_suspects=True)
-        outcome = app.encode_result(APP.Notify(1), True)
+        effect = self._fold.effects[0]
+        poll = ReadyEffects([app.id_of(effect.__class__) or 0], len(keys), [], with_suspects=True)
+        outcome = app.encode_result(effect, True)
         requests = [*map(LeaseEffect, keys), *(FinishEffect(key, outcome) for key in keys)]
         polling = self._query([self._system_slot(poll, is_query=True)], meter)
         return polling + self._apply([*map(self._system_slot, requests)], meter)
@@ -165,7 +189,8 @@ class Trial:
         id, body = app.encode(case.message)
         command = EncodedCommand(actor.key.__name__, key, id, 0, body)
         if case.is_enclosed and app.is_query(cls):
-            return self._system_slot(TrackQuery(id, 0, key, body, case.caller), is_query=True)
+            live = TrackQuery(id, 0, key, body, case.caller, with_ranges=True)
+            return self._system_slot(live, is_query=True)
         if case.is_enclosed:
             digest = self._requests.to_bytes(DIGEST_BYTES)
             return self._system_slot(RunOnce(digest, digest, UNITS_MAX, command))

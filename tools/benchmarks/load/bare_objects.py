@@ -51,11 +51,11 @@ STAND_INS = SimpleNamespace(
 )
 
 
-def on_bare_objects(source: Path) -> ModuleType:
+def on_bare_objects(source: Path, stand_ins: object = STAND_INS) -> ModuleType:
     """A new module from this file, which gets stand-ins for what it imports from leftfold."""
 
     def import_module(name: str, *arguments: Any) -> object:
-        return STAND_INS if name == "leftfold" else __import__(name, *arguments)
+        return stand_ins if name == "leftfold" else __import__(name, *arguments)
 
     module = ModuleType(f"bare_{source.stem}")
     sys.modules[module.__name__] = module  # `dataclass` looks it up.

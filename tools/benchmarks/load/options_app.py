@@ -1,8 +1,9 @@
 """One command for each option of a class, a method or a handler, next to a plain transfer."""
 
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from enum import Enum
 from typing import Annotated
 from uuid import UUID
 
@@ -15,6 +16,7 @@ from leftfold import (
     GaveUp,
     Index,
     Rejected,
+    Was,
     command,
     effect,
     event,
@@ -39,6 +41,27 @@ class Notify(Effect[bool]):
     """An effect."""
 
     cents: int
+
+
+@event
+class Split:
+    """An event that C cannot write."""
+
+    shares: dict[str, int]
+
+
+@effect
+class Report(Effect[bool]):
+    """An effect that C cannot write."""
+
+    shares: dict[str, int]
+
+
+class Stage(Enum):
+    """An enum."""
+
+    OPEN = "open"
+    PAID = "paid"
 
 
 class Overdrawn(Rejected):
@@ -156,6 +179,53 @@ class Account(Actor[str]):
         self.context.start(Notify(cents))
 
     @command
+    def with_dict_in_effect(self, to: str, cents: int) -> None:
+        self._pay(to, cents)
+        self.context.start(Report({to: cents}))
+
+    @command
+    def with_dict_in_event(self, to: str, cents: int) -> None:
+        self._pay(to, cents)
+        self.context.emit(Split({to: cents}))
+
+    @command
+    def with_dict(self, to: str, shares: dict[str, int]) -> None:
+        self._pay(to, shares[to])
+
+    @command
+    def renamed(self, to: Annotated[str, Was("payee")], cents: int) -> None:
+        self._pay(to, cents)
+
+    @command
+    def renamed_with_dict(self, to: Annotated[str, Was("payee")], shares: dict[str, int]) -> None:
+        self._pay(to, shares[to])
+
+    @command
+    def with_bounded_call(self, to: str, cents: int) -> None:
+        self.with_bounded_argument(to, cents)
+
+    @command
+    def with_deadline(self, to: str, cents: int) -> None:
+        self._pay(to, cents)
+        self.context.cancel_timer(self.reminder)
+        self.reminder = self.context.set_timer(Account.remind(), at=self.context.now + A_DAY)
+
+    @command
+    def if_known(self, to: str, cents: int) -> None:
+        if Account.exists(to):
+            self._pay(to, cents)
+
+    @command
+    def for_seat(self, row: str, cents: int) -> None:
+        self.cents -= cents
+        Seat.at((row, 1)).cents += cents
+
+    @command
+    def with_receipt(self, to: str, cents: int) -> None:
+        self.cents -= cents
+        Receipt.at(str(self.cents)).issue(to, cents)
+
+    @command
     def rejected(self, to: str, cents: int) -> None:
         self._pay(to, cents)
         raise Rejected("it is overdrawn")
@@ -176,6 +246,10 @@ class Account(Actor[str]):
     @query(allow=lambda account: account.members)
     def shared_balance(self) -> int:
         return self.cents
+
+    @query
+    def orders(self) -> int:
+        return len(Order.find(trader=self.key))
 
     @timer
     def remind(self) -> None:
@@ -247,6 +321,33 @@ class Tab(Actor[str]):
         Account.at(to).cents += cents
 
 
+class Receipt(Actor[str]):
+    """Its fields have no defaults."""
+
+    to: str
+    cents: int
+
+    @command(creates=True)
+    def issue(self, to: str, cents: int) -> None:
+        self.to, self.cents = to, cents
+        Account.at(to).cents += cents
+
+
+class Bill(Actor[str]):
+    """It has indexes of other types than numbers."""
+
+    stage: Stage = index(Stage.OPEN)
+    due: datetime = index(datetime(2030, 1, 1, tzinfo=UTC), ordered=True)
+
+    @command
+    def toggle(self) -> None:
+        self.stage = Stage.PAID if self.stage is Stage.OPEN else Stage.OPEN
+
+    @command
+    def postpone(self) -> None:
+        self.due += A_DAY
+
+
 class Order(Actor[str], indexes=[Index("market", "side", "status", "price", "placed")]):
     """It has indexes."""
 
@@ -272,6 +373,18 @@ class Order(Actor[str], indexes=[Index("market", "side", "status", "price", "pla
     @command
     def find_by_trader(self) -> None:
         Order.find(trader="ann", limit=1)
+
+    @command
+    def find_newest(self) -> None:
+        Order.find(trader="ann", order_by="-key", limit=1)
+
+    @command
+    def find_next_page(self) -> None:
+        Order.find(trader="ann", after="a", limit=1)
+
+    @command
+    def count_buying(self) -> None:
+        Order.count(market="EURUSD", side="buy")
 
     @command
     def find_best(self) -> None:
@@ -304,4 +417,4 @@ def balance_of(account: str) -> int:
     return Account.at(account).cents
 
 
-app = App(actors=[Account, Wallet, Club, Card, Seat, Tab, Order])
+app = App(actors=[Account, Wallet, Club, Card, Seat, Tab, Receipt, Bill, Order])

@@ -14,7 +14,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
 from importlib.util import find_spec
@@ -65,8 +65,8 @@ def missing() -> str | None:
 
 
 @asynccontextmanager
-async def database(names: list[str], directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
-    """A new server with the accounts. Yields its URL and a connection."""
+async def empty_database(directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
+    """A new server. Yields its URL and a connection."""
     psycopg, initdb = import_module("psycopg"), _initdb()
     assert initdb is not None
     user = os.geteuid() or pwd.getpwnam("nobody").pw_uid  # It refuses to run as root.
@@ -98,11 +98,18 @@ async def database(names: list[str], directory: Path | None) -> AsyncGenerator[t
                 lambda: psycopg.AsyncConnection.connect(url, autocommit=True),
                 psycopg.OperationalError,
             ) as connection:
-                await connection.execute(SCHEMA)
-                opening = "INSERT INTO accounts SELECT unnest(%s::text[]), %s"
-                await connection.execute(opening, (names, OPENING_CENTS * CENT))
-                await connection.execute("VACUUM ANALYZE accounts")
                 yield url, connection
+
+
+@asynccontextmanager
+async def database(names: list[str], directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
+    """The same with the accounts."""
+    async with empty_database(directory) as (url, connection):
+        await connection.execute(SCHEMA)
+        opening = "INSERT INTO accounts SELECT unnest(%s::text[]), %s"
+        await connection.execute(opening, (names, OPENING_CENTS * CENT))
+        await connection.execute("VACUUM ANALYZE accounts")
+        yield url, connection
 
 
 async def total_of(connection: Any) -> int:
@@ -112,23 +119,34 @@ async def total_of(connection: Any) -> int:
 
 
 @asynccontextmanager
-async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Bank]:
-    """The bank, with these accounts."""
+async def pool(url: str) -> AsyncGenerator[Callable[[str, tuple[object, ...]], Awaitable[Any]]]:
+    """Yields a function that runs a prepared statement on the next free connection."""
     connect = import_module("psycopg").AsyncConnection.connect
-    async with database(names, directory) as (url, first), AsyncExitStack() as stack:
+    async with AsyncExitStack() as stack:
         idle = [
             await stack.enter_async_context(await connect(url, autocommit=True))
             for _ in range(CONNECTIONS)
         ]
         available = asyncio.Semaphore(CONNECTIONS)
 
-        async def transfer(payer: str, payee: str) -> None:
+        async def execute(statement: str, parameters: tuple[object, ...]) -> Any:
             async with available:
                 connection = idle.pop()
                 try:
-                    await connection.execute(TRANSFER, (payer, payer, payee, CENT), prepare=True)
+                    return await connection.execute(statement, parameters, prepare=True)
                 finally:
                     idle.append(connection)
+
+        yield execute
+
+
+@asynccontextmanager
+async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Bank]:
+    """The bank, with these accounts."""
+    async with database(names, directory) as (url, first), pool(url) as execute:
+
+        def transfer(payer: str, payee: str) -> Awaitable[Any]:
+            return execute(TRANSFER, (payer, payer, payee, CENT))
 
         async def pipeline(pairs: list[tuple[str, str]]) -> None:
             rows = [(payer, payer, payee, CENT) for payer, payee in pairs]

@@ -1,0 +1,231 @@
+"""The mixes: each sets its app up, and then takes some orders or tickets a day through their lives.
+
+They draw from a fixed seed, so every side gets the same calls.
+"""
+
+from abc import ABC, abstractmethod
+from datetime import timedelta
+from decimal import Decimal
+from random import Random
+from typing import NamedTuple
+
+from .floor_side import FloorSide
+from .side import DAY, START, Partners, Side
+
+SET_UP = "set up"
+
+
+class Mix(ABC):
+    """The calls to one app."""
+
+    def __init__(self, side: Side) -> None:
+        self.side, self.app, self.rng = side, side.app, Random(1)
+
+    @abstractmethod
+    def set_up(self) -> None:
+        """Create the users and the catalog."""
+
+    @abstractmethod
+    def run_day(self, day: int, numbers: range) -> None:
+        """Run the orders or tickets with these numbers."""
+
+
+def draw_cart(rng: Random, skus: list[str]) -> dict[str, int]:
+    """Draw one to four products, and a quantity of each."""
+    return {sku: rng.randint(1, 3) for sku in rng.sample(skus, rng.randint(1, 4))}
+
+
+def fate_of(number: int) -> int:
+    """Spread consecutive orders evenly over 0 to 99."""
+    return number * 37 % 100
+
+
+class Warehouse(Mix):
+    """Of 100 orders, 10 expire, 5 are declined, 5 cancelled, 80 delivered and 8 of those returned."""
+
+    skus = [f"SKU-{number:04}" for number in range(1000)]
+    sites, carriers, places = ["north", "south"], ["dhl", "ups"], ["depot", "van", "door"]
+    roles = {"boss": "manager", "shop": "service", "pat": "picker", "cleo": "clerk"}
+
+    def set_up(self) -> None:
+        app, ask = self.app, self.side.ask
+        price, weight_kg = Decimal("19.95"), Decimal("0.4")
+        shelves = [(sku, site) for sku in self.skus for site in self.sites]
+        for name, role in self.roles.items():
+            ask(SET_UP, [(app.Staff, name, "boss", "hire", app.Role(role))])
+        ask(SET_UP, [(app.Product, sku, "boss", "add", sku, price, weight_kg) for sku in self.skus])
+        ask(SET_UP, [(app.Stock, shelf, "pat", "receive", 10**6) for shelf in shelves])
+        ask(SET_UP, [(app.Carrier, name, "boss", "sign") for name in self.carriers])
+
+    def _partners(self) -> Partners:
+        app = self.app
+        return {
+            app.Charge: lambda it: None if it.card == "declined" else f"receipt-{it.order}",
+            app.BuyLabel: lambda it: app.Label(f"track-{it.order}", Decimal("4.90")),
+            app.Refund: lambda it: f"refund-{it.order}",
+            app.PayInvoice: lambda _: "paid",
+        }
+
+    def run_day(self, day: int, numbers: range) -> None:
+        app, side, rng, partners = self.app, self.side, self.rng, self._partners()
+        order, ask = app.Order, side.ask
+        fates = {f"order-{number:07}": fate_of(number) for number in numbers}
+        carts = {key: draw_cart(rng, self.skus) for key in fates}
+        lines = {key: [app.Line(*item) for item in carts[key].items()] for key in fates}
+        buyers = {key: (f"c{rng.randrange(2000)}", rng.choice(self.sites)) for key in fates}
+        cards = {key: "declined" if fate < 15 else "tok_visa" for key, fate in fates.items()}
+        to, hold = app.Address("A. Customer", "1 Main Street", "53111"), timedelta(minutes=15)
+
+        def some(low: int, high: int = 100) -> list[str]:
+            return [key for key, fate in fates.items() if low <= fate < high]
+
+        orders = {key: (*buyers[key], to, lines[key], hold) for key in fates}
+        ask("place", [(order, key, "shop", "place", *orders[key]) for key in fates])
+        ask("pay", [(order, key, "shop", "pay", cards[key]) for key in some(10)])
+        side.work("charged (effect)", partners)
+        side.query("progress (query)", [(order, key, "shop", "progress") for key in fates])
+        unpaid = [(order, key, "pat", "pick") for key in some(12, 15)]
+        ask("pick, rejected", unpaid, are_rejected=True)
+        ask("cancel", [(order, key, "cleo", "cancel") for key in some(15, 20)])
+        ask("pick", [(order, key, "pat", "pick") for key in some(20)])
+        side.work("refunded (effect)", partners)
+        parcels = {key: (rng.choice(self.carriers), Decimal("1.25")) for key in some(20)}
+        ask("pack", [(order, key, "pat", "pack", *parcels[key]) for key in parcels])
+        side.work("labelled (effect)", partners)
+        ask("hand over", [(order, key, "pat", "hand_over") for key in parcels])
+        for hour, place in enumerate(self.places):
+            scan = START + day * DAY + timedelta(hours=hour), place, place == "door"
+            ask("scanned", [(order, key, "shop", "scanned", *scan) for key in parcels])
+        side.query("progress (query)", [(order, key, "shop", "progress") for key in fates])
+        ask("return", [(app.Return, key, "cleo", "request", lines[key][0].sku) for key in some(92)])
+        ask("return", [(app.Return, key, "cleo", "accept") for key in some(92)])
+        side.work("refunded (effect)", partners)
+        side.pass_day("timers")
+        side.work("refunded (effect)", partners)
+
+
+class Marketplace(Mix):
+    """Of 100 orders, 10 expire, 5 are cancelled, 85 shipped (5 after a declined card) and 8 returned."""
+
+    sellers = [f"seller-{number}" for number in range(50)]
+    buyers = [f"buyer-{number}" for number in range(1000)]
+    skus = [f"sku-{number:04}" for number in range(1000)]
+
+    def set_up(self) -> None:
+        app, ask = self.app, self.side.ask
+        home, iban = app.Address("1 Main Street", "Bonn", "DE"), "DE" + "0" * 20
+        offers = [(sku, self.rng.choice(self.sellers)) for sku in self.skus]
+        contacts = {name: (f"{name}@example.com", home) for name in self.buyers}
+        ask(SET_UP, [(app.Platform, "main", "admin", "start")])
+        ask(SET_UP, [(app.Seller, name, name, "register", iban) for name in self.sellers])
+        ask(SET_UP, [(app.Product, sku, by, "offer", sku, 1995, 500_000) for sku, by in offers])
+        ask(SET_UP, [(app.Customer, name, name, "register", *contacts[name]) for name in contacts])
+
+    def _partners(self) -> Partners:
+        app = self.app
+        return {
+            app.Reverse: lambda _: True,
+            app.Refund: lambda _: True,
+            app.Transfer: lambda _: True,
+            app.Charge: lambda it: it.card != "declined",
+            app.Ship: lambda it: f"T{it.order}",
+        }
+
+    def run_day(self, day: int, numbers: range) -> None:
+        app, side, partners = self.app, self.side, self._partners()
+        order, customer, ask = app.Order, app.Customer, side.ask
+        buyer = {number + 1: self.rng.choice(self.buyers) for number in numbers}
+        carts = {id: draw_cart(self.rng, self.skus) for id in buyer}
+
+        def some(low: int, high: int = 100) -> list[int]:
+            return [id for id in buyer if low <= fate_of(id) < high]
+
+        ask("checkout", [(customer, buyer[id], buyer[id], "checkout", carts[id]) for id in buyer])
+        too_many = {self.skus[0]: 10**6}
+        refused = [(customer, buyer[id], buyer[id], "checkout", too_many) for id in some(0, 3)]
+        ask("checkout, out of stock", refused, are_rejected=True)
+        if isinstance(side, FloorSide):  # It has no rollback.
+            app.Platform.at("main").last_order -= len(refused)
+        side.query("show (query)", [(order, id, buyer[id], "show") for id in buyer])
+        ask("cancel", [(order, id, buyer[id], "cancel") for id in some(10, 15)])
+        ask("pay", [(order, id, buyer[id], "pay", "declined") for id in some(15, 20)])
+        side.work("charged (effect)", partners)
+        ask("pay", [(order, id, buyer[id], "pay", "tok_visa") for id in some(15)])
+        side.work("charged (effect)", partners)
+        side.work("shipped (effect)", partners)
+        side.query("show (query)", [(order, id, buyer[id], "show") for id in buyer])
+        side.query("orders (query)", [(customer, name, name, "orders") for name in buyer.values()])
+        returned = {id: next(iter(carts[id])) for id in some(92)}
+        ask("send back", [(order, id, buyer[id], "send_back", returned[id], 1) for id in returned])
+        side.work("refunded, paid out (effect)", partners)
+        side.pass_day("timers and visits")
+        side.work("refunded, paid out (effect)", partners)
+
+
+class Case(NamedTuple):
+    """A ticket, and who deals with it."""
+
+    id: str
+    customer: str
+    team: str
+    agent: str
+
+
+class HelpDesk(Mix):
+    """A ticket is opened, seen by two people, gets four replies and is solved. After each step, the
+    live queries that it has affected run again: those of a team once for all of its tickets."""
+
+    agents = {f"team-{team}": [f"team-{team}-agent-{n}" for n in range(8)] for team in range(5)}
+    customers = [f"customer-{number}" for number in range(1000)]
+    title, reply = "The printer is on fire", "Have you tried turning it off and on again? " * 3
+
+    def set_up(self) -> None:
+        user, ask = self.app.User, self.side.ask
+        self.side.is_web = True
+        for team, names in (*self.agents.items(), (None, self.customers)):
+            ask(SET_UP, [(user, name, "admin", "assign", team) for name in names])
+
+    def _case(self, number: int) -> Case:
+        customer, team = self.rng.choice(self.customers), self.rng.choice([*self.agents])
+        return Case(f"ticket-{number:07}", customer, team, self.rng.choice(self.agents[team]))
+
+    def run_day(self, day: int, numbers: range) -> None:
+        app, ask, query = self.app, self.side.ask, self.side.query
+        cases = [*map(self._case, numbers)]
+        as_customers = [(app.Ticket, case.id, case.customer) for case in cases]
+        as_agents = [(app.Ticket, case.id, case.agent) for case in cases]
+        users = [(app.User, case.customer, case.customer) for case in cases]
+        teams = sorted({case.team for case in cases})
+        inboxes = [*users, *((app.Team, team, self.agents[team][0]) for team in teams)]
+
+        def refresh() -> None:
+            query("head (live)", [(*ticket, "head") for ticket in as_customers])
+            query("viewing (live)", [(*ticket, "viewing") for ticket in as_customers])
+            query("thread (live)", [(*ticket, "thread", 10) for ticket in as_customers])
+            query("inbox (live)", [(*inbox, "inbox", None, 10) for inbox in inboxes])
+
+        opened = zip(users, cases, strict=True)
+        ask("open", [(*user, "open_ticket", it.id, it.team, self.title) for user, it in opened])
+        query("counts (live)", [(*inbox, "counts") for inbox in inboxes])
+        for tickets in as_customers, as_agents:
+            ask("enter, leave", [(*ticket, "enter") for ticket in tickets])
+        refresh()
+        for turn, tickets in enumerate([as_agents, as_customers] * 2):
+            replies = [
+                (cls, id, by, "reply", f"{id}-{turn}", self.reply) for cls, id, by in tickets
+            ]
+            ask("reply", replies)
+            refresh()
+        ask("set status", [(*ticket, "set_status", "solved") for ticket in as_agents])
+        refresh()
+        query("counts (live)", [(*inbox, "counts") for inbox in inboxes])
+        for tickets in as_customers, as_agents:
+            ask("enter, leave", [(*ticket, "leave") for ticket in tickets])
+
+
+MIXES: dict[str, type[Mix]] = {
+    "warehouse": Warehouse,
+    "marketplace": Marketplace,
+    "help_desk": HelpDesk,
+}
+"""By the module of their app."""

@@ -1,0 +1,191 @@
+"""Runs a mix on a state machine as a replica builds it, without strict mode.
+
+It gets what the real programs send: `caller=` with each call, a worker's poll, lease and result for
+each effect, a web server's live queries and polls, and TIME entries. Only the machine's time counts,
+including its garbage collections. The encoding of requests does not.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from importlib import import_module
+from itertools import count
+from time import thread_time_ns
+from types import SimpleNamespace
+from typing import Any, cast
+
+from msgspec.msgpack import decode
+
+from ....actors.limits import SECOND_NS
+from ....actors.machine.machine import Machine
+from ....actors.machine_state.jobs import encode_batch
+from ....actors.message import message_version
+from ....actors.post import EncodedCommand, by_name
+from ....actors.protocol.build_record import BuildRecord
+from ....actors.protocol.rules import NEWEST
+from ....actors.protocol.slot_layout import REPLY, EntryKind, SlotType, Status, pack_command, padded
+from ....actors.schema.routes import encode_body, reply_types
+from ....actors.system_messages.operator_requests import AskAs, QueryAs
+from ....actors.system_messages.system_requests import (
+    SYSTEM,
+    FinishEffect,
+    LeaseEffect,
+    ReadyEffects,
+)
+from ....actors.system_messages.web_requests import ReadChanges, Tracked, TrackQuery
+from ....actors.testing import slots_of
+from ....runtime.logic.query_guard import QueryGuard
+from .side import DAY, START, Call, Partners, Side
+
+COLLECTION_BYTES = 1 << 20
+"""Logic collects garbage after this much of the log."""
+STEPS_PER_ENTRY = 100
+QUERY_SESSION = b"q" * 16
+
+Message = tuple[int, bytes, bytes, int]
+"""Its id, its actor's key, its body and its version."""
+
+
+class MachineSide(Side):
+    """Sends a machine what clients, workers and web servers send it."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(import_module(f"{__package__}.{name}"))
+        self._machine = Machine(self.app.app, None, 1, figures=_words(4096))
+        running = SimpleNamespace(words=_words(32), query=memoryview(bytearray(1 << 20)))
+        self._guard = QueryGuard(cast(Any, running))
+        self._time_ns = int(START.timestamp()) * SECOND_NS
+        self._sessions: dict[str, tuple[bytes, Iterator[int]]] = {}
+        self._seen_index = self._uncollected_bytes = 0
+        self._apply(EntryKind.TERM_START, BuildRecord("", NEWEST).encode())
+        self._apply(EntryKind.TIME, b"seed")
+
+    def ask(self, step: str, calls: list[Call], *, are_rejected: bool = False) -> None:
+        if not calls:
+            return
+        slots = [self._slot_of(call, is_query=False) for call in calls]
+        outputs, cpu_ns = self._apply(EntryKind.COMMANDS, b"".join(slots))
+        assert len(_replies(outputs, Status.REJECTED if are_rejected else Status.OK)) == len(calls)
+        if self.is_web:
+            cpu_ns += self._request([ReadChanges(self._seen_index)], is_query=True)[1]
+            self._seen_index = self._machine.state.index
+        self.note(step, len(calls), cpu_ns)
+
+    def query(self, step: str, calls: list[Call]) -> None:
+        slots = [self._slot_of(call, is_query=True) for call in calls]
+        outputs, cpu_ns = self._answer(b"".join(slots))
+        for body in _replies(outputs):
+            assert not self.is_web or decode(body, type=Tracked).outcome.status == Status.OK
+        self.note(step, len(calls), cpu_ns)
+
+    def work(self, step: str, partners: Partners) -> None:
+        app = self._machine.app
+        poll = ReadyEffects([app.id_of(cls) or 0 for cls in partners], 1000, [], with_suspects=True)
+        (ready,), polling_ns = self._request([poll], is_query=True)
+        if not (keys := [key for group in ready.groups for key in group.keys]):
+            return
+        leases, leasing_ns = self._request([*map(LeaseEffect, keys)], is_query=False)
+        results: list[FinishEffect] = []
+        for pending in (lease.effect for lease in leases):
+            effect = app.decode(pending.message_id, pending.body, pending.version)
+            result = partners[effect.__class__](effect)
+            results.append(FinishEffect(pending.key, app.encode_result(effect, result)))
+        _, finishing_ns = self._request(results, is_query=False)
+        self.note(step, len(keys), polling_ns + leasing_ns + finishing_ns)
+
+    def pass_day(self, step: str) -> None:
+        machine, state = self._machine, self._machine.state
+        self._time_ns += int(DAY.total_seconds()) * SECOND_NS
+        self._sessions.clear()  # They expire.
+        while True:
+            due_ns = state.timers.next_deadline_ns
+            if job := next((job for job in state.jobs if job.id in state.jobs.running), None):
+                batch = encode_batch([(job.id, min(job.steps_left, STEPS_PER_ENTRY))])
+                _, cpu_ns = self._apply(EntryKind.TIME, batch)
+                self.note(step, sum(taken for _, taken in machine.steps_taken), cpu_ns)
+            elif due_ns is not None and due_ns <= self._time_ns:
+                _, cpu_ns = self._apply(EntryKind.TIME, b"")
+                self.note(step, len(machine.fired), cpu_ns)
+            else:
+                return
+
+    def actors(self) -> Iterable[object]:
+        return (actor for table in self._machine.state.actors.values() for actor in table.values())
+
+    # Each of these returns the machine's CPU time as well.
+
+    def _apply(self, kind: EntryKind, body: bytes) -> tuple[bytes, int]:
+        machine = self._machine
+        self._time_ns += 1000
+        self._uncollected_bytes += len(body)
+        began_ns = thread_time_ns()
+        outputs = machine.apply_entry(machine.state.index + 1, self._time_ns, kind, body)
+        cpu_ns = thread_time_ns() - began_ns
+        if self._uncollected_bytes >= COLLECTION_BYTES:
+            self._uncollected_bytes, began_ns = 0, thread_time_ns()
+            machine.collect_garbage(1)
+            self.cpu_ns["garbage collection"] += thread_time_ns() - began_ns
+        assert not machine.failures.counts and not machine.drops.counts
+        return outputs, cpu_ns
+
+    def _answer(self, queries: bytes) -> tuple[bytes, int]:
+        run, parts = memoryview(queries), list[bytes]()
+        began_ns = thread_time_ns()
+        while run:
+            answers, done = self._guard.answer(self._machine, run)
+            parts.append(answers)
+            run = run[done:]
+        cpu_ns = thread_time_ns() - began_ns
+        return b"".join(parts), cpu_ns
+
+    def _request(self, requests: Sequence[object], *, is_query: bool) -> tuple[list[Any], int]:
+        run = b"".join(self._system_slot(request, is_query) for request in requests)
+        outputs, cpu_ns = self._answer(run) if is_query else self._apply(EntryKind.COMMANDS, run)
+        reply_type: Any = reply_types(type(requests[0]))[0]
+        return [decode(body, type=reply_type) for body in _replies(outputs)], cpu_ns
+
+    # Slots
+
+    def _slot_of(self, call: Call, *, is_query: bool) -> bytes:
+        cls, key, caller, method, *arguments = call
+        message, actor = getattr(cls, method)(*arguments), self._machine.app.actor_type(cls)
+        id, body = self._machine.app.encode(message)
+        key, version = actor.encode_key(key), message_version(message.__class__)
+        if self.is_web and is_query:
+            live = TrackQuery(id, version, key, body, caller, with_details=True, with_ranges=True)
+            return self._system_slot(live, is_query)
+        if self.is_web:
+            return self._command_slot((id, key, body, version), caller)
+        command = EncodedCommand(cast(Any, actor.key.__name__), key, id, version, body)
+        wrapper = QueryAs if is_query else AskAs
+        return self._system_slot(wrapper(caller, by_name(command, message.__class__)), is_query)
+
+    def _system_slot(self, request: object, is_query: bool) -> bytes:
+        body, number = encode_body(request), message_version(type(request))
+        if is_query:
+            slot = pack_command(SYSTEM, QUERY_SESSION, 1, 1, b"", body, number, SlotType.QUERY)
+            return padded(slot)
+        return self._command_slot((SYSTEM, b"", body, number), "")
+
+    def _command_slot(self, message: Message, caller: str) -> bytes:
+        if caller not in self._sessions:
+            session = self._machine.state.index.to_bytes(16, "little")
+            opening = pack_command(0, session, 0, 0, caller.encode(), b"", type_=SlotType.OPEN)
+            self._apply(EntryKind.COMMANDS, padded(opening))
+            self._sessions[caller] = session, count(1)
+        session, requests = self._sessions[caller]
+        id, key, body, version = message
+        return padded(pack_command(id, session, next(requests), 1, key, body, version))
+
+
+def _words(count: int) -> memoryview:
+    return memoryview(bytearray(8 * count)).cast("Q")
+
+
+def _replies(outputs: bytes, expected: Status = Status.OK) -> list[bytes]:
+    """The bodies of the replies or answers among these outputs."""
+    bodies: list[bytes] = []
+    for slot in slots_of(outputs):
+        if slot[4] != SlotType.EVENT:
+            length, *_, status, _ = REPLY.unpack_from(slot)
+            bodies.append(slot[REPLY.size : length])
+            assert status == expected, (Status(status), bodies[-1])
+    return bodies

@@ -1,0 +1,211 @@
+"""What the apps import from leftfold, at the least cost that still lets their handlers run.
+
+There are no messages, checks or undo log. A lookup costs nothing, since it repeats an answer that an
+earlier run of the same mix has recorded.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterator
+from copy import copy
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from inspect import get_annotations
+from itertools import islice
+from operator import attrgetter
+from types import SimpleNamespace
+from typing import Any, Generic, TypeVar
+
+from .side import DAY, START
+
+T = TypeVar("T")
+Message = tuple[Any, Callable[..., object], tuple[object, ...]]
+"""An actor class, one of its functions, and the arguments."""
+Timer = tuple[datetime, timedelta, object, Message, bool]
+"""When it was set, its delay, its actor, its message, and whether it recurs."""
+
+
+class Context:
+    """One for all actors. `actor` is the last one that has asked for it."""
+
+    def __init__(self) -> None:
+        self.now, self.last_id = START, 0
+        self.caller: str | None = None
+        self.actor: object = None
+        self.timers: dict[int, Timer] = {}
+        self.effects: list[tuple[object, object]] = []
+        self.visits: list[tuple[object, Message]] = []
+        self.emit = deque[object](maxlen=1).append
+
+    def set_timer(self, message: Message, after: timedelta) -> int:
+        self.last_id = id = self.last_id + 1
+        self.timers[id] = self.now, after, self.actor, message, False
+        return id
+
+    def schedule(
+        self, message: Message, cron: str = "", every: timedelta = 7 * DAY, **_: str
+    ) -> int:
+        """The only `cron` of these apps is Monday morning."""
+        self.last_id = id = self.last_id + 1
+        first = timedelta(days=-self.now.weekday() % 7, hours=5) if cron else every
+        self.timers[id] = self.now + first - every, every, self.actor, message, True
+        return id
+
+    def cancel_timer(self, id: int) -> None:
+        self.timers.pop(id, None)
+
+    def start(self, effect: object) -> str:
+        self.effects.append((self.actor, effect))
+        return "key"
+
+    def for_each(self, message: Message, then: Message) -> None:
+        self.visits += [(actor, message) for actor in message[0].instances.values()]
+        self.visits.append((self.actor, then))
+
+
+class Rejected(Exception):
+    def __init__(self, reason: str, **fields: object) -> None:
+        self.fields = fields
+
+
+class Effect(Generic[T]):
+    pass
+
+
+class ActorClass(type):
+    """On its class, a timer or an internal command makes a message. A property of the metaclass does
+    that without slowing the calls on an instance."""
+
+    def __init__(cls, _name: str, _bases: object, members: dict[str, Any], **_: object) -> None:
+        for name, member in members.items():
+            options = getattr(member, "options", {})
+            if options.get("kind") == "timer" or options.get("internal"):
+                setattr(ActorClass, name, _message_maker(name))
+
+
+def _message_maker(name: str) -> property:
+    def maker(cls: type) -> Callable[..., Message]:
+        def make(*arguments: object) -> Message:
+            return cls, vars(cls)[name], arguments
+
+        return make
+
+    return property(maker)
+
+
+def actor_base(context: Context, answers: Iterator[Any]) -> Any:
+    """Make an `Actor` whose lookups give these answers in turn."""
+
+    class Actor(Generic[T], metaclass=ActorClass):
+        def __init_subclass__(cls, allow: Any = None, **_: object) -> None:
+            cls.instances: dict[object, Any] = {}
+            cls.allow = allow
+            defaults = [(name, getattr(cls, name, None)) for name in get_annotations(cls)]
+            cls.mutable = [pair for pair in defaults if type(pair[1]) in (list, dict, set)]
+
+        def __init__(self, key: object) -> None:
+            self.key = key
+            for name, default in self.mutable:
+                setattr(self, name, copy(default))
+
+        @property
+        def context(self) -> Context:
+            context.actor = self
+            return context
+
+        @classmethod
+        def at(cls, key: object) -> Any:
+            return cls.instances.get(key) or cls.instances.setdefault(key, cls(key))
+
+        @classmethod
+        def exists(cls, key: object) -> bool:
+            return key in cls.instances
+
+        @classmethod
+        def find(cls, **_: object) -> list[Any]:
+            instances = cls.instances
+            return [instances[key] for key in next(answers)]
+
+        @classmethod
+        def count(cls, **_: object) -> int:
+            return next(answers)
+
+    return Actor
+
+
+class Recorder:
+    """Computes the answers of lookups, and keeps them."""
+
+    def __init__(self) -> None:
+        self.answers: list[object] = []
+        self._groups = defaultdict[tuple[type, str, object], list[Any]](list)
+        self._grouped = defaultdict[tuple[type, str], int](int)
+
+    def attach(self, base: Any) -> None:
+        """Take over the lookups of an `actor_base`."""
+        base.find, base.count = classmethod(self._find), classmethod(self._count)
+
+    def _find(
+        self,
+        cls: Any,
+        order_by: str = "key",
+        limit: int | None = None,
+        after: None = None,
+        **filters: object,
+    ) -> list[Any]:
+        assert after is None, "no mix asks for a second page"
+        rank, is_backward = attrgetter(order_by.removeprefix("-")), order_by.startswith("-")
+        found = sorted(self._matching(cls, filters), key=rank, reverse=is_backward)[:limit]
+        self.answers.append([actor.key for actor in found])
+        return found
+
+    def _count(self, cls: Any, **filters: object) -> int:
+        self.answers.append(count := len(self._matching(cls, filters)))
+        return count
+
+    def _matching(self, cls: Any, filters: dict[str, object]) -> list[Any]:
+        """Actors are grouped by a lookup's first field, which never changes in these apps."""
+        if not filters:
+            return [*cls.instances.values()]
+        first = next(iter(filters))
+        for actor in islice(
+            reversed(cls.instances.values()), len(cls.instances) - self._grouped[cls, first]
+        ):
+            self._groups[cls, first, getattr(actor, first)].append(actor)
+        self._grouped[cls, first] = len(cls.instances)
+        return [
+            actor
+            for actor in self._groups[cls, first, filters[first]]
+            if all(getattr(actor, name) == value for name, value in filters.items())
+        ]
+
+
+def _decorator(**options: object) -> Callable[..., object]:
+    """Make one that notes its options on a function, and takes further ones."""
+
+    def decorate(function: Any = None, **further: object) -> object:
+        if function is None:
+            return _decorator(**options, **further)
+        function.options = options
+        return function
+
+    return decorate
+
+
+def _first_argument(first: object, *_: object) -> object:
+    return first
+
+
+def stand_ins(actor: type) -> SimpleNamespace:
+    """Make the stand-in for the package `leftfold`."""
+    kinds = "command", "query", "timer", "on_result", "invariant"
+    return SimpleNamespace(
+        **{kind: _decorator(kind=kind) for kind in kinds},
+        **dict.fromkeys(["effect", "event", "state"], dataclass),
+        **dict.fromkeys(["index", "Index", "Was"], _first_argument),
+        Actor=actor,
+        App=dict,
+        Context=Context,
+        Effect=Effect,
+        GaveUp=type("GaveUp", (), {}),
+        Rejected=Rejected,
+    )
