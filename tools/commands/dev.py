@@ -35,7 +35,7 @@ from ..terminal.sigterm import sigterm_as_interrupt
 from .dev_check import Check
 from .dev_files import forget_compiled, is_source, set_aside, type_files
 from .dev_processes import Processes, listen_for_pages
-from .upgrade import print_different_actors, print_effects_on_data
+from .upgrade_report import print_different_actors, print_effects_on_data
 
 REPLIES_SHOWN_MAX = 40
 COMMAND_S_MAX = 3_600
@@ -327,8 +327,8 @@ class Session:
         if result is None:
             return
         self._end_last_check()
-        if result["refused"]:
-            self._say(f"warning: The last commands could not be compared. {result['refused']}")
+        if failure := result["refused"] or result["not_compared"]:
+            self._say(f"warning: The last commands could not be compared. {failure}")
         elif self._has_saved:
             self.show(result)
         else:

@@ -6,7 +6,6 @@ activates it again. Before a rollout, it checks the new code, Python and librari
 """
 
 import json as json_module
-import re
 import sys
 import time
 from contextlib import redirect_stdout
@@ -14,26 +13,21 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
-from rich.console import Console
 
 from ...actors.protocol import error_texts
-from ...actors.protocol.rules import NEWEST
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
 from ..history.cluster_log import replica_in
 from ..history.log_reader import open_history
-from ..history.replay_check import ReplayCheck, Span
-from ..history.upgrade_check import UpgradeCheck, check_upgrade
+from ..history.upgrade_check import check_upgrade
 from ..replicas.admin_client import Address
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import ask, find_leader, statuses
-from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
-from ..terminal.plurals import counted
 from ..terminal.progress_bar import progress, waiting
 from ..terminal.spellings import Connect, Directory
-from .diff import print_fields
+from .upgrade_report import print_check
 
 UNKNOWN = str(Build())
 """What replicas report for a build whose name they do not know."""
@@ -43,9 +37,6 @@ PREPARE_POLL_MIN_S, PREPARE_POLL_MAX_S = 0.005, 0.5
 """A small state is ready at once, and each request is a line in the audit log."""
 STALLED_S = 30.0
 """After this long without progress in a preparation, the state is converted while clients wait."""
-SHOWN_MAX = 40
-LISTED_MAX = 10
-"""More changes to stored data than these are counted by class and field."""
 STAGES = {
     "preparing": "has prepared {}% of its state",
     "ready": "is prepared",
@@ -53,8 +44,6 @@ STAGES = {
     "stopped": "has stopped preparing, since the new code hung or crashed",
     "no_memory": "has no memory to prepare its state, and will pause at the switch",
 }
-LONG_WAIT_S = 0.5
-"""For a migration that takes longer than a failover, a job is suggested."""
 
 
 def upgrade(
@@ -67,6 +56,7 @@ def upgrade(
     drop_actors: list[str] | None = None,
     check: str | None = None,
     last: Annotated[int, between(0, 1_000_000_000)] = 100_000,
+    allow_differences: bool = False,
     json: bool = False,
 ) -> int:
     """Show which build of the app is active, and which builds the replicas offer.
@@ -92,12 +82,16 @@ def upgrade(
         With --back: drop all actors of this class, which the previous build lacks, with their timers
         and effects. Repeat it for several classes.
     check
-        Replay the last commands of the log with this app, as module:attribute in the current
-        directory, and show which replies, events, effects, timers and states would differ. Run it
+        Say whether the cluster would accept this app, as module:attribute in the current directory,
+        what it would drop, and whether it can be rolled back. Then replay the last commands with
+        it, and show which replies, events, effects, timers and states would differ. Run it
         under a new Python, or with new libraries, to check those too. Nothing is changed. Without
         a value, it checks `app` under `[run]` in leftfold.toml.
     last
         With --check: how many recent commands to replay; 0 checks only the types and stored values.
+    allow_differences
+        With --check: exit with 1 only if the cluster would refuse the build, or drop stored values
+        that the build does not name. Use it in CI.
     json
         Print one JSON object.
     """
@@ -107,6 +101,8 @@ def upgrade(
         raise OperatorError("--drop-values is an option of --back and --now.")
     if drop_actors and not back:
         raise OperatorError("--drop-actors is an option of --back.")
+    if allow_differences and check is None:
+        raise OperatorError("--allow-differences is an option of --check.")
     if check is not None:
         replica = replica_in(find_cluster(directory).directory)
         history = open_history(replica)
@@ -117,8 +113,9 @@ def upgrade(
         if json:
             print(msgspec.json.encode(result.to_dict() | {"directory": str(replica)}).decode())
         else:
-            _print_check(result)
-        return 0 if result.passes else 1
+            print_check(result)
+        passes = result.is_safe if allow_differences else result.passes
+        return 0 if passes else 1
     addresses = find_cluster(directory, address).addresses(changes=back or now)
     leader, members = find_leader(addresses)
     is_offered = set(_offers(members).values()) == {members["build"]}
@@ -347,176 +344,3 @@ def _print(report: dict[str, Any]) -> None:
     if report["refusal"]:
         print(f"The last build that was tried is not used: {report['refusal'].removesuffix('.')}.")
     print(report["next"])
-
-
-# New code
-
-
-def _print_check(result: UpgradeCheck) -> None:
-    console = stdout_console(soft_wrap=True, markup=False)
-    console.print(f"active    {result.active or 'unknown'}\nnew       {result.new}")
-    report = result.to_dict()
-    print_effects_on_data(console, report)
-    if result.refused:
-        reason = result.refused
-        for finding in report["findings"]:
-            reason = reason.replace(finding["sentence"].removesuffix("."), "see above")
-        console.print("error:", re.sub("(see above; )+see above", "see above", reason))
-        return
-    _print_way_back(console, result)
-    _print_replay(console, result.replay)
-    if result.left_out:
-        console.print(
-            f"warning: The comparison leaves out {counted(result.left_out, 'earlier command')}, "
-            "since the two builds cannot both read the state of that time."
-        )
-    if result.is_inconclusive:
-        console.print(
-            "error: No command is left to compare. Check again when the cluster has served some, or "
-            "check only the stored values with --last 0."
-        )
-        return
-    if not result.commands:
-        console.print("No command was replayed, so only the types and stored values are checked.")
-        return
-    if not result.is_known:
-        console.print(
-            "The log does not have the sources of the active build, so answers and states are "
-            "not compared. To compare them, use `leftfold diff` with --path-a and the directory "
-            "of the old sources."
-        )
-        return
-    if result.rules < NEWEST:
-        console.print(
-            f"The cluster is at version {result.rules}. The new code is checked under version "
-            f"{NEWEST}, which takes effect once all voters run this release."
-        )
-    scope = f"Of the last {counted(result.commands, 'command')} (entries {result.first} to {result.last})"
-    console.print(
-        f"{scope}, the new code answers {result.answers or 'none'} "
-        f"differently{':' if result.answers else '.'}"
-    )
-    for difference in result.shown[:SHOWN_MAX]:
-        console.print(difference.summary())
-    if result.answers > SHOWN_MAX:
-        console.print(f"  and {result.answers - SHOWN_MAX} more, which --json lists too.")
-    if result.state.actors:
-        print_different_actors(console, report)
-    elif result.upcast.actors:
-        console.print("It leaves every actor in the same state as the upcasters do.")
-    elif result.migrated.actors:
-        console.print("It leaves every actor in the same state as the migrations do.")
-    else:
-        console.print("It leaves every actor in the same state.")
-    is_safe = result.replay.passes and not any(finding.breaks for finding in result.findings)
-    if is_safe and not result.passes:
-        console.print(
-            "If you intend these differences, go ahead: the upgrade changes only later commands."
-        )
-
-
-def _print_way_back(console: Console, result: UpgradeCheck) -> None:
-    if not result.is_known:
-        return
-    if result.rollback_refused:
-        console.print(
-            "warning: With the stored values, `leftfold upgrade --back` cannot undo this right "
-            f"after the upgrade: {result.rollback_refused.removesuffix('.')}."
-        )
-    elif result.rollback_conditions:
-        console.print("With the stored values, a rollback works right after the upgrade. Later:")
-    else:
-        console.print("The upgrade can be rolled back.")
-    for condition in result.rollback_conditions:
-        console.print(f"  {condition}")
-
-
-def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
-    """Print what the upgrade does to stored data, given `UpgradeCheck.to_dict()`."""
-    for finding in sorted(report["findings"], key=lambda finding: not finding["breaks"]):
-        console.print(f"{'error' if finding['breaks'] else 'warning'}: {finding['sentence']}")
-    for problem in report["dropped"]:
-        console.print(f"warning: Some stored values would be dropped: {problem}.")
-    for problem in report["given_up"]:
-        console.print(
-            f"warning: Some stored messages could no longer be retried or read: {problem}."
-        )
-    if count := report["upcast"]["different_actors"]:
-        console.print(f"The upcasters change {counted(count, 'actor')}:")
-        _print_changes(console, report["upcast"], "is now", "after the upgrade")
-    if report["migrations"]:
-        count = report["migrated"]["different_actors"]
-        names, actors = ", ".join(report["migrations"]), counted(count, "actor")
-        console.print(f"The upgrade runs {names}, which changes {actors}{':' if count else '.'}")
-        _print_changes(console, report["migrated"], "before", "after")
-        if (seconds := report["migration_seconds"]) >= LONG_WAIT_S:
-            console.print(
-                f"warning: All clients will wait about {seconds:.1f} s for that. If the change need "
-                "not be atomic, let the migration start a job with `context.for_each`."
-            )
-        else:
-            console.print(f"Clients will wait about {max(1, round(1e3 * seconds))} ms for that.")
-
-
-def _print_changes(console: Console, changes: dict[str, Any], a: str, b: str) -> None:
-    if len(changes["differences"]) > LISTED_MAX:
-        rows = changes["by_field"]
-        for row in rows:
-            console.print(f"  {row['actor']} {row['field']}: {counted(row['actors'], 'actor')}")
-        console.print("For example:")
-        changes = {"differences": [each for row in rows for each in row["examples"]], "left_out": 0}
-    print_fields(console, changes, a, b)
-
-
-def print_different_actors(console: Console, report: dict[str, Any]) -> None:
-    """Print the actors that the new code would have left in another state."""
-    actors = counted(report["state"]["different_actors"], "actor")
-    if report["upcast"]["different_actors"] or report["migrated"]["different_actors"]:
-        # The first column is not what is stored today.
-        others = "upcasters" if report["upcast"]["different_actors"] else "migrations"
-        console.print(f"It leaves {actors} in a different state than the {others} do:")
-        print_fields(console, report["state"], "after the upgrade", "had the new code run")
-    else:
-        console.print(f"It leaves {actors} in a different state:")
-        print_fields(console, report["state"], "was", "would be")
-
-
-def _print_replay(console: Console, replay: ReplayCheck) -> None:
-    """Report on Python and the libraries, unless they are the same and nothing differs."""
-    if replay.passes:
-        if replay.changes and replay.compared:
-            console.print(f"{replay.changes} The replay still matches what clients received.")
-        elif replay.changes:
-            console.print(
-                f"warning: {replay.changes} Whether that changes any result is unknown, because "
-                "the log records no digests of these entries. Upgrade leftfold first, let it serve "
-                "some commands, and check again."
-            )
-        return
-    cause = replay.changes or (
-        "Python and the libraries have the versions with which it first ran, so look for a changed "
-        "file, or a handler that is not deterministic."
-    )
-    console.print(f"error: The active build gives other results here than on the replicas. {cause}")
-    for span in replay.spans[:SHOWN_MAX]:
-        _print_span(console, span)
-    if replay.different > SHOWN_MAX:
-        console.print(f"  and {replay.different - SHOWN_MAX} more.")
-    if replay.state.actors:
-        actors = counted(replay.state.actors, "actor")
-        console.print(f"At entry {replay.snapshot}, the snapshot has {actors} in another state:")
-        print_fields(console, replay.state.to_dict(), "was", "would be")
-    console.print(
-        "A rolling restart would quarantine these actors. First roll out code whose results do not "
-        "depend on the change, or stop all replicas cleanly and change them together."
-    )
-
-
-def _print_span(console: Console, span: Span) -> None:
-    where = (
-        f"entry {span.last}" if span.first == span.last else f"entries {span.first} to {span.last}"
-    )
-    which = f"at least one of {span.commands} answers" if span.commands > 1 else "the answer"
-    console.print(f"In {where}, {which} is not what clients received:")
-    for suspect in span.suspects:
-        console.print(suspect.summary())

@@ -28,6 +28,7 @@ release_changes.py   what a past release has done to them, from the state that i
 field_alignment.py   leaves renamed fields and new defaults out of such comparisons
 actor_digests.py      which actors two states may differ in
 answer_difference.py  which commands two builds answer differently
+answer_groups.py     sums up those that differ in the same way
 build_difference.py  what another build of the app would have answered, in logs without sources
 upgrade_check.py     what new code would change, before it is rolled out
 replay_check.py      whether this Python and its libraries reproduce what clients received

@@ -14,7 +14,9 @@ from attrs import define, field
 from ...actors import App
 from ...actors.codec.integers import encode
 from ...actors.machine.upgrade.predicting.rollback_conditions import Condition
+from ...actors.machine.upgrade.report import Drop
 from ...actors.machine_state.state import State
+from ...actors.schema.compatibility import Incompatibility
 from .actor_digests import Actor
 from .decoding import Line
 from .state_difference import DIFFERENCES_MAX, Difference, StateDifferences, actor_differences
@@ -47,6 +49,17 @@ class Survey:
 class Conversion:
     """What the activation of a build has done to the actors."""
 
+    is_tried: bool = False
+    """False if the log has no sources, so that no build can be activated."""
+    active: str = ""
+    """The name of the build before."""
+    rules: int = 0
+    """The cluster version before."""
+    refused: str = ""
+    findings: list[Incompatibility] = field(factory=list[Incompatibility])
+    """After a refusal, what the types alone show."""
+    drops: list[Drop] = field(factory=list[Drop])
+    warnings: list[str] = field(factory=list[str])
     upcast: Survey = field(factory=Survey)
     migrations: list[str] = field(factory=list[str])
     migrated: Survey = field(factory=Survey)

@@ -7,7 +7,7 @@ baseline    a JSON line about the build that is active at LAST; its answers from
             FIRST on; an empty line, and each actor as APP reads it
 upgraded    the same for APP
 activation  a JSON line with the `Conversion` (change_counts.py) when APP is activated at LAST, and the
-            actors that it has chosen, after the migrations; fails if APP would be refused
+            actors that it has chosen, after the migrations; it alone has the cluster's verdict
 replay      once its stdin is closed, the result of replay_check.py
 unmigrated  once it is sent the chosen actors' keys, those actors before and after the upcasters
 
@@ -19,18 +19,24 @@ import os
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 from attrs import define, field
 
+from ...actors import ActorsError
 from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade.converting.build_change import ids_with
 from ...actors.machine.upgrade.predicting.rollback_conditions import (
     full_schema,
     rollback_conditions,
 )
+from ...actors.machine.upgrade.predicting.screening import objection_to
+from ...actors.machine.upgrade.report import ReleaseReport
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
+from ...actors.schema.compatibility import compare
 from ...actors.schema.routes import ActorType
 from ...runtime.errors import OperatorError
 from . import fold_worker, replay_check
@@ -133,7 +139,7 @@ def _activation(
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
     migrated = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
     is_other_code = old_build is not None and not builds.local_record.is_called(old_build.name)
-    if builds.load is not None and is_other_code:
+    if conversion.is_tried and not conversion.refused and is_other_code:
         new_schema = full_schema(machine.app)
         conversion.rollback_conditions = rollback_conditions(old_schema, new_schema)
         conversion.rollback_refused = _roll_back(machine)
@@ -154,7 +160,9 @@ def _roll_back(machine: Machine) -> str:
 
 def _activate(machine: Machine, builds: Builds) -> Conversion:
     old_types, old = machine.app.actor_types, never_freed(machine.state)
-    result, unmigrated, began_s = Conversion(), Encodings(), 0.0
+    active = machine.build or builds.start
+    result = Conversion(is_tried=True, active=active.name, rules=active.rules)
+    unmigrated, began_s = Encodings(), 0.0
 
     def before_migrations(_: object) -> None:
         nonlocal unmigrated, began_s
@@ -162,10 +170,17 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
         began_s = time.process_time()
 
     gc.disable()  # As on a replica.
-    machine.refused_build, machine.on_migrations = "", before_migrations
-    machine.apply_entry(old.index + 1, old.time_ns, EntryKind.UPGRADE, builds.local_record.encode())
-    if machine.refused_build:
-        raise OperatorError(f"{machine.refused_build.removesuffix('.')}.")
+    machine.on_migrations = before_migrations
+    result.refused = _refusal(machine, builds.local_record)
+    result.drops = machine.release.drops
+    result.warnings = machine.release.warnings
+    if result.refused:
+        old_schema = machine.app.schema()
+        with suppress(ActorsError):  # Then that is the refusal.
+            new = builds.app_of(builds.local_record)
+            new = new.numbered(ids_with(new, machine.app, old))
+            result.findings = compare(old_schema, new.schema())
+        return result
     app, types = machine.app, _keyed_types(machine)
     result.given_up = machine.given_up
     result.dropped = machine.dropped_values
@@ -179,6 +194,20 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
     )
     result.upcast = survey(encodings_of(old, raised), upcast, app)
     return result
+
+
+def _refusal(machine: Machine, record: BuildRecord) -> str:
+    """Do what the leader does before it proposes a build, and then apply that entry."""
+    # The entry of a build that is active already would leave the reports of its release in place.
+    machine.release = ReleaseReport()
+    machine.refused_build = ""
+    machine.given_up = []
+    machine.dropped_values = []
+    if objection := objection_to(machine, record):
+        return objection
+    state = machine.state
+    machine.apply_entry(state.index + 1, state.time_ns, EntryKind.UPGRADE, record.encode())
+    return machine.refused_build
 
 
 def _keyed_types(machine: Machine) -> dict[int, ActorType]:

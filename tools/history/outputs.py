@@ -11,11 +11,12 @@ from ...actors.codec.former_names import current_name, renamer_for
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.unions import TAG
 from ...actors.message import is_boxed
-from ...actors.post import POST, decode_post
+from ...actors.post import KEY_TYPES, POST, Post, by_id, decode_post
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status, parse_event
 from ...actors.rejections import describe_rejection
+from ...actors.schema.routes import decode_key
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .decoding import Line, actor_name, plain_output
 
@@ -80,8 +81,9 @@ def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
         bytes(slot)
     )
     if tag == POST:
-        fields = to_plain(decode_post(body))
-        return {"event": "Post", "number": number, "actor": "leftfold", "key": "", "fields": fields}
+        post = decode_post(body)
+        head = {"event": "Post", "number": number, "actor": "leftfold", "key": ""}
+        return head | {"fields": to_plain(post), "post": _posted_call(post, app, renamed)}
     key = app.decode_key(actor_type, encoded_key)
     cls, actor = app.messages[tag], app.actor_types[actor_type]
     if renamed is not None and renamed.ids:
@@ -95,6 +97,28 @@ def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
     if audience:
         line["to"] = decode_audience(audience)
     return line | {"fields": renamed_output(app, tag, body, version, renamed)}
+
+
+def _posted_call(post: Post, app: App, renamed: App | None) -> Line:
+    """The command in a post. It may be for another app, whose classes this one lacks."""
+    command = by_id(post.command, app.ids)
+    id, body = command.message_id, command.body
+    name = f"message {id}"
+    if id in app.messages:
+        name = (renamed or app).messages.get(id, app.messages[id]).__name__
+    elif not id:
+        encoded_name, _, body = body.partition(b"\0")
+        name = encoded_name.decode(errors="replace")
+    key = command.key
+    with suppress(ValueError):  # A post with a malformed key is returned as it came.
+        key = decode_key(KEY_TYPES[command.key_type], command.key)
+    return {
+        "cluster": post.to,
+        "message": name,
+        "key": to_plain(key, STATE),
+        "fields": renamed_output(app, id, body, command.version, renamed),
+        "failure": post.failure,
+    }
 
 
 def renamed_output(app: App, id: int, body: bytes, version: int | None, renamed: App | None) -> Any:
@@ -128,11 +152,21 @@ def output_text(output: Line | None) -> str:
         return repr(output["value"])
     if "reply" in output:
         return f"{output['reply']}({arguments(output['fields'])})"
+    if "post" in output:
+        return _post_text(output["post"])
     if "event" in output:
         return f"event {output['event']}({arguments(output['fields'])})"
     if "effect" in output or "timer" in output:
         return _later_work_text(output)
     return "OK"
+
+
+def _post_text(post: Line) -> str:
+    fields: Line = post["fields"] if isinstance(post["fields"], dict) else {"body": post["fields"]}
+    call = f"post {post['message']}({arguments(fields)}) to {post['key']}"
+    if post["failure"] is None:
+        return one_line(f"{call} in {post['cluster']}")
+    return one_line(f"{call}, returned to {post['cluster']}: {post['failure']}")
 
 
 def _later_work_text(line: Line) -> str:

@@ -1,6 +1,9 @@
 """What new code of an app would change, before it is rolled out.
 
-The last commands of a log are replayed twice, by the active build and by the new code, both from
+The verdict comes from activating the new build on the current state, as a replica would, and from
+nothing else. So it is that of a cluster with the same data.
+
+Unless it is refused, the last commands are replayed twice, by the active build and by the new code, both from
 the state before the first of them. Then the answers are compared, and the states, both as the new
 code reads them; a new field that keeps its default is no difference. Each side runs in its own
 process. Both run under this Python and its libraries, so replay_check.py checks those separately.
@@ -10,17 +13,22 @@ The same goes for new migrations, which the new code runs before those commands 
 after them.
 """
 
+import json
 from collections import deque
 from collections.abc import Iterator
 from itertools import chain, islice, takewhile
 from pathlib import Path
+from typing import Literal
 
 import attrs
 import msgspec
 from attrs import define, field
 
 from ...actors import App
+from ...actors.codec.json_values import to_plain
+from ...actors.machine.upgrade.predicting.advice import advice_for
 from ...actors.machine.upgrade.predicting.rollback_conditions import Condition
+from ...actors.machine.upgrade.report import Drop
 from ...actors.message import message_version
 from ...actors.protocol.rules import NEWEST
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
@@ -33,14 +41,16 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from ..terminal.progress_bar import Advance, progress, waiting
 from .answer_difference import Answer, Difference, differences, read_answers
+from .answer_groups import AnswerGroups
 from .builds import named_builds
 from .change_counts import Conversion, CountedDifferences
-from .check_worker import CHANNELS
+from .check_worker import ACTIVATION, CHANNELS
 from .comparison import Side, WorkerOutput, decode, differing_actors, pairs
 from .decoding import Line
+from .field_alignment import FieldAlignment
 from .log_reader import History
 from .replay_check import ReplayCheck
-from .state_difference import StateDifferences, actor_differences
+from .state_difference import actor_differences
 
 SHOWN_MAX = 1_000
 SHORTENING = 10
@@ -67,6 +77,15 @@ class UpgradeCheck:
     last: int
     commands: int
     """How many commands both sides replayed."""
+    groups: AnswerGroups
+    """The commands that are answered differently, by what differs."""
+    verdict: Literal["accepted", "refused", "unknown"] = "unknown"
+    """What the cluster would do. It is unknown if the log cannot be replayed here."""
+    drops: list[Drop] = field(factory=list[Drop])
+    """The stored values that the release drops; after a refusal, those that were found until then."""
+    warnings: list[str] = field(factory=list[str])
+    not_compared: str = ""
+    """Why the comparison has failed, although the build would be accepted."""
     has_begun: bool = False
     """Whether both sides could load the state before those commands."""
     left_out: int = 0
@@ -83,7 +102,7 @@ class UpgradeCheck:
     """How many commands are answered differently."""
     shown: list[Difference] = field(factory=list[Difference])
     """The first of them."""
-    state: StateDifferences = field(factory=StateDifferences)
+    state: CountedDifferences = field(factory=CountedDifferences)
     """Between the result of the active build, as the new code reads it, and that of the new code."""
     raises_a_version: bool = False
     """Whether the new code has a later version of an actor, which the active build cannot read."""
@@ -111,21 +130,31 @@ class UpgradeCheck:
     """How the active build, run here, differs from what the replicas recorded."""
 
     @property
-    def is_inconclusive(self) -> bool:
-        """Whether all of the commands that were asked for had to be left out."""
-        return self.left_out > 0 and not self.commands
-
-    @property
     def passes(self) -> bool:
         """Whether nothing breaks, and nothing differs."""
         breaks = any(finding.breaks for finding in self.findings)
         differs = self.answers or self.state.actors or not self.replay.passes
-        return not (breaks or self.refused or differs or self.is_inconclusive)
+        return not (breaks or self.refused or differs or self.not_compared)
+
+    @property
+    def undeclared(self) -> list[Drop]:
+        """The drops that the build does not name."""
+        return [drop for drop in self.drops if not drop.is_declared]
+
+    @property
+    def is_safe(self) -> bool:
+        """Whether the cluster would accept the build, and drop only what it names."""
+        return self.verdict == "accepted" and not self.undeclared
 
     def to_dict(self) -> Line:
         """As plain values."""
         return {
+            "verdict": self.verdict,
+            "is_safe": self.is_safe,
             "passes": self.passes,
+            "drops": [attrs.asdict(drop) for drop in self.drops],
+            "warnings": self.warnings,
+            "not_compared": self.not_compared or None,
             "build": self.active or None,
             "build_has_sources": self.is_known,
             "new_build": self.new,
@@ -139,6 +168,7 @@ class UpgradeCheck:
             "commands_left_out": self.left_out,
             "different_answers": self.answers,
             "answers": [attrs.asdict(difference) for difference in self.shown],
+            "answer_groups": [attrs.asdict(group) for group in self.groups.by_size()],
             "state": self.state.to_dict(),
             "raises_a_version": self.raises_a_version,
             "added_classes": self.added_classes,
@@ -159,22 +189,32 @@ def check_upgrade(history: History, name: str, sources: Path, last: int) -> Upgr
     Raises OperatorError if the app cannot be imported."""
     app = load_app(name, sources)
     new = str(build_of(app, name.partition(":")[0]))
+    alignment = FieldAlignment.of(app, lambda value: json.loads(json.dumps(to_plain(value))))
+    advice = advice_for(app)
     side = Side("The new code", history, name, sources)
+
+    def check(count: int, *, after: int) -> UpgradeCheck:
+        first, commands = last_commands(history, count, after=after)
+        groups = AnswerGroups(alignment)
+        result = UpgradeCheck(new, first, history.last, commands, groups, warnings=[*advice])
+        _run(side, result)
+        return result
+
     if not last:
-        return _check(side, new, last, after=history.last)
-    result = _check(side, new, last, after=history.earliest or 0)
-    if result.has_begun or not result.commands:
+        return check(last, after=history.last)
+    result = check(last, after=history.earliest or 0)
+    if result.has_begun or result.verdict == "refused" or not result.commands:
         return result
 
     # Neither side has to be able to read an earlier state. It may belong to a build that was rolled
     # back, or hold a job that has ended since, or a value that an operator has corrected.
-    shorter = _check(side, new, last, after=history.last)
-    if shorter.refused:
+    shorter = check(last, after=history.last)
+    if not shorter.has_begun:
         return shorter
     after = max(result.first, _last_change_of_build(history, app))
     count = result.commands
     while count:
-        attempt = _check(side, new, count, after=after)
+        attempt = check(count, after=after)
         if attempt.has_begun:
             shorter = attempt
             break
@@ -189,16 +229,6 @@ def _last_change_of_build(history: History, app: App) -> int:
     # `named_builds` takes a refused attempt for the change, and so misses the one that succeeds.
     tried = (entry.index for entry, _ in history.build_entries() if entry.kind == EntryKind.UPGRADE)
     return max(chain(named, tried), default=0)
-
-
-def _check(side: Side, new: str, count: int, *, after: int) -> UpgradeCheck:
-    first, commands = last_commands(side.history, count, after=after)
-    result = UpgradeCheck(new, first, side.history.last, commands)
-    try:
-        _compare(side, result)
-    except OperatorError as error:
-        result.refused = str(error)
-    return result
 
 
 def last_commands(history: History, count: int, *, after: int) -> tuple[int, int]:
@@ -225,45 +255,101 @@ def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
     )
 
 
-def _compare(side: Side, result: UpgradeCheck) -> None:
+def _run(side: Side, result: UpgradeCheck) -> None:
+    """Fill in the verdict, and then the comparison."""
+    with side.trace_forks("check_worker", len(CHANNELS), result.first, result.last) as outputs:
+        try:
+            conversion = _conversion(outputs)
+            _add_verdict(conversion, result)
+            if not conversion.refused:
+                _compare(outputs, conversion, result)
+                result.verdict = (
+                    "accepted"  # Without sources in the log, this is all that is known.
+                )
+        except OperatorError as error:
+            if result.verdict == "accepted":
+                result.not_compared = str(error)
+            else:
+                result.refused = str(error)
+
+
+def _conversion(outputs: list[WorkerOutput]) -> Conversion:
+    with waiting("loading the state, and converting it for the new code"):
+        try:
+            return msgspec.json.decode(next(outputs[ACTIVATION].lines()), type=Conversion)
+        except OperatorError:
+            next(
+                outputs[0].lines(), None
+            )  # If the worker itself has failed, this raises its error.
+            raise
+
+
+def _add_verdict(conversion: Conversion, result: UpgradeCheck) -> None:
+    if not conversion.is_tried:
+        return
+    result.verdict = "refused" if conversion.refused else "accepted"
+    result.refused = conversion.refused and f"{conversion.refused.removesuffix('.')}."
+    result.active = conversion.active
+    result.is_known = True
+    result.rules = conversion.rules
+    result.findings = conversion.findings
+    result.drops = conversion.drops
+    result.warnings += conversion.warnings
+    result.given_up = conversion.given_up
+    result.dropped = conversion.dropped
+    result.rollback_refused = conversion.rollback_refused
+    result.rollback_conditions = conversion.rollback_conditions
+
+
+def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: UpgradeCheck) -> None:
     first, last = result.first, result.last
-    with side.trace_forks("check_worker", len(CHANNELS), first, last) as outputs:
-        old, new, activation, replay, unmigrated = outputs
-        lines = new.lines(), old.lines()
-        with waiting("loading the state, and converting it for the new code"):
-            active = decode(
-                next(lines[1], b"{}")
-            )  # First, since the new code may refuse the state.
-            result.active, result.is_known = active["build"], active["has_sources"]
-            result.rules = active["rules"]
-            schema = decode(next(lines[0], b"{}"))
-            result.has_begun = True
-            result.findings = compare(active["schema"], schema["schema"])
-            now, was = (_begun(read_answers(takewhile(b"\n".__ne__, side))) for side in lines)
-        with progress("comparing", last - first + 1, "entries") as advance:
-            for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):
-                result.answers += 1
-                if result.answers <= SHOWN_MAX:
-                    result.shown.append(difference)
-        with waiting("comparing the states"):
-            actors = differing_actors(old, new)
-            conversion = msgspec.json.decode(next(activation.lines()), type=Conversion)
-            for old_line, new_line in actors:
-                result.state.add(old_line, new_line)
-            _add_conversion(conversion, activation, unmigrated, result)
-        with waiting("comparing a replay with what clients received"):
-            result.replay = _checked_replay(replay)
+    old, new, activation, replay, unmigrated = outputs
+    lines = new.lines(), old.lines()
+    with waiting("loading the state, and converting it for the new code"):
+        active = decode(next(lines[1], b"{}"))  # First, since the new code may refuse the state.
+        result.active, result.is_known = active["build"], active["has_sources"]
+        result.rules = active["rules"]
+        schema = decode(next(lines[0], b"{}"))
+        result.has_begun = True
+        result.findings = compare(active["schema"], schema["schema"])
+        now, was = (_begun(read_answers(takewhile(b"\n".__ne__, side))) for side in lines)
+    with progress("comparing", last - first + 1, "entries") as advance:
+        for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):
+            if not result.groups.add(difference):
+                continue
+            result.answers += 1
+            if result.answers <= SHOWN_MAX:
+                result.shown.append(difference)
+    with waiting("comparing the states"):
+        actors = differing_actors(old, new)
+        for old_line, new_line in actors:
+            result.state.add(old_line, new_line)
+        _add_conversion(conversion, activation, unmigrated, result)
+    with waiting("comparing a replay with what clients received"):
+        result.replay = _checked_replay(replay)
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
     result.added_classes = _added_classes(active["schema"], schema["schema"])
-    if result.migrations:  # The build was not refused, so they have seen to all timers and values.
-        messages = active["schema"]["messages"].items()
-        timers = {int(id) for id, was in messages if was.get("taken", {}).get("kind") == "on_timer"}
-        result.findings = [
-            each
-            for each in result.findings
-            if not (each.kind == "message" and each.id in timers)
-            if not (each.kind == "actor" and each.lost_field and not each.breaks)
-        ]
+    if conversion.is_tried:
+        result.findings = [*_unsettled(result, active["schema"], schema["schema"])]
+
+
+def _unsettled(result: UpgradeCheck, old: Line, new: Line) -> Iterator[Incompatibility]:
+    """The findings of a build that was accepted. The stored values have settled what the types
+    could only suspect, so what is left concerns clients, or values that may yet be written."""
+    for finding in result.findings:
+        table, id = f"{finding.kind}s", str(finding.id)
+        taken = old[table].get(id, {}).get("taken")
+        is_only_stored = finding.kind == "actor" or (
+            taken and (taken["kind"] == "on_timer" or taken["internal"])
+        )
+        if taken and str(taken["actor"]) not in new["actors"]:
+            yield attrs.evolve(finding, breaks=False)  # It has gone with its class.
+        elif not is_only_stored or id not in old[table]:
+            yield finding
+        elif finding.lost_field and finding.breaks and result.undeclared:
+            yield finding  # It looks like a rename without `Was`, and values are lost.
+        elif id in new[table] and not finding.lost_field:
+            yield attrs.evolve(finding, breaks=False)
 
 
 def _checked_replay(output: WorkerOutput) -> ReplayCheck:
@@ -292,10 +378,6 @@ def _add_conversion(
         conversion.migrations,
         conversion.migration_seconds,
     )
-    result.given_up = conversion.given_up
-    result.dropped = conversion.dropped
-    result.rollback_refused = conversion.rollback_refused
-    result.rollback_conditions = conversion.rollback_conditions
     lines: Iterator[bytes] = iter(())
     if any(chosen):
         before.ask_for(chosen)

@@ -23,6 +23,7 @@ from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.commands import upgrade as command
 from leftfold.tools.commands.upgrade import next_step
+from leftfold.tools.history.answer_groups import AnswerGroups
 from leftfold.tools.history.state_difference import DIFFERENCES_MAX
 from leftfold.tools.history.upgrade_check import UpgradeCheck
 
@@ -147,7 +148,7 @@ def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
     refused = report["refused"]
     broken = upgrade(sources["broken"], "--check", NAME, "--dir", log.directory, code=1)
 
-    assert "cannot load the state" in refused
+    assert report["verdict"] == "refused"
     assert "cents" in refused
     assert report["build"], "the active build is known although the new code is refused"
     assert "SyntaxError" in broken.stderr
@@ -167,7 +168,7 @@ def test_each_breaking_change_is_printed_once(tmp_path: Path) -> None:
     output = upgrade(changed, "--check", NAME, "--dir", tmp_path / "data", code=1).stdout
 
     assert "Till.cents" in output and "Till.sales" in output
-    assert re.search(r"cannot load the state of entry \d+: see above\.$", output, re.MULTILINE)
+    assert output.startswith("error: The cluster would refuse") and output.count("error:") == 1
 
 
 @pytest.mark.campaign
@@ -355,9 +356,18 @@ def test_each_replica_shows_how_far_it_has_prepared(capsys: pytest.CaptureFixtur
 def test_the_check_predicts_the_wait_and_suggests_a_job_for_a_long_one(
     seconds: float, expected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    result = UpgradeCheck("new", 1, 2, 0, migrations=["split"], migration_seconds=seconds)
+    result = UpgradeCheck(
+        "new",
+        1,
+        2,
+        0,
+        AnswerGroups(None),
+        "accepted",
+        migrations=["split"],
+        migration_seconds=seconds,
+    )
 
-    command._print_check(result)
+    command.print_check(result)
 
     output = capsys.readouterr().out
     assert expected in output

@@ -112,7 +112,7 @@ def test_a_value_that_was_corrected_no_longer_fails_the_check(release, tmp_path)
 
 
 @pytest.mark.campaign
-def test_a_check_that_leaves_out_every_command_does_not_pass(release, tmp_path):
+def test_a_quiet_cluster_is_no_fault_of_the_release(release, tmp_path):
     old = release(SOURCE)
     log = WrittenLog(tmp_path / "data", old.app, NAME)
     log.append(EntryKind.TERM_START, [record_of(written(tmp_path / "old", SOURCE))])
@@ -123,6 +123,83 @@ def test_a_check_that_leaves_out_every_command_does_not_pass(release, tmp_path):
 
     report = check(log, new, "--last", "1")
 
-    assert not report["passes"] and report["refused"] is None
-    arguments = "upgrade", "--check", NAME, "--dir", log.directory, "--last", "0"
-    assert leftfold(*arguments, cwd=new, variables=NO_BYTECODE).returncode == 0
+    assert report["passes"] and (report["commands"], report["commands_left_out"]) == (0, 1)
+
+
+def billed(release, tmp_path, source=SOURCE):
+    """A log in which five accounts were billed, and two promoted."""
+    old = release(source)
+    log = WrittenLog(tmp_path / "data", old.app, NAME)
+    log.append(EntryKind.TERM_START, [record_of(written(tmp_path / "old", source))])
+    log.commands(log.open_session())
+    log.commands(*(log.command(key, old.Account.bill()) for key in "abcde"))
+    log.commands(*(log.command(key, old.Account.promote()) for key in "ab"))
+    log.close()
+    return log
+
+
+def check_in_ci(log, sources):
+    arguments = "upgrade", "--check", NAME, "--dir", log.directory, "--allow-differences"
+    done = leftfold(*arguments, cwd=sources, variables=NO_BYTECODE)
+    return done.returncode, done.stdout.splitlines()
+
+
+def test_a_new_field_differs_only_without_its_default_and_is_then_summed_up(release, tmp_path):
+    log = billed(release, tmp_path)
+    new = SOURCE.replace("    amount: int\n", "    amount: int\n    note: str = ''\n")
+    assert check(log, written(tmp_path / "new", new))["passes"]
+
+    noted = new.replace("Billed(Line(5))", "Billed(Line(5, 'due'))")
+    code, lines = check_in_ci(log, written(tmp_path / "noted", noted))
+
+    assert (code, lines[0]) == (0, "The cluster would accept this build.")
+    assert [line for line in lines if "Account.bill" in line] == [
+        "  3.0  Account.bill() to a: Billed.line.note was absent, would be 'due'",
+        "  3.1  Account.bill() to b: Billed.line.note was absent, would be 'due'",
+        "  and 3 more of Account.bill that differ in the same way.",
+    ]
+
+
+def test_a_post_is_shown_as_a_call(release, tmp_path):
+    source = SOURCE.replace(
+        "self.tier = Tier.PRO", "self.context.post('east', 'z', Account.credit(5))"
+    )
+    source += "\n    @command\n    def credit(self, cents: int) -> None: ...\n"
+    log = billed(release, tmp_path, source)
+    _, lines = check_in_ci(log, written(tmp_path / "new", source.replace("credit(5)", "credit(6)")))
+    assert "would be post Account.credit(cents=6) to z in east" in "\n".join(lines)
+
+
+READS_TIER = """
+@migration
+def look() -> None:
+    for account in Account.all():
+        former(account).tier
+"""
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "verdict"),
+    [
+        ("", 1, "warning: It drops Account.tier, in 2 Account actors, without a declaration."),
+        ("strict_releases=True", 1, "error: The cluster would refuse this build"),
+        ("strict_releases=True, removed=['Account.tier']", 0, "in 2 Account actors, as declared."),
+    ],
+)
+def test_ci_fails_for_a_refusal_or_an_undeclared_loss(release, tmp_path, options, code, verdict):
+    log = billed(release, tmp_path)
+    new = SOURCE.replace("tier: Tier = Tier.BASIC", "").replace("self.tier = Tier.PRO", "pass")
+    text = f"{IMPORTS}{new}{READS_TIER}\napp = App(actors=[Account], {options})\n"
+    exit_code, lines = check_in_ci(log, write_sources(tmp_path / "new", text))
+    assert exit_code == code and verdict in "\n".join(lines[:2])
+
+
+def test_a_class_without_actors_may_go(tmp_path):
+    wave = "class Wave(Actor[int]):\n    @command\n    def pick(self) -> None: ...\n"
+    old = write_sources(
+        tmp_path / "old", f"{IMPORTS}{SOURCE}{wave}app = App(actors=[Account, Wave])"
+    )
+    log = WrittenLog(tmp_path / "data", None, NAME)
+    log.append(EntryKind.TERM_START, [record_of(old)])
+    report = check(log, written(tmp_path / "new", SOURCE))
+    assert (report["verdict"], report["passes"], report["drops"]) == ("accepted", True, [])

@@ -1,0 +1,214 @@
+"""Prints the result of `leftfold upgrade --check`: first the verdict, and then what would differ.
+
+`leftfold dev` shows parts of it, from the check's JSON.
+"""
+
+from typing import Any
+
+from rich.console import Console
+
+from ...actors.machine.upgrade.report import Drop
+from ...actors.protocol.rules import NEWEST
+from ..history.replay_check import ReplayCheck, Span
+from ..history.upgrade_check import UpgradeCheck
+from ..terminal.console import stdout_console
+from ..terminal.plurals import counted
+from .diff import print_fields
+
+SHOWN_MAX = 40
+LISTED_MAX = 10
+"""More changes to stored data than these are counted by class and field."""
+LONG_WAIT_S = 0.5
+"""For a migration that takes longer than a failover, a job is suggested."""
+
+
+def print_check(result: UpgradeCheck) -> None:
+    """Print all of it."""
+    console = stdout_console(soft_wrap=True, markup=False)
+    report = result.to_dict()
+    if result.verdict == "accepted":
+        console.print("The cluster would accept this build.")
+        _print_drops(console, report)
+        if not (result.drops or result.dropped or result.given_up):
+            console.print("It drops no field that holds a value.")
+        _print_way_back(console, result)
+    elif result.verdict == "refused":
+        console.print(f"error: The cluster would refuse this build: {result.refused}")
+    else:
+        console.print(f"error: {result.refused}")
+    console.print(f"\nactive    {result.active or 'unknown'}\nnew       {result.new}")
+    if result.verdict == "accepted":
+        _print_conversion(console, report)
+        _print_replay(console, result.replay)
+        _print_comparison(console, result, report)
+
+
+def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, Any]) -> None:
+    if result.not_compared:
+        console.print(f"error: Its answers could not be compared. {result.not_compared}")
+        return
+    if result.left_out:
+        console.print(
+            f"warning: The comparison leaves out {counted(result.left_out, 'earlier command')}, "
+            "since the two builds cannot both read the state of that time."
+        )
+    if not result.commands:
+        console.print("No command was replayed, so only the types and stored values are checked.")
+        return
+    if not result.is_known:
+        console.print(
+            "The log does not have the sources of the active build, so answers and states are "
+            "not compared. To compare them, use `leftfold diff` with --path-a and the directory "
+            "of the old sources."
+        )
+        return
+    if result.rules < NEWEST:
+        console.print(
+            f"The cluster is at version {result.rules}. The new code is checked under version "
+            f"{NEWEST}, which takes effect once all voters run this release."
+        )
+    scope = f"Of the last {counted(result.commands, 'command')} (entries {result.first} to {result.last})"
+    console.print(
+        f"{scope}, the new code answers {result.answers or 'none'} "
+        f"differently{':' if result.answers else '.'}"
+    )
+    for line in result.groups.lines():
+        console.print(line)
+    if result.state.actors:
+        print_different_actors(console, report)
+    elif result.upcast.actors:
+        console.print("It leaves every actor in the same state as the upcasters do.")
+    elif result.migrated.actors:
+        console.print("It leaves every actor in the same state as the migrations do.")
+    else:
+        console.print("It leaves every actor in the same state.")
+    only_differs = result.replay.passes and not any(finding.breaks for finding in result.findings)
+    if only_differs and result.is_safe and not result.passes:
+        console.print(
+            "If you intend these differences, go ahead: the upgrade changes only later commands."
+        )
+
+
+def _print_way_back(console: Console, result: UpgradeCheck) -> None:
+    if not result.is_known:
+        return
+    if result.rollback_refused:
+        console.print(
+            "warning: With the stored values, `leftfold upgrade --back` cannot undo this right "
+            f"after the upgrade: {result.rollback_refused.removesuffix('.')}."
+        )
+    elif result.rollback_conditions:
+        console.print("With the stored values, a rollback works right after the upgrade. Later:")
+    else:
+        console.print("The upgrade can be rolled back.")
+    for condition in result.rollback_conditions:
+        console.print(f"  {condition}")
+
+
+def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
+    """Print what the upgrade does to stored data, given `UpgradeCheck.to_dict()`."""
+    _print_drops(console, report)
+    _print_conversion(console, report)
+
+
+def _print_drops(console: Console, report: dict[str, Any]) -> None:
+    for drop in (Drop(**fields) for fields in report["drops"]):
+        if drop.is_declared:
+            console.print(f"It drops {drop}, as declared.")
+        else:
+            console.print(
+                f"warning: It drops {drop}, without a declaration. If you intend that, write "
+                f"{drop.declaration}."
+            )
+    for problem in report["dropped"]:
+        console.print(f"warning: Some stored values would be dropped: {problem}.")
+    for problem in report["given_up"]:
+        console.print(
+            f"warning: Some stored messages could no longer be retried or read: {problem}."
+        )
+
+
+def _print_conversion(console: Console, report: dict[str, Any]) -> None:
+    for finding in sorted(report["findings"], key=lambda finding: not finding["breaks"]):
+        console.print(f"{'error' if finding['breaks'] else 'warning'}: {finding['sentence']}")
+    for warning in report["warnings"]:
+        console.print(f"warning: {warning}")
+    if count := report["upcast"]["different_actors"]:
+        console.print(f"The upcasters change {counted(count, 'actor')}:")
+        _print_changes(console, report["upcast"], "is now", "after the upgrade")
+    if report["migrations"]:
+        count = report["migrated"]["different_actors"]
+        names, actors = ", ".join(report["migrations"]), counted(count, "actor")
+        console.print(f"The upgrade runs {names}, which changes {actors}{':' if count else '.'}")
+        _print_changes(console, report["migrated"], "before", "after")
+        if (seconds := report["migration_seconds"]) >= LONG_WAIT_S:
+            console.print(
+                f"warning: All clients will wait about {seconds:.1f} s for that. If the change need "
+                "not be atomic, let the migration start a job with `context.for_each`."
+            )
+        else:
+            console.print(f"Clients will wait about {max(1, round(1e3 * seconds))} ms for that.")
+
+
+def _print_changes(console: Console, changes: dict[str, Any], a: str, b: str) -> None:
+    if len(changes["differences"]) > LISTED_MAX:
+        rows = changes["by_field"]
+        for row in rows:
+            console.print(f"  {row['actor']} {row['field']}: {counted(row['actors'], 'actor')}")
+        console.print("For example:")
+        changes = {"differences": [each for row in rows for each in row["examples"]], "left_out": 0}
+    print_fields(console, changes, a, b)
+
+
+def print_different_actors(console: Console, report: dict[str, Any]) -> None:
+    """Print the actors that the new code would have left in another state."""
+    actors = counted(report["state"]["different_actors"], "actor")
+    if report["upcast"]["different_actors"] or report["migrated"]["different_actors"]:
+        # The first column is not what is stored today.
+        others = "upcasters" if report["upcast"]["different_actors"] else "migrations"
+        console.print(f"It leaves {actors} in a different state than the {others} do:")
+        _print_changes(console, report["state"], "after the upgrade", "had the new code run")
+    else:
+        console.print(f"It leaves {actors} in a different state:")
+        _print_changes(console, report["state"], "was", "would be")
+
+
+def _print_replay(console: Console, replay: ReplayCheck) -> None:
+    """Report on Python and the libraries, unless they are the same and nothing differs."""
+    if replay.passes:
+        if replay.changes and replay.compared:
+            console.print(f"{replay.changes} The replay still matches what clients received.")
+        elif replay.changes:
+            console.print(
+                f"warning: {replay.changes} Whether that changes any result is unknown, because "
+                "the log records no digests of these entries. Upgrade leftfold first, let it serve "
+                "some commands, and check again."
+            )
+        return
+    cause = replay.changes or (
+        "Python and the libraries have the versions with which it first ran, so look for a changed "
+        "file, or a handler that is not deterministic."
+    )
+    console.print(f"error: The active build gives other results here than on the replicas. {cause}")
+    for span in replay.spans[:SHOWN_MAX]:
+        _print_span(console, span)
+    if replay.different > SHOWN_MAX:
+        console.print(f"  and {replay.different - SHOWN_MAX} more.")
+    if replay.state.actors:
+        actors = counted(replay.state.actors, "actor")
+        console.print(f"At entry {replay.snapshot}, the snapshot has {actors} in another state:")
+        print_fields(console, replay.state.to_dict(), "was", "would be")
+    console.print(
+        "A rolling restart would quarantine these actors. First roll out code whose results do not "
+        "depend on the change, or stop all replicas cleanly and change them together."
+    )
+
+
+def _print_span(console: Console, span: Span) -> None:
+    where = (
+        f"entry {span.last}" if span.first == span.last else f"entries {span.first} to {span.last}"
+    )
+    which = f"at least one of {span.commands} answers" if span.commands > 1 else "the answer"
+    console.print(f"In {where}, {which} is not what clients received:")
+    for suspect in span.suspects:
+        console.print(suspect.summary())

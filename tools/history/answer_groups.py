@@ -1,0 +1,123 @@
+"""Sums up the commands that two builds answer differently, for `leftfold upgrade --check`.
+
+One change in the code shows in every command that reaches it. So the commands of one method form a
+group if the same outputs differ in the same fields. A renamed field is no difference, and neither is
+a new one that holds its default (field_alignment.py).
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from attrs import Factory, define, evolve
+
+from .answer_difference import Difference
+from .decoding import Line
+from .field_alignment import FieldAlignment
+from .outputs import command_text
+from .state_difference import ABSENT, field_differences
+
+GROUPS_MAX = 20
+"""After these, each method gets only one more group. A path may hold the key of a dict."""
+EXAMPLES_MAX = 2
+LINE_MAX = 200
+"""A longer example shows only what differs, and not all outputs."""
+PLACES_MAX = 3
+TEXT_MAX = 80
+ITEM = re.compile(r"\[[^]]*\]")
+
+
+@define
+class AnswerGroup:
+    """The commands of one method that differ in the same way."""
+
+    message: str
+    places: tuple[str, ...]
+    """Where their outputs differ; empty for the group of all further ways."""
+    count: int = 0
+    examples: list[str] = Factory(list[str])
+
+
+@define
+class AnswerGroups:
+    """Collects the differences of one check."""
+
+    _alignment: FieldAlignment
+    _groups: dict[object, AnswerGroup] = Factory(dict[object, AnswerGroup])
+
+    def add(self, difference: Difference) -> bool:
+        """Count it, and return True, unless it is no real difference."""
+        new = [*map(_comparable, difference.new)]
+        old = self._alignment.aligned([*map(_comparable, difference.old or [])], new)
+        if repr(old) == repr(new):
+            return False
+        found = [*_differing_places(old, new)]
+        message = difference.command.get("message") or difference.command["kind"]
+        places = tuple(dict.fromkeys(ITEM.sub("[]", place) for place, _, _ in found))
+        if (message, places) not in self._groups and len(self._groups) >= GROUPS_MAX:
+            places = ()
+        group = self._groups.setdefault((message, places), AnswerGroup(message, places))
+        group.count += 1
+        if len(group.examples) < EXAMPLES_MAX:
+            group.examples.append(_example(evolve(difference, old=old, new=new), found))
+        return True
+
+    def by_size(self) -> list[AnswerGroup]:
+        """The largest first."""
+        return sorted(self._groups.values(), key=lambda group: -group.count)
+
+    def lines(self) -> Iterator[str]:
+        """The examples of each group, and the number of its other commands."""
+        for group in self.by_size():
+            yield from (f"  {example}" for example in group.examples)
+            if more := group.count - len(group.examples):
+                verb = "differs" if more == 1 else "differ"
+                how = f" that {verb} in the same way" if group.places else ""
+                yield f"  and {more:,} more of {group.message}{how}."
+
+
+def _comparable(output: Line) -> Line:
+    """A post is compared as a call, and not by its encoding."""
+    return {"post": output["post"]} if "post" in output else output
+
+
+def _name(output: Line) -> str:
+    if "post" in output:
+        return f"post {output['post']['message']}"
+    kinds = (kind for kind in ("event", "effect", "timer", "reply", "status") if kind in output)
+    name = output[next(kinds)]
+    return "reply" if name == "OK" else name
+
+
+def _differing_places(old: list[Line], new: list[Line]) -> Iterator[tuple[str, Any, Any]]:
+    """Each place with its two values. If the outputs are other ones, the place says so."""
+    old_names, new_names = [*map(_name, old)], [*map(_name, new)]
+    if old_names != new_names:
+        yield f"{', '.join(old_names)} -> {', '.join(new_names)}", old, new
+        return
+    for name, was, now in zip(new_names, old, new, strict=True):
+        for path, a, b in field_differences("", was.get("post", was), now.get("post", now)):
+            yield f"{name}.{path.removeprefix('fields.')}", a, b
+
+
+def _example(difference: Difference, found: list[tuple[str, Any, Any]]) -> str:
+    whole = difference.summary().strip()
+    if len(whole) <= LINE_MAX or [*map(_name, difference.old or [])] != [
+        *map(_name, difference.new)
+    ]:
+        return whole
+    parts = [f"{place} was {_value(a)}, would be {_value(b)}" for place, a, b in found[:PLACES_MAX]]
+    if len(found) > PLACES_MAX:
+        parts.append(f"and {len(found) - PLACES_MAX} more")
+    command = _shortened(command_text(difference.command))
+    return f"{difference.index}.{difference.ordinal}  {command}: {'; '.join(parts)}"
+
+
+def _value(value: object) -> str:
+    return ABSENT if value is ABSENT else _shortened(repr(value))
+
+
+def _shortened(text: str) -> str:
+    """The end stays, since that of a command names its actor."""
+    half = TEXT_MAX // 2
+    return text if len(text) <= TEXT_MAX else f"{text[:half]}…{text[-half:]}"
