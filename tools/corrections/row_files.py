@@ -113,7 +113,9 @@ class RowFile:
         try:
             for fields in reader:
                 values = [_csv_value(field, delimiter) for field in fields]
-                if not any(values) or (header is None and fields[0] == "sep="):
+                if not "".join(fields).replace(EMPTY_STRING, "").strip():
+                    continue
+                if header is None and fields[0] == "sep=":
                     continue
                 if header is None:
                     header = _header(tuple(name or "" for name in values))

@@ -26,6 +26,9 @@ from ...table import Table, table_hint
 
 MISSING: Any = object()
 """The value of a key that its dict lacks."""
+HINTS_MAX = 256
+_list_hints: dict[int, tuple[inspect.Type, Any]] = {}
+"""By the id of a type, which is not hashable. Holding the type keeps its id from being reused."""
 
 
 class NoSuchPlace(LookupError):
@@ -53,7 +56,7 @@ class Place(NamedTuple):
 
     def decode(self, encoded: bytes) -> Any:
         """A value for it, with the fields that hooks compute."""
-        decode = decoder(cast(Any, list)[hint_of(self.type)])
+        decode = decoder(list_hint_of(self.type))
         (value,) = decoding_from(Source.CLIENT, decode, encoded)
         return value
 
@@ -147,6 +150,15 @@ def plain(encoded: bytes) -> Any:
     with suppress(Exception):  # It may be any bytes.
         return to_plain(decode_untyped(encoded)[0], STATE)
     return encoded.hex()
+
+
+def list_hint_of(info: inspect.Type) -> Any:
+    """The annotation of a list of this type. A correction in bulk asks for it in every row."""
+    if id(info) not in _list_hints:
+        if len(_list_hints) >= HINTS_MAX:
+            _list_hints.clear()
+        _list_hints[id(info)] = info, cast(Any, list)[hint_of(info)]
+    return _list_hints[id(info)][1]
 
 
 def hint_of(info: inspect.Type) -> Any:

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Sized
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 from attrs import define
@@ -230,7 +230,7 @@ def _value_of(text: str, info: inspect.Type, name: str) -> Any:
 
 def first_fitting(readings: Iterator[tuple[object, bool]], info: inspect.Type, name: str) -> Any:
     """The first reading that has this type. Raises Rejected, with the error of the first of all."""
-    hint, errors = cast(Any, list)[places.hint_of(info)], list[str]()
+    hint, errors = places.list_hint_of(info), list[str]()
     try:
         for plain, is_strict in readings:
             try:

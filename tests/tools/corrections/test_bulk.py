@@ -107,7 +107,7 @@ def test_an_app_can_forbid_it(tmp_path):
     "content",
     [
         'key,tracking,note\r\na,null,"""ü"""\r\nb,"",\'=1\r\nc,,\r\n',
-        '\ufeffsep=;\nkey;tracking;note;\na;null;"""ü""";\n;;;\nb;"";\'=1;\n\nc;;;',
+        '\ufeffsep=;\nkey;tracking;note;\na;null;"""ü""";\n;;;\nb;"";\'=1;\n  \nc;;;',
         'note\tkey\ttracking\r"""ü"""\ta\tnull\r=1\tb\t""\r'.encode("utf-16"),
         '{"key":"a","tracking":"null","note":"\\"ü\\""}\n{"key":"b","tracking":"","note":"=1"}\n',
     ],
