@@ -4,11 +4,13 @@ damage. It does not start without a log that has once existed."""
 import socket
 
 from ...raft import Membership
+from ..errors import OperatorError
 from ..replica.config import NS_PER_S
 from ..replica.identity import Identity, mark_begun, refuse_lost_journal
 from ..replica.wiring import Wiring
 from .disk_space import DiskLimits
 from .journal import Journal
+from .kept_files import read_kept
 from .kept_states import KeptStates
 from .process import JournalProcess
 from .segments import Disk, list_segments
@@ -21,6 +23,11 @@ def start_journal(
     """Open the replica's files. `packets` is the socket to logic's children. Unless `threaded`, the
     caller must step the snapshot writer."""
     config, identity, report = wiring.config, wiring.identity, wiring.report
+    if read_kept(config.directory):
+        raise OperatorError(
+            f"{config.directory} is a kept state, whose files may be part of another replica's log. "
+            "Read it with `leftfold sql`, `state` or `console`."
+        )
     store = SnapshotStore.open(config.directory / "snapshots", identity, disk=disk)
     for warning in store.warnings:
         report({"warning": warning})

@@ -29,6 +29,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("legacy/nested_values.py", "datetime"),  # Only as field types.
     ("actors/testing.py", "datetime"),
     ("indexes/sortable.py", "datetime"),  # Likewise.
+    ("requests/cell_values.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
     ("releases/upcaster_trials.py", "datetime"),  # Likewise.
     ("judging/type_changes.py", "datetime"),  # Likewise.

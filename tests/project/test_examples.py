@@ -64,6 +64,7 @@ ELSEWHERE = {
     r"backup-restore: (age-keygen|leftfold \w+ .*\.tar\.age)": (
         "tools/backups/test_encryption.py::test_the_example_of_the_manual"
     ),
+    r"upgrades: leftfold (diff|sql|set) ": "tools/commands/test_kept.py::test_the_values_go_back",
     r"forgetting: ": "system/test_forgetting.py::test_erasures_are_applied_again_by_the_manual",
     r"browsers: leftfold demo": "tools/commands/test_demo_web.py::test_",
     (
@@ -244,7 +245,7 @@ def test_plain_actors(reader: Reader):
 def test_an_app_in_production(reader: Reader):
     reader.follow()
 
-    assert state(reader, "Bet", "1")["pick"] == "home"
+    assert state(reader, "Bet", "1")["pick"] == "away"
 
 
 @follows("message-classes", "schema-migration")

@@ -75,7 +75,7 @@ class ConsoleServer(ThreadingHTTPServer):
         self.identity = load_identity(directory)
         self.kept = read_kept(directory)
         # The metrics are those of the replica that keeps the state.
-        self.live = Live(self.directory.parents[1] if self.kept else self.directory)
+        self.live = Live(self.directory.parent.parent if self.kept else self.directory)
         self.generation = 0
         """Counts how often indexing has started. Step numbers are valid in one generation only."""
         self.request_slots = threading.BoundedSemaphore(REQUESTS_MAX)

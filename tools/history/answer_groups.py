@@ -20,7 +20,7 @@ from .state_difference import ABSENT, field_differences
 GROUPS_MAX = 20
 """After these, each method gets only one more group. A path may hold the key of a dict."""
 EXAMPLES_MAX = 2
-LINE_MAX = 200
+LINE_MAX = 280
 """A longer example shows only what differs, and not all outputs."""
 PLACES_MAX = 3
 TEXT_MAX = 80

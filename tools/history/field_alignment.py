@@ -6,7 +6,7 @@ recognized by the names of its fields. This serves reports only.
 """
 
 from collections.abc import Callable
-from typing import Any, Self, cast, get_origin
+from typing import Any, Self, get_origin
 
 import msgspec.inspect
 from attrs import Factory, define
@@ -43,13 +43,11 @@ class FieldAlignment:
 
     def aligned(self, old: Any, new: Any) -> Any:
         """The old value with the new names, and with each new field that has its default in `new`."""
-        if type(old) is list and type(new) is list:
-            items = cast(list[Any], old)
-            pairs = [*map(self.aligned, items, cast(list[Any], new))]
-            return pairs + items[len(pairs) :]
-        if type(old) is dict and type(new) is dict:
-            return self._aligned_dict(cast(dict[Any, Any], old), cast(dict[Any, Any], new))
-        return cast(Any, old)
+        if old.__class__ is new.__class__ is list:
+            return [*map(self.aligned, old, new), *old[len(new) :]]
+        if old.__class__ is new.__class__ is dict:
+            return self._aligned_dict(old, new)
+        return old
 
     def _aligned_dict(self, old: dict[Any, Any], new: dict[Any, Any]) -> dict[Any, Any]:
         if [*old] != [*new]:

@@ -162,7 +162,7 @@ def output_text(output: Line | None) -> str:
 
 
 def _post_text(post: Line) -> str:
-    fields: Line = post["fields"] if isinstance(post["fields"], dict) else {"body": post["fields"]}
+    fields: Line = post["fields"] if post["fields"].__class__ is dict else {"body": post["fields"]}
     call = f"post {post['message']}({arguments(fields)}) to {post['key']}"
     if post["failure"] is None:
         return one_line(f"{call} in {post['cluster']}")

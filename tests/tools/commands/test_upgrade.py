@@ -121,7 +121,9 @@ def test_check_names_the_directory_that_it_picked(
 ) -> None:
     WrittenLog.create(tmp_path / "leftfold-data", load_app(NAME, sources["first"]), NAME).close()
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(command, "check_upgrade", lambda *_: UpgradeCheck("new", 1, 2, 0))
+    monkeypatch.setattr(
+        command, "check_upgrade", lambda *_: UpgradeCheck("new", 1, 2, 0, AnswerGroups(None))
+    )
 
     command.upgrade(check=NAME)
     assert capsys.readouterr().err == "leftfold: checking against the log in leftfold-data.\n"

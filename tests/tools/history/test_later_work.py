@@ -89,7 +89,7 @@ def test_a_change_that_only_shows_later_is_a_difference(
     result = check(directory, tmp_path, old, new)
 
     assert result.returncode == 1, result.stdout + result.stderr
-    _, _, way_back, _, difference, state, verdict = result.stdout.splitlines()
+    _, _, way_back, *_, difference, state, verdict = result.stdout.splitlines()
     before, after = difference.split("would be")
     assert before.split()[0] == position and was in before and would_be in after
     assert state == "It leaves every actor in the same state."
@@ -106,7 +106,7 @@ def test_the_same_effects_and_timers_pass(directory, tmp_path):
 def test_the_active_build_is_named_although_the_new_one_cannot_load_the_state(directory, tmp_path):
     result = check(directory, tmp_path, "    cents: int = 0", "    cents: str = ''")
 
-    assert "cannot load the state" in result.stdout
+    assert "would refuse this build" in result.stdout
     first_error = next(line for line in result.stdout.splitlines() if line.startswith("error: "))
     assert result.stdout.count(first_error.removeprefix("error: ")) == 1
     assert "unknown" not in result.stdout and "go ahead" not in result.stdout

@@ -165,6 +165,7 @@ def test_a_post_is_shown_as_a_call(release, tmp_path):
         "self.tier = Tier.PRO", "self.context.post('east', 'z', Account.credit(5))"
     )
     source += "\n    @command\n    def credit(self, cents: int) -> None: ...\n"
+    source += "\n    @returned(credit)\n    def undo(self, command: object, returned: Returned) -> None: ...\n"
     log = billed(release, tmp_path, source)
     _, lines = check_in_ci(log, written(tmp_path / "new", source.replace("credit(5)", "credit(6)")))
     assert "would be post Account.credit(cents=6) to z in east" in "\n".join(lines)

@@ -30,6 +30,7 @@ WAITING = [
 READING = [
     *("status", "stat", "top", "metrics", "profile", "console", "log", "log stat", "trace"),
     *("replay", "diff --from 1", "sql select", "state A a --at 1", f"upgrade --check {APP}"),
+    "kept",
 ]
 SIGNALLING = ["kill 1", "pause 1"]
 WITHOUT_A_DEFAULT = {
