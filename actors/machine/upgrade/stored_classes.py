@@ -143,6 +143,8 @@ class StoredClass:
             )
         if default is NO_DEFAULT:
             return False
+        if type(value) in (int, str):
+            return value == default
         return value == default or encode(value) == encode(default)  # NaN does not equal itself.
 
     def _plain_default(self, field: str) -> object:

@@ -85,7 +85,9 @@ class ClassChange(TypeChanges):
 
     def _loss(self, name: object, change: str) -> Problem:
         root = self.root
-        place = Place(root.old, root.old, root.new, str(name), self.declared, Consent())
+        place = Place(
+            root.old, root.old, root.new, str(name), self.declared, Consent(), change == GONE
+        )
         return place.problem(change, Harm.DROPPED)
 
 
@@ -98,9 +100,9 @@ def _in_record(record: Record, stored: Fields) -> Iterator[Problem]:
 
 
 def _in_field(field: Field, stored_name: str, value: object) -> Iterator[Problem]:
-    if stored_name in field.heir_names:
-        yield from _in_value(field.choices, value)
-    elif not field.place.old.is_default(field.place.name, value):
+    yield from _in_value(field.choices, value)
+    is_read = stored_name in field.heir_names
+    if not is_read and not field.place.old.is_default(field.place.name, value):
         yield field.loss
 
 

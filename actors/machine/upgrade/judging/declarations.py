@@ -98,6 +98,7 @@ class Place:
     declared: Declarations
     outer: Consent
     """The consent for the field that holds this one."""
+    is_gone: bool = False
 
     @property
     def consent(self) -> Consent:
@@ -105,17 +106,22 @@ class Place:
         names = self._full_names
         if self.old is self.root or not self._has_namesake_in_root:
             names.add(self.name)
-        may_drop = self.outer.may_drop or bool(names & self.declared.drops)
-        may_reinterpret = self.outer.may_reinterpret or bool(names & self.declared.reinterprets)
-        return Consent(may_drop, may_drop or may_reinterpret)
+        is_dropped = bool(names & self.declared.drops)
+        is_reinterpreted = bool(names & self.declared.reinterprets)
+        if self.is_gone:  # Naming it says nothing about values that live on under another name.
+            is_dropped |= bool(self._full_names & self.declared.removed)
+        else:
+            is_reinterpreted |= is_dropped
+        return Consent(
+            self.outer.may_drop or is_dropped, self.outer.may_reinterpret or is_reinterpreted
+        )
 
     def problem(self, change: str, harm: Harm) -> Problem:
         """A problem of this field."""
         is_named = False
         declaration = ""
         if harm in LOSSES:
-            is_removed = change == GONE and bool(self._full_names & self.declared.removed)
-            is_named = is_removed or self.consent.may_drop
+            is_named = self.consent.may_drop
             declaration = removal_of(f"{self.new.name}.{self.name}", self.new.schema)
             if self.declared.is_upcast:
                 declaration = self._upcast_with("drops")

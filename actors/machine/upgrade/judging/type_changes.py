@@ -11,7 +11,7 @@ from datetime import datetime
 from types import NoneType
 from typing import Any
 
-from attrs import Factory, define
+from attrs import Factory, define, evolve
 
 from ....codec.integers import encode
 from ....schema.field_compatibility import (
@@ -130,9 +130,7 @@ class TypeChanges:
                 if was["default"] and self._old.is_message:  # It may be older than the field.
                     self._note_if_required(record, now)
             else:
-                is_replaced = any(each["type"] == was["type"] for each in added)
-                harm = Harm.REPLACED if is_replaced else Harm.DROPPED
-                field = Field(where, self._risk(where.problem(GONE, harm)))
+                field = self._gone_field(was, added, evolve(where, is_gone=True))
             record.fields |= dict.fromkeys(names_of(was), field)
         for now in added:
             self._note_if_required(record, now)
@@ -155,6 +153,18 @@ class TypeChanges:
         else:
             self.renames.setdefault((where.old.name, was["name"]), set()).add(now["name"])
             field.heir_names.append(stored_name)
+        return field
+
+    def _gone_field(self, was: Schema, added: list[Schema], where: Place) -> Field:
+        is_replaced = any(now["type"] == was["type"] for now in added)
+        field = Field(
+            where, self._risk(where.problem(GONE, Harm.REPLACED if is_replaced else Harm.DROPPED))
+        )
+        inside = set(_classes_in(was["type"]))
+        has_new_home = any(inside <= set(_classes_in(now["type"])) for now in added)
+        if inside and has_new_home and self.declared.is_upcast:
+            # An upcaster may move its values to a new field, in which they mean something else.
+            field.choices = self._compare_types(was["type"], was["type"], where)
         return field
 
     def _compare_types(self, old: Type, new: Type, where: Place) -> list[Choice]:

@@ -3,6 +3,7 @@
 from ....app import App
 from ....app_warnings import warn
 from ....schema.compatibility import compare
+from ..judging.message_check import name_of_method
 from ..report import ReleaseReport
 from ..stored_classes import changed_classes
 
@@ -36,6 +37,8 @@ def warn_of_broken_methods(old: App, new: App) -> None:
     for change in compare(old.shared_schema(), new.shared_schema(), only=changed_classes(old, new)):
         was = (old.commands | old.queries).get(change.id)
         if change.breaks and change.kind == "message" and was and not was.method.internal:
+            if _is_declared_gone(change.id, old, new):
+                continue
             now = (new.commands | new.queries).get(change.id, was)
             warn(
                 "W206",
@@ -44,3 +47,10 @@ def warn_of_broken_methods(old: App, new: App) -> None:
                 at=now.method.function,
                 about=change.sentence,
             )
+
+
+def _is_declared_gone(message_id: int, old: App, new: App) -> bool:
+    before, after = old.shared_schema(), new.shared_schema()
+    taken = before["messages"][str(message_id)]["taken"]
+    is_named = name_of_method(taken, before, after, new.removed) in new.removed
+    return is_named and message_id not in new.messages

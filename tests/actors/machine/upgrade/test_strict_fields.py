@@ -1,5 +1,7 @@
 """A strict release drops only what it names, and each refusal prints the line to add."""
 
+import warnings
+
 import pytest
 from samples.accounts import account, act, errors, migration, refusal, started, try_again, upcaster
 from samples.releases import release, strict  # noqa: F401 (fixtures)
@@ -152,6 +154,18 @@ def test_a_renumbered_enum_is_named_whatever_the_upcaster_returns(strict, member
     assert fold.actor(named.Account, "a").status is named.Status.A
 
 
+def test_so_is_one_that_the_upcaster_moves_to_a_new_field(strict):
+    old = strict(STATUS.format("A = 1; B = 2") + account("x: Status = Status.A"))
+    fold = started(old, a="self.cents = 1")
+
+    def moving(options):
+        body = upcast_account("y: Status | None = None", "fields['y'] = fields.pop('x')", options)
+        return strict(STATUS.format("A = 2; B = 1") + body)
+
+    assert 'reinterprets=["x"]' in refusal(fold, moving(', drops=["x"]'))
+    fold.upgrade(moving(', drops=["x"], reinterprets=["x"]').app)
+
+
 def test_an_unused_member_may_go_and_a_text_may_be_renamed(strict):
     body = account("status: Status | None = None")
     old = strict(STATUS.format("A = 'a'; B = 'b'") + body)
@@ -200,6 +214,14 @@ def test_timer_methods_and_their_arguments_are_named(strict, body, name, runs):
     fold.upgrade(named.app)
     fold.advance(seconds=10)
     assert fold.actor(named.Account, "a").cents == runs
+
+
+def test_a_named_command_goes_without_a_warning(strict):
+    old = strict(account(body="    @command\n    def close(self) -> None: ...\n"))
+    with pytest.warns(AppWarning, match="W206"):
+        started(old).upgrade(strict(account()).app)
+    with warnings.catch_warnings(action="error"):
+        started(old).upgrade(strict(account(options=', removed=["close"]')).app)
 
 
 def test_a_migration_may_take_the_timers_whose_arguments_change(strict):
