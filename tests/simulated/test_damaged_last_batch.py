@@ -2,12 +2,15 @@
 replaced. If none does, it looks like a write that a crash interrupted: the batch is dropped, and the
 peers decide whether anything depends on it."""
 
+from unittest import mock
+
 import pytest
 from counting import Add, Read
 from simulated_cluster import CLIENTS, Cluster
 from simulated_cluster.bad_blocks import BLOCK_BYTES, BadBlock
 
 from leftfold.tools.commands.survivors import survivors
+from leftfold.tools.replicas import find_leader
 
 
 def damage_last_batch(replica):
@@ -182,7 +185,9 @@ def test_the_operator_learns_whom_the_cluster_waits_for_and_which_survivor_is_be
 
         advice = f"the one to restore from is replica {intact.id},"
         assert damaged.said(advice) and intact.said(advice)
-        waiting = cluster.control(damaged, "members", operation="list")["damaged_batch"]
+        own, peers = (cluster.control(each, "members") for each in (intact, damaged))
+        with mock.patch.object(find_leader, "ask", return_value=peers):
+            waiting = find_leader.damaged_batch(own)
         assert f"intact copy may be on replica {lost.id}," in waiting
         assert survivors(str(damaged.directory), str(intact.directory)) == 0
         assert f"Use {intact.directory} " in capsys.readouterr().out

@@ -10,9 +10,11 @@ import os
 import shutil
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import arrivals
 import pytest
+import sharded_shop
 from processes.replica import wait_until
 from services.external_services import SERVERS, FoldedCluster, Nats, PgBouncer, until
 
@@ -23,8 +25,9 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.dead_letter_file import DeadLetterFile
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.importer import Importer
-from leftfold.runtime.streams.records import EventRecords, MessageReader
+from leftfold.runtime.streams.records import EventRecords, MessageReader, PostRecords
 from leftfold.runtime.streams.stream import short_name, stream_at
+from leftfold.tools.commands import streams as command
 from leftfold.tools.replicas.local_cluster import free_ports
 
 FEW = Limits(events_kept_max=5, events_kept_bytes_max=2_048, message_bytes_max=512)
@@ -652,3 +655,63 @@ def test_export_and_import_survive_losing_the_nats_stream_leader(tmp_path):
         run(target.importer(parse))
 
     assert info.config.num_replicas == 3 and target.imported() == [1, 2, 3, 4, 5, 6]
+
+
+def wire(east, *amounts):
+    for cents in amounts:
+        east.fold.at(sharded_shop.Account, "east/ann").wire("west/bob", cents)
+
+
+def export_posts(east, stream, **options):
+    exporter = Exporter(
+        east, stream, PostRecords("east", "west"), "posts to west", once=True, **options
+    )
+    run(exporter)
+    return exporter.written
+
+
+@on(*BROKERS)
+def test_an_import_of_posts_does_not_begin_after_a_gap_by_itself(link):
+    east = FoldedCluster(sharded_shop.app)
+    wire(east, 1, 2)
+    export_posts(east, link.stream())
+    link.server.expire(link.name)
+    wire(east, 3)
+    export_posts(east, link.stream())
+    with pytest.raises(OperatorError, match=r"first 2 posts .*--accept-gap"):
+        run(link.importer())
+    importer = link.importer(accept_gap=True)
+    run(importer)
+
+    assert importer.taken == 1
+
+
+@on("file")
+def test_a_new_stream_of_posts_says_that_it_lacks_only_exported_ones(link, tmp_path):
+    east = FoldedCluster(sharded_shop.app, limits=FEW, strict=False)
+    wire(east, *range(50))
+    export_posts(east, stream_at(str(tmp_path / "old"), ""))
+    wire(east, *range(30))
+    with pytest.raises(OperatorError, match=r"all exported before.*--accept-gap"):
+        export_posts(east, link.stream())
+
+    assert 30 <= export_posts(east, link.stream(), accept_gap=True) < 80
+
+
+def test_a_hold_with_unsent_posts_is_released_only_with_consent(monkeypatch, capsys, tmp_path):
+    def send(_, request):
+        return east.fold.ask_system(request)
+
+    east, client = FoldedCluster(sharded_shop.app), SimpleNamespace(ask=send, query=send)
+    monkeypatch.setattr(command, "system_client", lambda _: contextlib.nullcontext(client))
+    release = functools.partial(command.streams, connect="in memory", release="posts to west")
+    wire(east, 1)
+    export_posts(east, stream_at(str(tmp_path / "posts"), ""))
+    release()
+    wire(east, 2, 3)
+    with pytest.raises(OperatorError, match=r"2 unsent posts.*--drop-posts"):
+        release()
+    release(drop_posts=True)
+
+    assert "Gave up 2 unsent posts" in capsys.readouterr().err
+    assert not east.fold.machine.state.streams.holds

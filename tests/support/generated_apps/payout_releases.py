@@ -9,6 +9,8 @@ from attrs import evolve, frozen
 
 KINDS = ("SALE", "REFUND", "BONUS")
 REGIONS = ("north", "south")
+NAMED_EVERY = 3
+"""The transfers of an order have named keys if its number is a multiple of this."""
 OBSTACLES = ("reject pay", "fail pay", "reject result", "fail result", "reject timer", "fail timer")
 """What a seller's methods do, until an operator corrects its field `obstacle`."""
 HARMLESS = (
@@ -161,7 +163,8 @@ class Seller(Actor[int], version={version}):
         self.payments += f"{{order}} {{kind.name}} {{{amount}}};"
         {store_kind}
         if self.has_bank and {amount}:
-            self.context.start(Transfer(order, self.key, kind, {amount}))
+            name = f"payout-{{order}}-{{self.key}}" if order % {named_every} == 0 else None
+            self.context.start(Transfer(order, self.key, kind, {amount}), key=name)
 
     @on_result
     def transferred(self, sent: Transfer, result: bool | GaveUp) -> None:
@@ -246,5 +249,6 @@ def source_of(release):
         amount=amount,
         store_kind=store_kind,
         regions=REGIONS,
+        named_every=NAMED_EVERY,
         migrations="".join(migrations),
     )

@@ -79,7 +79,11 @@ ROUTES = {
         endings=("succeed",),
     ),
     "recursion": Route("use_the_whole_stack()\n{write}\nreturn {reply}", has_reply=True),
-    "effect": Route("context.start({later})", later="effect", worker="return {result}"),
+    "effect": Route(
+        "context.start({later}, key=str(context.position))",
+        later="effect",
+        worker="return {result}",
+    ),
     "cancel": Route("context.cancel_effect(context.start({later}))", later="cancelled", attempts=0),
     "outrun": Route(
         "context.start({later})", later="attempt", worker=UNTIL_CANCELLED + "return {result}"

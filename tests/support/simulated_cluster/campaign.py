@@ -69,7 +69,7 @@ RARE_PATHS = (
     *("lasting learner", "expired session", "leader hidden from clients", "wait judged"),
     *("refused build", "restore", "correction", "transfer repeated after a restore"),
     *("job cancelled", "job resumed", "job retried", "job discarded"),
-    *("item retried", "item discarded"),
+    *("item retried", "item discarded", "paid order entered again"),
 )
 
 

@@ -3,6 +3,7 @@
 The steps come in any order: orders, corrections, retries, cancellations, discards, releases, rollbacks,
 backups and restores. In the end the operator removes every obstacle and retries what is left. Each
 seller must then have been paid once, with the values that were ordered, unless the operator waived that.
+An order with named keys that a restore has forgotten is entered again, and must not be paid again.
 """
 
 import asyncio
@@ -16,6 +17,7 @@ from generated_apps.findings import expect
 from generated_apps.payout_model import EVERYWHERE, Bank, Books
 from generated_apps.payout_releases import (
     KINDS,
+    NAMED_EVERY,
     OBSTACLES,
     REGIONS,
     Release,
@@ -101,6 +103,7 @@ class Operator:
         self.bank = Bank()
         self.keys = self.rng.sample(range(sellers), BANKED_SELLERS)
         self.backups = []
+        self.named_orders = []
         self.numbers = itertools.count(1)
         self._worker = self.cluster.spawn(self._run_effects())
 
@@ -245,6 +248,8 @@ class Operator:
     def _new_order(self, region, planner=None):
         order = next(self.numbers), self.rng.choice(KINDS), self.rng.randint(1, 999)
         self.books.order(*order, region, planner)
+        if order[0] % NAMED_EVERY == 0:
+            self.named_orders.append(order)
         return order
 
     def pay_out(self):
@@ -434,6 +439,17 @@ class Operator:
             self.deployment.restore(backup, build)
             self.books = deepcopy(books)
             self._worker = self.cluster.spawn(self._run_effects())
+            self._enter_forgotten_orders()
+
+    def _enter_forgotten_orders(self):
+        """Each goes to all sellers now, through a job, whatever started its transfers before."""
+        paid = {number for number, _ in self.bank.keys}
+        for number, kind, cents in self.named_orders:
+            if number not in self.books.orders:
+                self.note(f"enters order {number} again")
+                self.books.order(number, kind, cents, EVERYWHERE)
+                self.deployment.ask("", self.app.Market.pay_out(number, kind, cents, EVERYWHERE))
+                self.cluster.reached["paid order entered again"] += number in paid
 
 
 def _is_busy(machine):
