@@ -9,7 +9,7 @@ corrections/   sets values in bulk, from a file
 console/       the page of `leftfold console`, and the index behind it
 simulation/    `leftfold.testing.simulate`: its processes and files
 replicas/      starts replicas, finds them, and sends them an operator's requests
-backups/       a series of backups: when they are taken, where they are kept, and for how long
+backups/       backups and their series, and what a restore forgets
 deployment/    the files that `leftfold deploy` fills in, and the script that builds wheels
 metrics/       a replica's metrics, for people and for other tools
 orders/        order flow for the exchange: from files, or generated

@@ -40,9 +40,9 @@ Position = tuple[Count, Uint32, Uint32]
 StreamPosition = Annotated[str, Meta(pattern=r"^[0-9-]{0,48}\Z")]
 
 
-def added(*, since: int, default: Any) -> Any:
+def added(*, since: int, default: Any, repr: bool = True) -> Any:
     """A field of a command that older cluster versions ignore."""
-    return attrs.field(default=default, metadata={"since": since})
+    return attrs.field(default=default, repr=repr, metadata={"since": since})
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(attrs.field, added))
@@ -386,7 +386,8 @@ class KeepHold(Command[HoldPosition]):
 @system_message(10)
 class ReleaseHold(Command[Done]):
     name: str
-    checked: Position | None = added(since=10, default=None)
+    # The audit log has the repr of a request, and this is no part of the operator's decision.
+    checked: Position | None = added(since=10, default=None, repr=False)
     """The sender has found no unsent post up to here. Refuse if the hold has one after that."""
 
 
