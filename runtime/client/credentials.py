@@ -17,6 +17,7 @@ from ..protocol.client_frames import (
     OLDER_MEMBERS_VARIABLE,
     TOKEN_BYTES_MAX,
     TOKEN_VARIABLE,
+    fitted_token,
 )
 
 
@@ -34,7 +35,7 @@ class Credentials:
     """The CA's PEM file, and the token. Either may be missing."""
 
     authority: Path | None = field(default=None, converter=_path)
-    token: str = field(default="", repr=False)
+    token: str = field(default="", converter=fitted_token, repr=False)
 
     def __attrs_post_init__(self) -> None:
         if len(self.token.encode()) > TOKEN_BYTES_MAX:

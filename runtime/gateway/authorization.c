@@ -1,15 +1,30 @@
 /* authorization: see authorization.h. */
 #include "authorization.h"
 
+static int is_space(uint8_t byte)
+{
+    return byte == ' ' || byte == '\t' || byte == '\r' || byte == '\n';
+}
+
+/* A token that was read from a file often ends in a line break, on either side. One byte is always
+ * kept, so that a blank token does not match a missing one. */
+static uint32_t trimmed_length(const uint8_t *token, uint32_t length)
+{
+    while (length > 1 && is_space(token[length - 1]))
+        length--;
+    return length;
+}
+
 /* Compares in constant time, so that timing does not reveal how much of a token is right. */
 int token_find(const struct gateway_limits *limits, const uint8_t *presented, uint32_t length)
 {
     int match = 0;
+    length = trimmed_length(presented, length);
     if (length > sizeof limits->tokens->bytes)
         return 0;
     for (uint32_t at = 0; at < limits->tokens_count; at++) {
         const struct client_token *token = &limits->tokens[at];
-        uint32_t differs = token->length ^ length;
+        uint32_t differs = trimmed_length(token->bytes, token->length) ^ length;
         for (uint32_t byte = 0; byte < length; byte++)
             differs |= (uint32_t)(token->bytes[byte] ^ presented[byte]);
         match = differs ? match : (int)at + 1;

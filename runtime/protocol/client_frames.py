@@ -393,9 +393,15 @@ def _event(frame: bytes) -> EventFrame:
     return EventFrame(id, position, actor_type, time_ns, key, body, version, audience)
 
 
+def fitted_token(token: str) -> str:
+    """Drop a final line break that makes a token too long. Any other token is left as it is: the
+    gateway ignores trailing whitespace, and one of an older release may require it."""
+    return token.rstrip() if len(token.encode()) > TOKEN_BYTES_MAX else token
+
+
 def hello(cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "") -> bytes:
     """The first frame of a connection. Only a replica that requires a token checks it."""
-    secret = token.encode() if isinstance(token, str) else token
+    secret = fitted_token(token).encode() if isinstance(token, str) else token
     assert len(secret) <= TOKEN_BYTES_MAX, "no replica knows a token of that length"
     length = HELLO.size + len(secret)
     return HELLO.pack(length, SlotType.HELLO, PROTOCOL_VERSION, cluster_id, MAGIC) + secret

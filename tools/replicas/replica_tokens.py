@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ...runtime.errors import OperatorError
-from ...runtime.protocol.client_frames import TOKEN_VARIABLE
+from ...runtime.protocol.client_frames import TOKEN_VARIABLE, fitted_token
 from ...runtime.replica.start_options import START_NAME, StartOptions
 from ...runtime.replica.token_file import Token, read_token_file
 
@@ -38,9 +38,10 @@ def find_tokens(
 
     if arguments or file is not None:
         _hide(arguments)
-        return tuple(arguments), read_token_file(file, warn) if file else (), str(file or "")
+        secrets = tuple(map(fitted_token, arguments))
+        return secrets, read_token_file(file, warn) if file else (), str(file or "")
     if os.environ.get(TOKEN_VARIABLE):
-        return (os.environ[TOKEN_VARIABLE],), (), ""
+        return (fitted_token(os.environ[TOKEN_VARIABLE]),), (), ""
     if last_start is not None and last_start.token_file:
         return (), read_token_file(Path(last_start.token_file), warn), last_start.token_file
     if last_start is not None and last_start.had_tokens:
