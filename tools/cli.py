@@ -9,8 +9,9 @@ the same name in commands/, which is imported only when it is called.
 import contextlib
 import errno
 import inspect
+import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from functools import cache
 from importlib import import_module
 from keyword import iskeyword
@@ -223,7 +224,7 @@ def call(arguments: Sequence[str]) -> int:
         stdout = DispensableStdout(stdout)
     code = 0
     try:
-        with contextlib.redirect_stdout(stdout):
+        with contextlib.redirect_stdout(stdout), _temporary_credentials():
             code = _dispatch(arguments)
         sys.stdout.flush()
     except BrokenPipeError:
@@ -235,6 +236,17 @@ def call(arguments: Sequence[str]) -> int:
         message = f"Cannot write {error.filename or 'the output'}: {error.strerror}."
         return _report_error(message, EXIT_OPERATOR)
     return code
+
+
+@contextlib.contextmanager
+def _temporary_credentials() -> Generator[None]:
+    """The next command must not inherit those of replicas/own_credentials.py."""
+    unset = {"LEFTFOLD_TLS_AUTHORITY", "LEFTFOLD_TOKEN"} - os.environ.keys()
+    try:
+        yield
+    finally:
+        for name in unset:
+            os.environ.pop(name, None)
 
 
 def _dispatch(arguments: Sequence[str]) -> int:

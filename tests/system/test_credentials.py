@@ -64,7 +64,7 @@ def secured(authority: Authority) -> Iterator[RunningGateway]:
 @pytest.mark.parametrize("command", ["members", "jobs"])
 @pytest.mark.parametrize(
     ("token", "remedy"),
-    [("", "set LEFTFOLD_TOKEN"), ("sesame", "does not know"), (f"{TOKEN}\n", "line break")],
+    [("", "set LEFTFOLD_TOKEN"), ("sesame", "does not know"), (f"\n{TOKEN}", "line break")],
 )
 def test_a_command_gives_up_on_a_refused_token_and_says_what_is_wrong(
     secured, authority, monkeypatch, capsys, command, token, remedy
@@ -78,6 +78,34 @@ def test_a_command_gives_up_on_a_refused_token_and_says_what_is_wrong(
 
     error = capsys.readouterr().err
     assert remedy in error and "sesame" not in error
+
+
+@pytest.mark.parametrize(
+    ("known", "sent"),
+    [
+        (TOKEN, f"{TOKEN}\n"),
+        (TOKEN, f"{TOKEN} \r\n"),
+        (f"{TOKEN}\n", TOKEN),
+        (f"{TOKEN}\n", f"{TOKEN}\n"),
+        ("f" * 64, "f" * 64 + "\n"),
+    ],
+)
+def test_a_token_from_a_file_may_end_in_a_line_break(known: str, sent: str) -> None:
+    fold = Fold(app, Limits(session_window=64))
+    with (
+        RunningGateway(fold, window=64, tokens=(known,)) as gateway,
+        BlockingClient(gateway.host, gateway.port, token=sent) as client,
+    ):
+        assert client.ask("alice", Deposit("alice", 5)).cents == 5
+
+
+@pytest.mark.parametrize(("known", "sent"), [("\n", ""), (TOKEN, "\n"), (TOKEN, "open ")])
+def test_trimming_admits_no_other_token(known: str, sent: str) -> None:
+    with (
+        RunningGateway(Fold(app, Limits(session_window=64)), window=64, tokens=(known,)) as gateway,
+        pytest.raises(token_refusals.BadToken),
+    ):
+        ask((gateway.host, gateway.port), CONTROL_STATUS, credentials=Credentials(token=sent))
 
 
 def test_a_command_waits_for_a_reload_and_for_its_other_addresses():
@@ -229,9 +257,10 @@ def test_status_uses_the_certificate_name_and_warns_of_expiry(
         )
         warning = expiry_warning(end_s, time.time())
         wait_until(lambda: warning in running.output(), "the warning")
+        monkeypatch.setenv("LEFTFOLD_TLS_AUTHORITY", "")
         call(["status", str(directory)])
         without_ca = capsys.readouterr().out
-        monkeypatch.setenv("LEFTFOLD_TLS_AUTHORITY", str(authority.certificate))
+        monkeypatch.delenv("LEFTFOLD_TLS_AUTHORITY")  # It finds the replica's own.
         call(["status", str(directory)])
         with_ca = capsys.readouterr().out
 

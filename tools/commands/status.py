@@ -40,6 +40,7 @@ from ..replicas.kept_record import kept_lines, kept_status
 from ..replicas.member_address import advertised
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.oldest_copies import forgetting_lines
+from ..replicas.own_credentials import use_credentials_of
 from ..replicas.status_file import FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
@@ -198,6 +199,7 @@ def ask_replica(directory: Path) -> dict[str, Any]:
     address = address_of(directory)
     if address is None:
         return dict.fromkeys(names)
+    use_credentials_of(directory)
     try:
         with AdminClient(address, REPLY_TIMEOUT_S) as client:
             reply: dict[str, Any] = json_module.loads(client.control(CONTROL_STATUS).body)

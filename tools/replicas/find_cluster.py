@@ -7,7 +7,8 @@
 5. the address on which `leftfold run` would listen here.
 
 A single replica's directory comes before that of `leftfold up`. Nothing here opens a connection:
-find_leader.py chooses among the addresses.
+find_leader.py chooses among the addresses. A command that gets them from a replica's directory also
+gets that replica's credentials (own_credentials.py), unless it is a server or a worker.
 """
 
 import os
@@ -23,6 +24,7 @@ from ...runtime.replica.settings_file import SettingsFile
 from . import local_cluster, status_file
 from .admin_client import Address, is_running, recorded_address
 from .local_cluster import CLUSTER_NAME, Layout, LocalReplica, leader_of
+from .own_credentials import use_credentials_of
 from .run_settings import configured_location
 
 DEFAULT_HOST = "127.0.0.1"
@@ -63,6 +65,8 @@ class Target:
                 f"No replica runs in {self.directory}: start it, or name another one with --dir "
                 "or --connect."
             )
+        if not self.connect and _has_data(self.directory):
+            use_credentials_of(self.directory, self.config)
         return self._address_list(is_named=changes)
 
     def awaited_address_list(self) -> str:

@@ -104,7 +104,19 @@ def configured_location(file: SettingsFile) -> dict[str, Setting]:
 
     def location(*, dir: str = "", host: str = "", port: Port = 0) -> None: ...
 
-    options = options_of(App(default_command=location).assemble_argument_collection())
+    return _only(location, file)
+
+
+def configured_access(file: SettingsFile) -> dict[str, str]:
+    """Likewise, the values of `dir`, `tls-authority` and `token-file`."""
+
+    def access(*, dir: str = "", tls_authority: str = "", token_file: str = "") -> None: ...
+
+    return {name: setting.value for name, setting in _only(access, file).items()}
+
+
+def _only(command: Callable[..., None], file: SettingsFile) -> dict[str, Setting]:
+    options = options_of(App(default_command=command).assemble_argument_collection())
     table = {name: value for name, value in file.table("run").items() if name in options}
     return settings_of(options, evolve(file, tables={"run": table}))
 
