@@ -59,7 +59,8 @@ class Stragglers:
         if trend.silent_checks == CHECKS_TO_WARN:
             warning = (
                 f"Replica {id} does not answer the leader. Start it or check the network; if it is "
-                f"lost for good, replace it with `leftfold join --replace {id}`."
+                f"lost for good, replace it with `leftfold join --replace {id}`. To go on without "
+                f"it, run `leftfold members remove {id}`."
             )
             self.report({"warning": warning})
 

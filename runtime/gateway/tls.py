@@ -14,6 +14,7 @@ INSECURE_FLAG.
 """
 
 import ipaddress
+import os
 import ssl
 from collections.abc import Iterable
 from pathlib import Path
@@ -78,6 +79,12 @@ def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
         raise OperatorError(
             f"{files.authority} is not a CA certificate: {_reason(error)}."
         ) from error
+    if os.path.isdir(files.certificate):
+        raise OperatorError(
+            f"{files.certificate} is a folder, which is what a container gets for a missing file. "
+            "Issue this replica's certificate with `leftfold certificates`, add it to the "
+            "deployment, and replace the container."
+        )
     try:
         # An empty password makes an encrypted key fail at once; without one, OpenSSL would ask for
         # it on a terminal.

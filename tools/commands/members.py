@@ -50,7 +50,7 @@ def members(
         list, add, promote or remove.
     what
         With add: HOST:PORT, where the new member will listen for replicas. Otherwise the member's
-        id.
+        id, or that address.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
@@ -70,13 +70,16 @@ def members(
     leader, membership = find_leader(addresses)
     if operation != "list":
         body: dict[str, Any] = {"operation": operation}
+        ids = {member["address"]: member["id"] for member in membership["members"]}
         if operation == "add":
             body |= {"address": what, "promote": not learner}
+        elif what and what in ids:
+            body["id"] = ids[what]
         elif what.isdecimal():
             body["id"] = int(what)
         else:
             raise OperatorError(
-                f"{what!r} is not a replica's id: write a number, as in `leftfold members "
+                f"{what!r} is not a replica's id or address: write a number, as in `leftfold members "
                 f"{operation} 3`."
             )
         change = ask(leader, CONTROL_MEMBERS, **body)

@@ -5,15 +5,17 @@ separate process, which may start before the replica and outlive it. `leftfold_u
 replica is running; for a dead one, its last metrics are served. Needs prometheus-client.
 """
 
+import json as json_module
 import queue
 import sys
 from importlib.resources import files
 from pathlib import Path
 
 from ...runtime.errors import OperatorError
+from ...shm import die_with_parent
 from ..metrics.prometheus import Collector
 from ..replicas.find_cluster import find_cluster
-from ..terminal.option_ranges import Port
+from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import on_sigterm
 
 PORT = 9464
@@ -28,6 +30,8 @@ def metrics(
     port: Port = PORT,
     alerts: bool = False,
     dashboard: bool = False,
+    json: bool = False,
+    end_with: Pid = None,
 ) -> None:
     """Serve a replica's metrics to Prometheus, until Ctrl-C.
 
@@ -44,7 +48,13 @@ def metrics(
         Print alert rules for Prometheus instead.
     dashboard
         Print a dashboard to import into Grafana instead.
+    json
+        Print the endpoint's address as a JSON object.
+    end_with
+        The pid of the parent process. The endpoint is killed as soon as that process exits.
     """
+    if end_with is not None:
+        die_with_parent(end_with)
     if alerts or dashboard:
         if alerts and dashboard:
             raise OperatorError(
@@ -76,7 +86,8 @@ def metrics(
     signals = queue.SimpleQueue[None]()
     try:
         with on_sigterm(lambda: signals.put(None)):
-            print(f"http://{host}:{server.server_port}/metrics", flush=True)
+            url = f"http://{host}:{server.server_port}/metrics"
+            print(json_module.dumps({"event": "ready", "url": url}) if json else url, flush=True)
             signals.get()
     finally:
         server.shutdown()

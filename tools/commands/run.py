@@ -17,7 +17,7 @@ from cyclopts import Group, Parameter
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
 from ...runtime.replica.host_address import address_text
-from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME, load_identity
+from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME, load_identity, require_usable
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.sd_notify import Notifier
@@ -43,6 +43,7 @@ from ..terminal.option_ranges import (
     between,
 )
 from ..terminal.periods import parse_forget_after, parse_period_or_never
+from ..terminal.servers import raise_file_limit
 from .run_display import Display
 from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
@@ -77,6 +78,7 @@ def run(
     port: Annotated[Port | None, CLIENTS] = None,
     resp: Annotated[Port | None, CLIENTS] = None,
     health: Annotated[Port | None, CLIENTS] = None,
+    metrics: Annotated[Port | None, CLIENTS] = None,
     web: Annotated[Port | None, CLIENTS] = None,
     caller: Annotated[str | None, CLIENTS] = None,
     peer_address: Annotated[str | None, CLUSTER] = None,
@@ -85,6 +87,7 @@ def run(
     member: Annotated[tuple[str, ...], CLUSTER] = (),
     join: Annotated[tuple[str, ...], CLUSTER] = (),
     replace: Annotated[ReplicaId | None, CLUSTER] = None,
+    rejoin: Annotated[bool, CLUSTER] = False,
     election_ms: Annotated[ElectionMs | None, CLUSTER] = None,
     priority: Annotated[Priority | None, CLUSTER] = None,
     tls_certificate: Annotated[str | None, SECURITY] = None,
@@ -217,6 +220,8 @@ def run(
         clients at HOST:PORT, instead of bootstrapping one. May be repeated.
     replace
         With --join: the id of a permanently lost member, which is removed first.
+    rejoin
+        With --join: if a member has this replica's peer address, count it as lost, and replace it.
     any_build
         During an upgrade, also connect to replicas that run another build whose sources cannot be
         stored in the log.
@@ -258,6 +263,9 @@ def run(
     health
         Serve /livez, /readyz and /leader over HTTP on this port, for load balancers and container
         platforms; 0 picks a free one.
+    metrics
+        Serve Prometheus on this port while the replica runs, as `leftfold metrics` does; 0 picks a
+        free one.
     backup
         Keep a series of backups in this directory or in s3://BUCKET/PREFIX, as `leftfold backup
         --every` does.
@@ -279,6 +287,7 @@ def run(
     del accept_clock_step
     if end_with is not None:
         die_with_parent(end_with)
+    raise_file_limit()
     config_file = SettingsFile.find(config)
     settings, strict = config_file.app_values(), end_with is None
     joins = bool(join) and not is_member(directory)
@@ -380,7 +389,7 @@ def run(
         with contextlib.suppress(OSError):  # Otherwise an earlier acceptor would count as down.
             (directory / FIX_RECORD_NAME).unlink()
     if joins:
-        clusters_ms = join_cluster(start, join, replace)
+        clusters_ms = join_cluster(start, join, replace, rejoin=rejoin)
         if options.election_ms is None:
             start = evolve(start, election_ms=clusters_ms)
     if caller and web is None and "web" not in config_file.tables:
@@ -398,9 +407,11 @@ def run(
     for warning in warnings:
         output.put("warning", {"sentence": warning})
 
+    has_web = web is not None or (end_with is None and not alone and "web" in config_file.tables)
+
     def sidecars(address: tuple[str, int]) -> Iterator["Sidecar"]:
         """The child processes that start once the replica serves at this address."""
-        if web is not None or (end_with is None and not alone and "web" in config_file.tables):
+        if has_web:
             from ..replicas.web_sidecar import replica_web_sidecar
 
             yield replica_web_sidecar(start, address, web, output.put, config, caller)
@@ -416,13 +427,22 @@ def run(
     started = False
     try:
         with contextlib.ExitStack() as stack:
+            servers = None
             if health is not None:
                 from ..replicas.health import serve_health
+                from ..replicas.servers import Servers
 
-                health_port = stack.enter_context(serve_health(directory, start.host, health))
+                servers = Servers.expecting(web=has_web, fix=has_fix)
+                probes = serve_health(directory, start.host, health, servers.missing)
+                health_port = stack.enter_context(probes)
                 url = f"http://{address_text((start.host, health_port))}"
                 message = f"Health at {url}/livez, /readyz and /leader."
                 output.put("notice", {"sentence": message, "health": url})
+            if metrics is not None:
+                from ..replicas.metrics_sidecar import metrics_sidecar
+
+                require_usable(directory)  # The endpoint needs it to exist.
+                stack.enter_context(metrics_sidecar(start, metrics, output.put))
 
             def observer(event: str, fields: dict[str, Any]) -> None:
                 nonlocal started
@@ -435,6 +455,8 @@ def run(
                     if warning := remember_keys(directory, backup_encrypt_to):
                         output.put("warning", {"sentence": warning})
                     for sidecar in sidecars(tuple(fields["address"])):
+                        if servers is not None:
+                            servers.watch(sidecar)
                         stack.enter_context(sidecar)
 
             notifier = Notifier.from_environment() if end_with is None else Notifier()

@@ -64,6 +64,14 @@ def bootstrap_cluster(
     except ValueError:
         cluster_id = b""
     existing = load_identity(directory) if (directory / IDENTITY_NAME).exists() else None
+    if existing is not None and existing.origin and existing.cluster_id != cluster_id:
+        raise OperatorError(
+            f"{directory} was restored from a backup, and so belongs to a new cluster: omit "
+            "--cluster and --member, or remove `cluster` and `member` from the config file. Set "
+            "`join` for the other replicas, and start them with empty directories."
+        )
+    if replica is None and existing is None:
+        _require_initial_member(config.peer_address, initial_members)
     if replica is None:
         matching = (id for id, address in initial_members.items() if address == config.peer_address)
         replica = next(matching, 1) if existing is None else existing.replica_id
@@ -91,6 +99,15 @@ def bootstrap_cluster(
         replace_identity(directory, fresh)
 
 
+def _require_initial_member(peer_address: str, initial_members: dict[int, str]) -> None:
+    if peer_address and initial_members and peer_address not in initial_members.values():
+        raise OperatorError(
+            f"{peer_address} is not among the cluster's initial members. To add this replica to "
+            "the running cluster, set `join` in the config file, or pass --join, and start it "
+            "again. For a new cluster, list it with --member."
+        )
+
+
 def _is_empty(directory: Path) -> bool:
     """Whether a replica has no entry and no vote, so its initial members may still change."""
     from ..history.log_reader import open_history
@@ -109,12 +126,17 @@ def is_member(directory: Path) -> bool:
 
 
 def join_cluster(
-    config: ReplicaConfig, seeds: tuple[str, ...], replace: int | None, *, learner: bool = False
+    config: ReplicaConfig,
+    seeds: tuple[str, ...],
+    replace: int | None,
+    *,
+    learner: bool = False,
+    rejoin: bool = False,
 ) -> int:
     """Have the leader add this replica, after removing member `replace`. Raises OperatorError.
 
     `seeds` holds the client addresses of existing members. Returns the leader's election timeout,
-    or 0 if it derives its own.
+    or 0 if it derives its own. With `rejoin`, a member at this replica's address is replaced.
     """
     # Imported here, because other starts need no client.
     from ...runtime.client.credentials import Credentials
@@ -143,7 +165,7 @@ def join_cluster(
     require_addresses(config, others.values())  # Before the cluster relies on this replica.
     require_usable(directory)
     if replace not in others:
-        replace = _member_without_data(membership["members"], peer_address)
+        replace = _member_without_data(membership["members"], peer_address, rejoin)
     if replace is not None and replace in others:
         addresses = [
             leader,
@@ -203,15 +225,17 @@ def _remove_journal(directory: Path) -> None:
         os.close(lock)
 
 
-def _member_without_data(members: list[dict[str, Any]], peer_address: str) -> int | None:
+def _member_without_data(
+    members: list[dict[str, Any]], peer_address: str, rejoin: bool
+) -> int | None:
     """The id that `leftfold members add` reserved for this address, if that member has no data yet.
 
-    The new replica takes its place.
+    The new replica takes its place. With `rejoin`, any member at this address has lost its data.
     """
     for member in members:
         if member["address"] != peer_address:
             continue
-        if member["kind"] in ("learner", "joining") and not member["match"]:
+        if rejoin or (member["kind"] in ("learner", "joining") and not member["match"]):
             return int(member["id"])
         raise OperatorError(
             f"Replica {member['id']} is a member at {peer_address}. If it is permanently lost, "

@@ -8,6 +8,7 @@ backup_record.py      the last good backup and failed attempts, for status and m
 kept_record.py        the states that a replica and its peers keep from before releases
 oldest_copies.py      the date of the oldest copy of deleted data, for status
 replica_tokens.py     where the tokens of a replica come from
+own_credentials.py    a command beside a replica uses its CA and its tokens
 token_refusals.py     when a command gives up because its token is refused
 health.py             whether a replica is ready and is the leader, also over HTTP
 admin_client.py       one connection for an operator's requests
@@ -26,6 +27,8 @@ standby.py            lets such a child do its imports before it is needed
 sidecar_code.py       the code with which such a child recovers from a crash
 web_sidecar.py        the web server as such a sidecar
 fix_sidecar.py        the FIX acceptor as such a sidecar
+servers.py            whether those two listen
+metrics_sidecar.py    the metrics endpoint as such a sidecar
 fix_record.py         its members and counters, for status and metrics
 fix_sessions.py       the list of a cluster's FIX sessions
 temporary_directory.py    directories that are removed even after a kill -9 of their owner

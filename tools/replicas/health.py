@@ -1,7 +1,8 @@
 """Health checks of a replica, for scripts, load balancers and container platforms.
 
     /livez    200 as long as the replica's supervisor answers, so a restart would not help
-    /readyz   200 if clients are served: by this replica, or by the leader whose address it gives
+    /readyz   200 if clients are served: by this replica, or by the leader whose address it gives;
+              and if its web server and FIX acceptor listen, where it has them
     /leader   200 if this replica is the leader
 
 Otherwise the answer is 503, with the reason as a line of text. A replica whose logic has stalled or
@@ -21,7 +22,7 @@ from collections.abc import Callable, Generator, Mapping
 from pathlib import Path
 from typing import Any
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ...raft import Role
 from ...runtime.errors import OperatorError
@@ -100,10 +101,12 @@ def lag_line(consensus: Mapping[str, int]) -> str:
 
 
 @contextlib.contextmanager
-def serve_health(directory: Path, host: str, port: int) -> Generator[int]:
+def serve_health(
+    directory: Path, host: str, port: int, missing_servers: Callable[[], list[str]] = list
+) -> Generator[int]:
     """Answer probes in threads of the process that runs the replica. Yields the port."""
     try:
-        server = HealthServer(host, port, directory)
+        server = HealthServer(host, port, directory, missing_servers)
     except OSError as error:
         raise OperatorError(
             f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with --health."
@@ -123,10 +126,13 @@ class HealthServer(socketserver.ThreadingTCPServer):
     daemon_threads = True
     allow_reuse_address = True
 
-    def __init__(self, host: str, port: int, directory: Path) -> None:
+    def __init__(
+        self, host: str, port: int, directory: Path, missing_servers: Callable[[], list[str]]
+    ) -> None:
         if ":" in host:
             self.address_family = socket.AF_INET6
         self.directory = directory
+        self.missing_servers = missing_servers
         self.stale_signature = self.signature()
         self.slots = threading.BoundedSemaphore(REQUESTS_MAX)
         self.lock = threading.Lock()
@@ -150,7 +156,11 @@ class HealthServer(socketserver.ThreadingTCPServer):
                     with contextlib.suppress(OperatorError):
                         self.cached = health_of(self.directory)
                 self.cached_until_s = time.monotonic() + CACHE_S
-            return self.cached
+            health = self.cached
+        if health.is_serving and (missing := self.missing_servers()):
+            description = f"{health.description}; waiting for {' and '.join(missing)}"
+            return evolve(health, is_serving=False, description=description)
+        return health
 
     def process_request(self, request: Any, client_address: Any) -> None:
         """Answer in a thread, unless too many are running."""

@@ -1,8 +1,11 @@
 """What a command that serves many sockets sets up for itself."""
 
-import asyncio
 import resource
 from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # A replica starts sooner without it.
+    import asyncio
 
 
 def raise_file_limit() -> None:
@@ -11,7 +14,7 @@ def raise_file_limit() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-def fastest_loop() -> Callable[[], asyncio.AbstractEventLoop] | None:
+def fastest_loop() -> Callable[[], "asyncio.AbstractEventLoop"] | None:
     """uvloop's constructor, or None for asyncio's own loop."""
     try:
         import uvloop
