@@ -1,6 +1,7 @@
 """The worker: a separate process that runs effects, as a client of the replicas.
 
 process.py          leases effects, calls their functions, and reports how they ended
+functions.py        finds the functions that are marked with @runs
 cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and hosts
 threads.py          the pool of threads for `def` functions

@@ -15,25 +15,37 @@ import sys
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
+from attrs import asdict, evolve
 from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import ROLES
+from ..deployment.compose import RELEASE_SCRIPT, compose_files
 from ..deployment.files import IMAGE_USER, Deployment
+from ..deployment.kubernetes import STORAGE_GIB, KubernetesOptions, Spread, kubernetes_files
 from ..deployment.services import FIX_MEMBERS, services_of
+from ..deployment.systemd import systemd_files
+from ..deployment.worker import worker_for
 from ..replicas.run_settings import SHARED, configured
 from ..replicas.temporary_directory import sibling_directory
+from ..terminal.option_ranges import between
 from .certificates import REPLICAS, certificates
 from .run import run
 
-SECRETS = f"*.key\n*.token\ntoken\ntokens\nenvironment\n{FIX_MEMBERS}\n"
+SECRETS = f"*.key\n*.token\ntoken\ntokens\nenvironment\nworker.env\nbackup*.tar\n{FIX_MEMBERS}\n"
+INITIAL_REPLICAS, SPARE_REPLICAS = 3, 2
+LOCAL_BACKUPS = {
+    "systemd": "on the disks that they protect",
+    "compose": "on the machine that they protect",
+    "kubernetes": "on the volumes that they protect",
+}
 NO_MEMBERS = '# The acceptors reload this file when it changes.\n# [BANK]\n# password = "..."'
 NEXT_STEPS = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
     "application goes to /opt/{name}, with {requirement} in /opt/{name}/venv; then install and start "
     "{name}.service and {name}-metrics.service.",
-    "compose": "With leftfold's wheels in dist: docker compose -f {to}/compose.yaml up --build -d",
+    "compose": "With leftfold's wheels in dist, start it and release new code with: {to}/release.sh",
     "kubernetes": "With leftfold's wheels in dist, build and push the image of {to}/Containerfile; "
     "then: kubectl apply -k {to}",
 }
@@ -50,6 +62,12 @@ def deploy(
     backup: str = "",
     image: str = "",
     namespace: str = "default",
+    spread: Spread = "hosts",
+    storage_class: str = "",
+    storage_gib: Annotated[int, between(1, 65_536)] = STORAGE_GIB,
+    prometheus: bool = False,
+    worker: Annotated[bool | None, Parameter(negative="--no-worker")] = None,
+    worker_module: tuple[str, ...] = (),
     web: Annotated[bool | None, Parameter(negative="--no-web")] = None,
     fix: Annotated[bool | None, Parameter(negative="--no-fix")] = None,
     json: bool = False,
@@ -79,6 +97,19 @@ def deploy(
         With Kubernetes: the image that you build from the Containerfile. Default: NAME:1.
     namespace
         With Kubernetes: the namespace, which is part of the replicas' host names.
+    spread
+        With Kubernetes: `hosts` gives each replica its own node, in different zones if possible.
+        `zones` also requires three zones. `none` lets replicas share a node, for a trial.
+    storage_class
+        With Kubernetes: the class of the replicas' volumes. Default: the cluster's default.
+    storage_gib
+        With Kubernetes: the size of each volume.
+    prometheus
+        With Kubernetes: add a PodMonitor and the alert rules, for the Prometheus Operator.
+    worker
+        With containers: run a worker. Default: if the app has effects.
+    worker_module
+        A module with the worker's @runs functions. May be repeated. Default: the app's module.
     web
         Run a web server beside each replica, on port 8000. Default: if leftfold.toml has a [web]
         section, whose settings are carried over.
@@ -92,12 +123,22 @@ def deploy(
         raise OperatorError(
             "Containers are named after the service: give --name instead of --host."
         )
-    if (image or namespace != "default") and platform != "kubernetes":
-        raise OperatorError("--image and --namespace only apply to kubernetes: omit them.")
+    options = KubernetesOptions(
+        image=image,
+        namespace=namespace,
+        spread=spread,
+        storage_class=storage_class,
+        storage_gib=storage_gib,
+        prometheus=prometheus,
+    )
+    if platform != "kubernetes":
+        _require_defaults(options)
+    wants_worker = bool(worker or worker_module)
+    if wants_worker and platform == "systemd":
+        raise OperatorError("Only containers get a worker: run `leftfold work` on any machine.")
     name = name or app.partition(":")[0].rpartition(".")[2].lower().replace("_", "-")
-    hosts = host or tuple(f"{name}-{number}" for number in (1, 2, 3))
-    if platform == "kubernetes":
-        hosts = tuple(f"{name}-{number}.{name}.{namespace}.svc" for number in range(3))
+    names = _host_names(platform, name, namespace)
+    hosts = host or names[:INITIAL_REPLICAS]
     file = SettingsFile.find()
     file.app_values()  # It refuses a value that no setting can have.
     settings = configured(run, file)
@@ -108,19 +149,32 @@ def deploy(
         app, name, hosts, backup, services, shared, app_settings=file.table("app")
     )
     left_out = _left_out(settings, deployment)
+    warnings: list[str] = []
+    if not backup:
+        warnings.append(
+            f"Backups will stay {LOCAL_BACKUPS[platform]}, and be lost with the data. Pass "
+            "--backup s3://BUCKET/PREFIX, or change `backup` in the new leftfold.toml."
+        )
+    if platform != "systemd":
+        deployment = evolve(deployment, spare_hosts=names[INITIAL_REPLICAS:])
+        if worker is not False:
+            found = worker_for(app, worker_module, is_required=wants_worker, warn=warnings.append)
+            deployment = evolve(deployment, worker=found)
     match platform:
         case "systemd":
-            files = deployment.systemd()
+            files = systemd_files(deployment)
         case "compose":
-            files = deployment.compose(to or Path("."))
+            files = compose_files(deployment, to or Path("."))
         case "kubernetes":
-            files = deployment.kubernetes(namespace, image or f"{name}:1")
+            files = kubernetes_files(deployment, options)
     if to is not None:
         _write(to, files, deployment, platform)
     if json:
         fields = {"cluster": deployment.cluster, "hosts": hosts, "files": files}
-        print(json_module.dumps(fields | {"left_out": left_out}))
+        print(json_module.dumps(fields | {"left_out": left_out, "warnings": warnings}))
         return
+    for warning in warnings:
+        print(f"leftfold: {warning}", file=sys.stderr)
     if left_out:
         print(
             f"leftfold: These settings are not carried over, since they are secret or belong to "
@@ -134,6 +188,20 @@ def deploy(
         print(f"Clients need ca.pem and token from {to}/certificates. Keep ca.key there secret.")
         print("Operators, web servers, workers and readers each have a ROLE.token there.")
         print(NEXT_STEPS[platform].format(name=name, to=to, requirement=deployment.requirement))
+
+
+def _require_defaults(options: KubernetesOptions) -> None:
+    defaults = asdict(KubernetesOptions())
+    for name, value in asdict(options).items():
+        if value != defaults[name]:
+            raise OperatorError(f"--{name.replace('_', '-')} only applies to kubernetes: omit it.")
+
+
+def _host_names(platform: str, name: str, namespace: str) -> tuple[str, ...]:
+    numbers = range(INITIAL_REPLICAS + SPARE_REPLICAS)
+    if platform == "kubernetes":
+        return tuple(f"{name}-{number}.{name}.{namespace}.svc" for number in numbers)
+    return tuple(f"{name}-{number + 1}" for number in numbers)
 
 
 def _carried_backup(file: SettingsFile, platform: str) -> str:
@@ -160,6 +228,8 @@ def _write(folder: Path, files: dict[str, str], deployment: Deployment, platform
             for path, text in (files | {".gitignore": SECRETS}).items():
                 (staging / path).parent.mkdir(exist_ok=True)
                 (staging / path).write_text(text, encoding="utf-8")
+            if RELEASE_SCRIPT in files:
+                (staging / RELEASE_SCRIPT).chmod(0o755)
             _write_secrets(staging, deployment, platform)
             staging.rename(folder)
     except OSError as error:
@@ -169,13 +239,16 @@ def _write(folder: Path, files: dict[str, str], deployment: Deployment, platform
 
 
 def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
-    secrets_dir, hosts = folder / "certificates", deployment.hosts
+    secrets_dir, hosts = folder / "certificates", deployment.all_hosts
     with contextlib.redirect_stdout(io.StringIO()):
         certificates(secrets_dir, name=hosts)
     secrets_dir.chmod(0o700)
     tokens = {role: secrets.token_hex(24) for role in ROLES}
     for role, secret in tokens.items():
         _write_secret(secrets_dir / ("token" if role == "client" else f"{role}.token"), secret)
+    if deployment.worker and platform == "compose":
+        _write_secret(secrets_dir / "worker.env", f"LEFTFOLD_TOKEN={tokens['worker']}")
+        (secrets_dir / "ca.pem").chmod(0o644)  # The worker may run as another user.
     # A container only sees a replaced file if the folder is mounted, not the file.
     token_file = secrets_dir / ("access/tokens" if platform == "compose" else "tokens")
     token_file.parent.mkdir(exist_ok=True)

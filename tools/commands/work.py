@@ -5,11 +5,11 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Annotated
 
-from ...actors.app import App
-from ...actors.effect import effects_run_by, is_effect
+from ...actors.effect import is_effect
 from ...actors.webhook import Webhook
-from ...runtime.builds.load_app import load_app, load_module
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
+from ...runtime.worker.functions import marked_functions
 from ...runtime.worker.process import Function, Worker
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
@@ -60,7 +60,7 @@ def work(
             f"{app} has no effects: none of its actors has an @on_result method, and no plain "
             "actor starts one."
         )
-    functions = _functions(loaded, modules or (app.partition(":")[0],))
+    functions = marked_functions(loaded, modules or (app.partition(":")[0],))
     connect = find_cluster(directory, connect).awaited_address_list()
     resources, service = AsyncExitStack(), Service(connect, as_json=json)
     for id, cls in effects.items():
@@ -84,22 +84,6 @@ def work(
 
         service.run(run, "Effects finished: {finished}.", lambda: {"finished": worker.finished})
     return 0
-
-
-def _functions(app: App, modules: tuple[str, ...]) -> dict[int, Function]:
-    """The marked functions, by the id of their effect."""
-    functions: dict[int, Function] = {}
-    for module in modules:
-        for name, value in vars(load_module(module.removesuffix(".py"))).items():
-            for cls in effects_run_by(value):
-                if (id := app.id_of(cls)) is None:
-                    raise OperatorError(
-                        f"{module}.{name} runs {cls.__name__}, for which no actor of the app has "
-                        "an @on_result method, and which no plain actor starts."
-                    )
-                if functions.setdefault(id, value) is not value:
-                    raise OperatorError(f"{module}.{name} is a second function for {cls.__name__}.")
-    return functions
 
 
 def _webhook_function(resources: AsyncExitStack, file: Path | None, service: Service) -> Function:

@@ -1,6 +1,10 @@
 """Files for deploying a cluster.
 
-files.py        fills in the templates for systemd, Compose and Kubernetes
+files.py        what all platforms share: the settings, the image, and how a template is filled in
+systemd.py      the units, and each machine's settings
+compose.py      the services, and the release script
+kubernetes.py   the manifests, and their options
+worker.py       whether the app needs a worker
 services.py     the servers that run beside each replica, such as the web server
 templates/      the templates, in which @name is a placeholder
 Containerfile   the image; it needs no filling in, so it also builds from a clone

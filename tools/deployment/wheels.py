@@ -24,7 +24,7 @@ from pathlib import Path
 from . import cross
 from .pythons import ROOT, find_python, supported_versions
 
-EXTRAS = ("age", "s3", "prometheus", "web")
+EXTRAS = ("age", "s3", "prometheus", "web", "webhooks")
 COMPILED = "posix-ipc"
 """The dependency that publishes no wheels for the newest Pythons."""
 

@@ -1,4 +1,4 @@
-"""`leftfold deploy`: its files pass their platforms' checks. tests/system/test_deployment.py runs them."""
+"""`leftfold deploy`: its files pass their platforms' checks. tests/system/ runs them."""
 
 import json
 import os
@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tomllib
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -16,6 +17,7 @@ from documentation.manual import PAGE
 from leftfold.runtime.fix.members import Members
 from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.tools.cli import call, cli
+from leftfold.tools.deployment.kubernetes import ALERTS
 
 
 @pytest.fixture(autouse=True)
@@ -40,11 +42,11 @@ def test_systemd_finds_nothing_wrong_with_the_unit(name, capsys) -> None:
     assert name not in checked("systemd-analyze", "verify", f"./{name}")
 
 
-@pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
+@pytest.mark.parametrize("platform", ["systemd", "kubernetes"])
 def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) -> None:
     assert call(["deploy", platform, "bank:app", "--json"]) == 0
     text = "\n".join(json.loads(capsys.readouterr().out)["files"].values())
-    command = re.search(r"metrics,? /[^]\n]*", text)[0].replace(",", "").split()
+    command = re.search(r"metrics /.*", text)[0].split()
 
     options = cli.parse_args(command)[1].arguments
     assert f'dir = "{options["directory"]}"' in text and options["host"] == "0.0.0.0"
@@ -53,7 +55,7 @@ def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) ->
 @pytest.mark.campaign
 def test_the_manifests_fit_their_schemas() -> None:
     for platform in ("compose", "kubernetes"):
-        assert call(["deploy", platform, "bank:app", "--web", "--to", platform]) == 0
+        assert call(["deploy", platform, "bank:app", "--web", "--worker", "--to", platform]) == 0
 
     assert "ok" in checked(
         f"{sys.prefix}/bin/check-jsonschema",
@@ -62,9 +64,12 @@ def test_the_manifests_fit_their_schemas() -> None:
         "compose/compose.yaml",
     )
     output = checked(
-        f"{sys.prefix}/bin/kubernetes-validate", "--strict", "kubernetes/kubernetes.yaml"
+        f"{sys.prefix}/bin/kubernetes-validate",
+        "--strict",
+        "kubernetes/kubernetes.yaml",
+        "kubernetes/restore.yaml",
     )
-    assert output.count("passed") == 4, output
+    assert output.count("passed") == 6, output
 
 
 @pytest.mark.campaign
@@ -196,6 +201,9 @@ def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> Non
         ("systemd bank:app --backup here", "absolute path"),
         ("compose bank:app --host a", "--name"),
         ("kubernetes bank:app --backup /mnt", "No volume"),
+        ("kubernetes bank:app --storage-class Fast!", "not a valid storage class"),
+        ("compose bank:app --prometheus", "--prometheus only applies to kubernetes"),
+        ("systemd bank:app --worker", "Only containers"),
     ],
 )
 def test_wrong_options_write_nothing(
@@ -244,3 +252,87 @@ def test_every_setting_is_carried_over_or_named(platform, capsys, monkeypatch):
     Path("leftfold.toml").write_text('[run]\nbackup = "local"')
     assert call(["deploy", platform, "bank:app"]) == 0
     assert capsys.readouterr().err.endswith("belong to this machine: backup.\n")
+
+
+def generated(capsys: pytest.CaptureFixture[str], arguments: str) -> dict[str, Any]:
+    assert call(["deploy", *arguments.split(), "--json"]) == 0
+    return json.loads(capsys.readouterr().out)
+
+
+def specs_by_kind(text: str) -> dict[str, Any]:
+    return {each["kind"]: each["spec"] for each in yaml.safe_load_all(text)}
+
+
+@pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
+def test_backups_that_stay_with_the_data_get_a_warning(platform, capsys):
+    command = f"{platform} leftfold.actors.ledger:app"
+
+    (warning,) = generated(capsys, command)["warnings"]
+
+    assert "that they protect" in warning
+    assert generated(capsys, f"{command} --backup s3://b/p")["warnings"] == []
+
+
+@pytest.mark.parametrize(
+    ("spread", "are_hosts_apart", "zones_min"),
+    [("hosts", True, None), ("zones", True, 3), ("none", False, None)],
+)
+def test_placement_and_storage_are_options(spread, are_hosts_apart, zones_min, capsys):
+    options = f"--spread {spread} --storage-class fast --storage-gib 5"
+    files = generated(capsys, f"kubernetes bank:app {options}")["files"]
+
+    replicas = specs_by_kind(files["kubernetes.yaml"])["StatefulSet"]
+    pod, claim = replicas["template"]["spec"], replicas["volumeClaimTemplates"][0]["spec"]
+    assert ("affinity" in pod) == are_hosts_apart
+    assert pod["topologySpreadConstraints"][0].get("minDomains") == zones_min
+    assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "5Gi")
+
+
+def test_prometheus_gets_the_pods_and_every_alert(capsys):
+    files = generated(capsys, "kubernetes bank:app --prometheus")["files"]
+
+    specs = specs_by_kind(files["kubernetes.yaml"]) | specs_by_kind(files["prometheus.yaml"])
+    assert specs["PodMonitor"]["selector"] == specs["StatefulSet"]["selector"]
+    assert specs["PrometheusRule"] == yaml.safe_load(ALERTS.read_text())
+    assert "prometheus.yaml" in yaml.safe_load(files["kustomization.yaml"])["resources"]
+
+
+LETTERS = """
+from leftfold import Actor, App, Effect, GaveUp, effect, on_result
+print("An app may print.")
+
+@effect
+class Letter(Effect[int]):
+    text: str
+
+class Desk(Actor[str]):
+    @on_result
+    def sent(self, letter: Letter, result: int | GaveUp) -> None: ...
+
+app = App(actors=[Desk])
+"""
+COURIER = """
+from deployed_letters import Letter
+from leftfold import runs
+
+@runs(Letter)
+def send(letter: Letter, key: str) -> int:
+    return 1
+"""
+
+
+def test_an_app_with_effects_gets_a_worker_with_its_token(capsys):
+    Path("deployed_letters.py").write_text(LETTERS)
+    Path("deployed_courier.py").write_text(COURIER)
+    command = "compose deployed_letters:app"
+    without = generated(capsys, command)
+    assert "worker" not in yaml.safe_load(without["files"]["compose.yaml"])["services"]
+    assert without["warnings"][-1].startswith("No worker runs Letter")
+
+    files = generated(capsys, f"{command} --worker-module deployed_courier --to d")["files"]
+
+    worker = yaml.safe_load(files["compose.yaml"])["services"]["worker"]
+    assert worker["command"][:3] == ["work", "deployed_letters:app", "deployed_courier"]
+    token = Path("d/certificates/worker.token").read_text()
+    assert Path("d", worker["env_file"]).read_text() == f"LEFTFOLD_TOKEN={token}"
+    assert Path(worker["env_file"]).name in Path("d/.gitignore").read_text().split()

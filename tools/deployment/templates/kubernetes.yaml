@@ -38,10 +38,12 @@ spec:
       app.kubernetes.io/name: "@name"
   template:
     metadata:
+      annotations:
+        kubectl.kubernetes.io/default-container: replica
       labels:
         app.kubernetes.io/name: "@name"
     spec:
-      # 10 s for the commands that were accepted, and 600 s for a snapshot.
+      # 5 s for preStop, 10 s for the commands that were accepted, and 600 s for a snapshot.
       terminationGracePeriodSeconds: 630
       # The metrics container looks at the replica's processes to see whether they run.
       shareProcessNamespace: true
@@ -52,12 +54,12 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
+@{anti_affinity}      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          @zone_rule
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: "@name"
@@ -70,8 +72,8 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             - {name: LEFTFOLD_CONFIG, value: /etc/leftfold/leftfold.toml}
             - {name: LEFTFOLD_PEER_ADDRESS, value: "$(POD).@domain:7800"}
-            - {name: LEFTFOLD_TLS_CERTIFICATE, value: "/etc/leftfold/$(POD).@domain.pem"}
-            - {name: LEFTFOLD_TLS_KEY, value: "/etc/leftfold/$(POD).@domain.key"}
+            - {name: LEFTFOLD_TLS_CERTIFICATE, value: /etc/tls/replica.pem}
+            - {name: LEFTFOLD_TLS_KEY, value: /etc/tls/replica.key}
             - {name: TMPDIR, value: /data}
           # For the S3 credentials.
           envFrom:
@@ -80,6 +82,11 @@ spec:
             - {name: clients, containerPort: 7700}
             - {name: replicas, containerPort: 7800}
             - {name: health, containerPort: 8080}
+          # Services and ingresses learn only after a moment that a pod is stopping.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
+          terminationMessagePolicy: FallbackToLogsOnError
           startupProbe:
             httpGet: {path: /livez, port: health}
             periodSeconds: 2
@@ -106,9 +113,17 @@ spec:
             - {name: data, mountPath: /data}
             - {name: settings, mountPath: /etc/leftfold, readOnly: true}
             - {name: shm, mountPath: /dev/shm}
+            # Only this pod's key. Kubernetes does not update such a mount while the pod runs.
+            - {name: keys, mountPath: /etc/tls/replica.pem, subPathExpr: "$(POD).@domain.pem"}
+            - {name: keys, mountPath: /etc/tls/replica.key, subPathExpr: "$(POD).@domain.key"}
         - name: metrics
           image: @image
-          args: [metrics, /data/replica, --host, 0.0.0.0]
+          command:
+            - sh
+            - -c
+            - |
+              until [ -d /data/replica ]; do sleep 1; done
+              exec leftfold metrics /data/replica --host 0.0.0.0
           ports:
             - {name: metrics, containerPort: 9464}
           resources:
@@ -127,6 +142,8 @@ spec:
             sources:
               - configMap: {name: "@name"}
               - secret: {name: "@name"}
+        - name: keys
+          secret: {secretName: "@name-keys", defaultMode: 288}
         - name: shm
           emptyDir: {medium: Memory, sizeLimit: 128Mi}
   volumeClaimTemplates:
@@ -134,5 +151,6 @@ spec:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
+        @storage_class
         resources:
-          requests: {storage: 30Gi}
+          requests: {storage: @storage}

@@ -1,0 +1,103 @@
+"""The files for `kubectl apply -k`: a StatefulSet with what it needs, a worker, and monitoring."""
+
+import json
+import re
+import textwrap
+from math import ceil
+from typing import Literal
+
+from attrs import evolve, frozen
+
+from ...runtime.errors import OperatorError
+from .files import HERE, Deployment
+from .services import FIX_MEMBERS
+
+Spread = Literal["hosts", "zones", "none"]
+POD_MEMORY_GIB = 1
+STATE_COPIES, OTHER_PROCESSES_MIB = 3, 512
+"""What a pod needs: see templates/kubernetes.yaml."""
+STORAGE_GIB = 30
+ALERTS = HERE.parent / "metrics/alerts.yml"
+PREFER_ZONES = "whenUnsatisfiable: ScheduleAnyway"
+REQUIRE_ZONES = "whenUnsatisfiable: DoNotSchedule\n          minDomains: 3"
+DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
+
+
+@frozen(kw_only=True)
+class KubernetesOptions:
+    """The options of `leftfold deploy` that only Kubernetes has."""
+
+    image: str = ""
+    namespace: str = "default"
+    spread: Spread = "hosts"
+    storage_class: str = ""
+    storage_gib: int = STORAGE_GIB
+    prometheus: bool = False
+
+    def __attrs_post_init__(self) -> None:
+        advice = "use lowercase letters, digits and hyphens"
+        if not DNS_LABEL.fullmatch(self.namespace):
+            raise OperatorError(f"{self.namespace!r} is not a valid namespace: {advice}.")
+        if self.storage_class and not all(map(DNS_LABEL.fullmatch, self.storage_class.split("."))):
+            raise OperatorError(f"{self.storage_class!r} is not a valid storage class: {advice}.")
+
+
+def kubernetes_files(deployment: Deployment, options: KubernetesOptions) -> dict[str, str]:
+    """The text of each file, by path."""
+    settings = {"memory-max-gib": POD_MEMORY_GIB, **deployment.run_settings}
+    deployment = evolve(deployment, run_settings=settings)
+    fill, image = deployment.fill, json.dumps(options.image or f"{deployment.name}:1")
+    objects = _replicas(deployment, options, image)
+    for service in deployment.services:
+        objects += fill("kubernetes-service.yaml", service=service.name, port=str(service.port))
+    if deployment.worker:
+        arguments = json.dumps(deployment.worker_arguments)
+        objects += fill("kubernetes-worker.yaml", image=image, arguments=arguments)
+    resources = {"kubernetes.yaml": objects}
+    if options.prometheus:
+        rules = textwrap.indent(ALERTS.read_text().rstrip(), "  ")
+        resources["prometheus.yaml"] = fill("kubernetes-prometheus.yaml", rules=rules)
+    return {
+        **deployment.container_files("/data/backups"),
+        **resources,
+        "restore.yaml": fill("kubernetes-restore.yaml", image=image, namespace=options.namespace),
+        "kustomization.yaml": fill(
+            "kustomization.yaml",
+            namespace=options.namespace,
+            resources=json.dumps(list(resources)),
+            secrets=_secrets(deployment),
+        ),
+    }
+
+
+def _replicas(deployment: Deployment, options: KubernetesOptions, image: str) -> str:
+    state_mib = 1024 * deployment.run_settings["memory-max-gib"]
+    storage_class = "# Without a storageClassName, the volumes have the default class."
+    if options.storage_class:
+        storage_class = f'storageClassName: "{options.storage_class}"'
+    anti_affinity = deployment.fill("kubernetes-anti-affinity.yaml")
+    return deployment.fill(
+        "kubernetes.yaml",
+        image=image,
+        domain=deployment.hosts[0].partition(".")[2],
+        memory=f"{ceil(STATE_COPIES * state_mib) + OTHER_PROCESSES_MIB}Mi",
+        anti_affinity="" if options.spread == "none" else anti_affinity,
+        zone_rule=REQUIRE_ZONES if options.spread == "zones" else PREFER_ZONES,
+        storage=f"{options.storage_gib}Gi",
+        storage_class=storage_class,
+    )
+
+
+def _secrets(deployment: Deployment) -> str:
+    name = deployment.name
+    keys = [f"{host}.{kind}" for host in deployment.all_hosts for kind in ("pem", "key")]
+    secrets = {name: ["ca.pem", "tokens"], f"{name}-keys": keys}
+    if deployment.has_fix:
+        secrets[name].append(FIX_MEMBERS)
+    if deployment.worker:
+        secrets[f"{name}-worker"] = ["ca.pem", "worker.token"]
+    lines: list[str] = []
+    for secret, files in secrets.items():
+        lines += [f'  - name: "{secret}"', "    files:"]
+        lines += [f"      - certificates/{file}" for file in files]
+    return "\n".join(lines)

@@ -1,0 +1,32 @@
+"""The files for systemd: the units of a replica and its metrics, and each machine's settings."""
+
+from ...runtime.replica.host_address import address_text
+from .files import Deployment
+
+JOINING = """\
+# To replace a lost replica with an empty one (`leftfold members` shows the lost one's id):
+# join = {addresses}
+# replace = 2"""
+
+
+def systemd_files(deployment: Deployment) -> dict[str, str]:
+    """The text of each file, by path."""
+    name = deployment.name
+    writable = "# A folder for backups outside of the state directory needs ReadWritePaths=."
+    if deployment.backup.startswith("/"):
+        writable = f"ReadWritePaths=-{deployment.backup}"
+    files = {
+        f"{name}.service": deployment.fill("unit.service", writable=writable),
+        f"{name}-metrics.service": deployment.fill("metrics.service", any_host=deployment.any_host),
+    }
+    state = f"/var/lib/{name}"
+    for host in deployment.hosts:
+        per_host = (
+            f'\n# This machine.\npeer-address = "{address_text((host, 7800))}"\n'
+            f'tls-certificate = "{host}.pem"\ntls-key = "{host}.key"'
+        )
+        settings = deployment.settings(f"{state}/data", f"{state}/backups", per_host, JOINING)
+        for service in deployment.services:
+            settings += service.section(f"/opt/{name}", state, in_container=False)
+        files[f"{host}/leftfold.toml"] = settings
+    return files
