@@ -56,7 +56,6 @@ MAY_SKIP_ON_CI = {
     "test_three_machines_by_the_manual": "needs namespaces, a bridge and permission to mount",
     "test_a_web_server_a_replacement_and_quorum_loss": "the same",
     "test_all_machines_get_new_addresses": "the same",
-    "test_three_containers_as_their_files_describe_them": "the same",
     "test_jspurefix_logs_on_and_trades": "needs the npm registry",
     "test_a_react_app_is_checked_built_and_run": "needs the npm registry, and Node.js 18",
     "test_the_react_project_passes_its_tests_and_its_type_check": "the same",

@@ -52,7 +52,7 @@ ELSEWHERE = {
     r"browsers: (<!--|const |await |lamp\.)": "system/test_browsers_guide.py::test_",
     r"browsers: import ": "runtime/web/script/test_npm_package.py::test_the_component_of_the_guide",
     r"(README|deploy): pip install": "project/test_installation.py::test_an_installation",
-    r"containers: (docker|kubectl|cd deploy)": "system/test_containers.py::test_",
+    r"containers: (?!leftfold deploy)": "system/test_containers.py::test_",
     r"(browsers|membership|security): .*(bank-1:7[78]00|TOKEN=)": (
         "system/test_deployment.py::test_a_web_server_a_replacement_and_quorum_loss"
     ),

@@ -1,171 +1,297 @@
-"""The commands of docs/operations/containers.md work with a real container engine and API server.
+"""The runbooks of docs/operations/containers.md work as written, under real engines and a counted load.
 
-They need `docker` with Compose. The Kubernetes test also needs `docker-registry`, `etcd`,
-`kube-apiserver` and `kubectl`, and never touches the user's own cluster. Its API server has no
-nodes, so test_deployment.py is the one that runs what the pods would run.
+The engines run in a rig (tests/support/container_rig/). The tests of one platform share a deployment,
+and each leaves it with three ready replicas of the first release.
 """
 
 import contextlib
 import json
 import os
 import re
-import resource
-import secrets
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from documentation.manual import PAGE, readme_file, steps_of
+from attrs import frozen
+from container_rig.docker import add_compiler, start_docker
+from container_rig.kubernetes import kill_node, start_kubernetes
+from container_rig.load import Load
+from container_rig.namespaces import Rig, eventually, running_rig
+from documentation.manual import PAGE
 from paths import ROOT
-from processes.replica import DEADLINE_S, wait_until
 
-from leftfold.tools.replicas.local_cluster import free_ports
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
-
-
-def shell(command: str) -> str:
-    return subprocess.check_output(command, shell=True, text=True)
+PROJECT = ROOT / "tests/support/container_rig/project"
+RELEASE, BROKEN_IMAGE = "A release and its rollback", "An image that does not start"
+FIVE, RESTORE, OPERATOR = "Five replicas, and back", "A restore", "An operator's command"
+MISTAKE = "forgotten_name"
 
 
-def succeeds(command: str) -> bool:
-    return subprocess.run(command, shell=True, capture_output=True, check=False).returncode == 0
+def runbook(section: str, heading: str = "", block: int = 0) -> list[str]:
+    """The commands of one block of the page."""
+    text = PAGE["containers"].read_text().partition(f"\n## {section}\n")[2]
+    if heading:
+        text = text.partition(f"\n### {heading}\n")[2]
+    return re.findall(r"```sh\n(.*?)```", text, re.DOTALL)[block].splitlines()
 
 
-def manual(first: str, count: int) -> list[str]:
-    """`count` commands of the page, from the one that starts with `first`."""
-    commands = [step.text for step in steps_of(PAGE["containers"])]
-    start = next(index for index, command in enumerate(commands) if command.startswith(first))
-    return commands[start : start + count]
+@frozen
+class Site:
+    """A deployment, whose folder is the current directory."""
+
+    platform: str
+    rig: Rig
+    load: Load
+
+    def follow(self, heading: str, block: int = 0) -> str:
+        return "".join(map(self.rig.shell, runbook(self.platform, heading, block)))
+
+    def wait_for_voters(self, count: int) -> None:
+        (members,) = runbook(self.platform, OPERATOR)
+
+        def are_all_there() -> bool:
+            result = self.rig.run(f"{members} --json")
+            listed = [] if result.returncode else json.loads(result.stdout)["members"]
+            return [(each["kind"], each["heard"]) for each in listed] == [("voter", True)] * count
+
+        eventually(are_all_there, f"the cluster has {count} voters")
+
+    def wait_for_certificate(self, address: str, host: str) -> None:
+        show = f"openssl s_client -connect {address}:7700"
+        self.rig.wait_for(show, Path(f"certificates/{host}.pem").read_text())
+
+
+def write_release(value: object) -> None:
+    source = (PROJECT / "bank.py").read_text()
+    Path("../bank.py").write_text(source.replace("RELEASE = 1", f"RELEASE = {value}"))
 
 
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    if not succeeds("docker info && docker compose version"):
-        pytest.skip("this test needs a container engine and Compose")
     directory = tmp_path_factory.mktemp("clone")
     subprocess.run(["git", "clone", "--quiet", ROOT, directory], check=True)
     return directory
 
 
-@pytest.fixture(scope="module")
-def wheels(clone: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    directory = tmp_path_factory.mktemp("dist")
-    subprocess.run(["make", "-C", clone, "wheel", f"DIST={directory}"], check=True)
-    return directory
+@pytest.fixture(scope="class")
+def rig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
+    with running_rig(tmp_path_factory.mktemp("rig")) as rig:
+        start_docker(rig)
+        yield rig
 
 
-@pytest.fixture
-def bank(wheels: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Work in the directory of an application."""
-    shutil.copytree(wheels, tmp_path / "bank/dist")
-    monkeypatch.chdir(tmp_path / "bank")
-    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-    Path("bank.py").write_text(readme_file("bank.py"))
+@pytest.fixture(scope="class")
+def wheels(rig: Rig, clone: Path) -> Path:
+    """Those in LEFTFOLD_WHEELS, or else new ones, once it is clear that the rig can run."""
+    folder = Path(os.environ.get("LEFTFOLD_WHEELS", clone.with_name("wheels"))).absolute()
+    if not folder.exists():
+        subprocess.run(["make", "-C", clone, "wheel", f"DIST={folder}"], check=True)
+    return folder
 
 
-def test_the_image_of_a_clone_runs_the_demo(clone: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(clone)
-    build, run = manual("docker build", 2)
-    image = f"leftfold-{secrets.token_hex(4)}"
-    shell(build.replace("-t leftfold", f"-t {image}"))
-    try:
-        output = shell(run.replace("leftfold", image))
-    finally:
-        shell(f"docker rmi {image}")
-
-    assert re.search(r"^same +the whole state", output, re.MULTILINE)
+@pytest.fixture(scope="class")
+def project(rig: Rig, wheels: Path) -> Iterator[Path]:
+    folder = rig.directory / "bank"
+    shutil.copytree(PROJECT, folder)
+    shutil.copytree(wheels, folder / "dist")
+    (folder / "leftfold.toml").write_text("[web]\n")
+    (folder / "requirements.txt").write_text("attrs\n")
+    with contextlib.chdir(folder):
+        yield folder
 
 
-@pytest.mark.usefixtures("bank")
-def test_compose_runs_three_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
-    deploy, enter, up, status = manual("leftfold deploy compose", 4)
-    monkeypatch.setenv("COMPOSE_PROJECT_NAME", f"bank-{secrets.token_hex(4)}")
-    shell(deploy)
-    if resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 65_536:
-        # An engine that shares this process's limits cannot grant a container more files.
-        compose = Path("deploy/compose.yaml")
-        compose.write_text(re.sub(r" *ulimits:\s+nofile: 65536\n", "", compose.read_text()))
-    authority, token = (
-        Path("deploy/certificates", name).read_text().strip() for name in ("ca.pem", "token")
-    )
-    client = f"open('/dev/shm/ca.pem', 'w').write({authority!r})\n" + readme_file("client.py")
-    client = client.replace(
-        '"127.0.0.1:7700"', f"'bank-2:7700', authority='/dev/shm/ca.pem', token={token!r}"
-    )
-    try:
-        shell(f"{enter}; {up}")
-        wait_until(lambda: succeeds(f"{enter}; {status}"), "the replica serves")
-        python = f"{enter}; docker compose exec -T bank-1 python"
-        assert subprocess.check_output(python, shell=True, text=True, input=client) == "70\n"
-    finally:
-        cleanup = f"{enter}; docker compose logs; docker compose down --volumes --rmi local"
-        subprocess.run(cleanup, shell=True, check=False)
+class TestClone:
+    def test_its_image_runs_the_demo(self, rig: Rig, wheels: Path, clone: Path) -> None:
+        add_compiler(rig, wheels)
+        with contextlib.chdir(clone):
+            output = rig.shell("\n".join(runbook("The image")))
+
+        assert re.search(r"^same +the whole state", output, re.MULTILINE)
 
 
-@pytest.fixture
-def registry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """The address of a private image registry; `kubectl` talks to a private API server."""
-    for program in ("docker-registry", "etcd", "kube-apiserver", "kubectl"):
-        if shutil.which(program) is None:
-            pytest.skip(f"this test needs {program}")
-    images, etcd, peers, api = (f"127.0.0.1:{port}" for port in free_ports("127.0.0.1", 4))
-    token = secrets.token_hex()
-    files = {
-        "registry.json": {
-            "version": 0.1,
-            "storage": {"filesystem": {"rootdirectory": "images"}},
-            "http": {"addr": images},
-        },
-        "kubeconfig": {
-            "clusters": [
-                {
-                    "name": "test",
-                    "cluster": {"server": f"https://{api}", "insecure-skip-tls-verify": True},
-                }
-            ],
-            "users": [{"name": "test", "user": {"token": token}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-            "current-context": "test",
-        },
+@pytest.fixture(scope="class")
+def compose(rig: Rig, project: Path) -> Iterator[Site]:
+    rig.shell("\n".join(runbook("Compose")))
+    os.chdir("deploy")
+    rig.shell("docker tag bank:latest client")
+    client = """docker run --rm -i --network bank_default --user root --entrypoint python \
+        -v $PWD/certificates:/app/certificates:ro client \
+        count.py client bank-1:7700,bank-2:7700,bank-3:7700"""
+    yield Site("Compose", rig, Load(rig, {"client": client}))
+    rig.run(f"docker compose logs >{rig.directory}/compose.log")
+
+
+def inspect(rig: Rig, name: str, template: str) -> str:
+    return rig.shell(f"docker inspect --format '{template}' {name}").strip()
+
+
+def address_of(rig: Rig, service: str) -> str:
+    network = ".NetworkSettings.Networks.bank_default"
+    return inspect(rig, f"bank-{service}-1", "{{" + network + ".IPAddress}}")
+
+
+class TestCompose:
+    def test_an_operators_command(self, compose: Site) -> None:
+        with compose.load.running():
+            assert compose.follow(OPERATOR).count("voter") == 3
+
+    def test_a_release_and_its_rollback(self, compose: Site, rig: Rig) -> None:
+        with compose.load.running():
+            write_release(2)
+            compose.follow(RELEASE)
+            compose.load.wait_for_release(2)
+            compose.follow(RELEASE, 1)
+            compose.load.wait_for_release(1)
+
+        layers = inspect(rig, "bank:latest bank:previous", "{{json .RootFS.Layers}}")
+        old, new = map(json.loads, layers.splitlines())
+        assert old[:-1] == new[:-1] and old[-1] != new[-1]
+        assert rig.shell("docker compose exec bank-1 ls dist") == ""
+
+    def test_an_image_that_does_not_start(self, compose: Site, rig: Rig) -> None:
+        others = inspect(rig, "bank-bank-{2,3}-1", "{{.State.StartedAt}}")
+        with compose.load.running():
+            write_release(MISTAKE)
+            for _ in range(2):
+                failure = rig.run(*runbook("Compose", RELEASE))
+                assert failure.returncode == 1 and MISTAKE in failure.stderr
+            assert inspect(rig, "bank-bank-{2,3}-1", "{{.State.StartedAt}}") == others
+            compose.follow(BROKEN_IMAGE)
+            compose.wait_for_voters(3)
+
+    def test_the_metrics_return_with_their_replica(self, compose: Site, rig: Rig) -> None:
+        with compose.load.running():
+            rig.shell("docker stop bank-bank-1-1; docker compose start bank-1")
+            rig.wait_for(f"curl -sS {address_of(rig, 'bank-1')}:9464/metrics", "leftfold_ready 1")
+
+    def test_a_lost_volume(self, compose: Site, rig: Rig) -> None:
+        with compose.load.running():
+            rig.shell("docker compose kill bank-2")
+            compose.follow("A lost volume")
+            compose.wait_for_voters(3)
+
+    def test_five_replicas_and_back(self, compose: Site) -> None:
+        with compose.load.running():
+            compose.follow(FIVE)
+            compose.wait_for_voters(5)
+            compose.follow("A lost volume")  # With `join`, the replica gets a new id.
+            compose.wait_for_voters(5)
+            compose.follow(FIVE, 1)
+            compose.wait_for_voters(3)
+
+    def test_new_certificates(self, compose: Site, rig: Rig) -> None:
+        with compose.load.running():
+            compose.follow("New certificates")
+            for host in ("bank-1", "bank-2", "bank-3"):
+                compose.wait_for_certificate(address_of(rig, host), host)
+
+    def test_a_restore(self, compose: Site) -> None:
+        restore(compose)
+
+
+def restore(site: Site) -> None:
+    """The counts go on from the backup, although the old cluster has counted further."""
+    with site.load.running():
+        site.wait_for_voters(3)
+    site.follow(RESTORE)
+    assert site.rig.shell(site.load.commands["client"])
+    site.follow(RESTORE, 1)
+    site.follow(RESTORE, 2)
+    with site.load.running():
+        site.wait_for_voters(3)
+
+
+@pytest.fixture(scope="class")
+def kubernetes(rig: Rig, project: Path) -> Iterator[Site]:
+    if shutil.which("node") is None:
+        pytest.skip("this test needs Node.js")
+    start_kubernetes(rig)
+    rig.shell("\n".join(runbook("Kubernetes")))
+    os.chdir("deploy")
+    replicas = ",".join(f"bank-{number}.bank.default.svc:7700" for number in range(3))
+    web, script = "bank-web.default.svc:8000", ROOT / "runtime/web/script/leftfold.js"
+    clients = {
+        "client": f"python {PROJECT}/count.py client {replicas}",
+        "http": f"python {PROJECT}/count.py http http://{web}",
+        "page": f"node --experimental-websocket {PROJECT}/page.mjs {script} ws://{web}/leftfold",
     }
-    for name, content in files.items():
-        (tmp_path / name).write_text(json.dumps(content))
-    (tmp_path / "tokens").write_text(f"{token},test,test,system:masters\n")
-    shell(f"openssl genrsa -out {tmp_path}/accounts.key")
-    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
-    monkeypatch.setenv("KUBECACHEDIR", str(tmp_path / "cache"))
-    servers = [
-        "docker-registry serve registry.json",
-        f"""etcd --listen-client-urls http://{etcd} --advertise-client-urls http://{etcd}
-            --listen-peer-urls http://{peers}""",
-        f"""kube-apiserver --etcd-servers http://{etcd} --bind-address 127.0.0.1
-            --secure-port {api.partition(":")[2]} --advertise-address 127.0.0.1
-            --endpoint-reconciler-type none --cert-dir . --token-auth-file tokens
-            --service-account-issuer test --service-account-key-file accounts.key
-            --service-account-signing-key-file accounts.key""",
-    ]
-    with contextlib.ExitStack() as stack:
-        log = stack.enter_context((tmp_path / "servers.log").open("wb"))
-        for command in servers:
-            server = subprocess.Popen(command.split(), cwd=tmp_path, stdout=log, stderr=log)
-            stack.callback(server.wait, DEADLINE_S)
-            stack.callback(server.kill)
-        wait_until(lambda: succeeds("kubectl get namespace default"), "the API server")
-        yield images
+    yield Site("Kubernetes", rig, Load(rig, clients))
+    logs = "kubectl logs --prefix --tail -1 -l app.kubernetes.io/name"
+    rig.run(f"(kubectl get pods,events; {logs}) >{rig.directory}/pods.log")
 
 
-@pytest.mark.usefixtures("bank")
-def test_kubernetes_accepts_the_manifests(registry: str) -> None:
-    for command in manual("leftfold deploy kubernetes", 4):
-        shell(command.replace("registry.example", registry))
+def node_of(rig: Rig, pod: str) -> str:
+    return rig.shell(f"kubectl get pod {pod} -o jsonpath={{.spec.nodeName}}")
 
-    stateful_set = json.loads(shell("kubectl get statefulset bank --output json"))["spec"]
-    container, _ = stateful_set["template"]["spec"]["containers"]
-    assert (stateful_set["replicas"], container["image"]) == (3, f"{registry}/bank:1")
-    shell(f"docker rmi {container['image']}")
-    shell(f"docker run --rm --entrypoint python {container['image']} -c 'import bank'")
-    shell(f"docker rmi {container['image']}")
+
+class TestKubernetes:
+    def test_an_operators_command(self, kubernetes: Site, rig: Rig) -> None:
+        with kubernetes.load.running():
+            assert kubernetes.follow(OPERATOR).count("voter") == 3
+        rig.wait_for("curl -sS bank-0.bank.default.svc:9464/metrics", "leftfold_ready 1")
+
+    def test_a_pod_has_only_its_own_key(self, kubernetes: Site, rig: Rig) -> None:
+        files = rig.shell("kubectl exec bank-1 -- sh -c 'cat /etc/leftfold/* /etc/tls/*'")
+
+        keys = [key.stem for key in Path("certificates").glob("*.key") if key.read_text() in files]
+        assert keys == ["bank-1.bank.default.svc"]
+
+    def test_a_release_and_its_rollback(self, kubernetes: Site) -> None:
+        with kubernetes.load.running():
+            write_release(2)
+            kubernetes.follow(RELEASE)
+            kubernetes.load.wait_for_release(2)
+            kubernetes.follow(RELEASE, 1)
+            kubernetes.load.wait_for_release(1)
+
+    def test_an_image_that_does_not_start(self, kubernetes: Site, rig: Rig) -> None:
+        *release, _wait, _check = runbook("Kubernetes", RELEASE)
+        with kubernetes.load.running():
+            write_release(MISTAKE)
+            rig.shell("\n".join(release).replace("bank:2", "bank:3"))
+            rig.wait_for("kubectl describe pod bank-2", MISTAKE)
+            kubernetes.follow(BROKEN_IMAGE)
+            kubernetes.wait_for_voters(3)
+
+    def test_a_drained_pod_waits_for_a_node_of_its_own(self, kubernetes: Site, rig: Rig) -> None:
+        drained, *others = (node_of(rig, f"bank-{number}") for number in range(3))
+        with kubernetes.load.running():
+            rig.shell("kubectl cordon -l kubernetes.io/hostname")
+            rig.shell(f"kubectl uncordon {' '.join(others)}")
+            # Otherwise its local volume would be enough to keep it from the other nodes.
+            rig.shell("kubectl delete pvc data-bank-0 --wait=false")
+            rig.shell(f"kubectl drain {drained}")
+            rig.wait_for("kubectl describe pod bank-0", "2 node(s) didn't match pod anti-affinity")
+            rig.shell("kubectl uncordon -l kubernetes.io/hostname")
+            rig.shell("kubectl rollout status statefulset/bank")
+
+        assert node_of(rig, "bank-0") not in others
+
+    def test_five_replicas_and_back(self, kubernetes: Site, rig: Rig) -> None:
+        with kubernetes.load.running():
+            rig.shell("kubectl scale statefulset/bank --replicas 4")
+            rig.wait_for("kubectl describe pod bank-3", "set `join` in the config file")
+            rig.shell("kubectl scale statefulset/bank --replicas 3")
+            kubernetes.follow(FIVE)
+            kubernetes.wait_for_voters(5)
+            kubernetes.follow(FIVE, 1)
+            kubernetes.wait_for_voters(3)
+
+    def test_a_dead_node(self, kubernetes: Site, rig: Rig) -> None:
+        # The service sends HTTP requests to a dead pod until Kubernetes notices.
+        with kubernetes.load.running("client", "page"):
+            kill_node(rig, node_of(rig, "bank-1"))
+            kubernetes.follow("A dead node")
+            kubernetes.wait_for_voters(3)
+
+    def test_new_certificates(self, kubernetes: Site) -> None:
+        with kubernetes.load.running():
+            kubernetes.follow("New certificates")
+            for host in (f"bank-{number}.bank.default.svc" for number in range(3)):
+                kubernetes.wait_for_certificate(host, host)
+
+    def test_a_restore(self, kubernetes: Site) -> None:
+        restore(kubernetes)

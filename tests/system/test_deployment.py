@@ -1,8 +1,7 @@
-"""What `leftfold deploy` writes serves on three machines, by the commands of the manual, and in
-three containers.
+"""What `leftfold deploy` writes serves on three machines, by the commands of the manual.
 
-Neither systemd nor a container engine runs here: the tests read the unit and the manifests, and start
-what these describe, in namespaces (machines.py).
+systemd does not run here: the tests read the unit, and start what it describes, in namespaces
+(machines.py). test_containers.py runs the files for containers.
 """
 
 import contextlib
@@ -12,7 +11,6 @@ import os
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -20,7 +18,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-import yaml
 from documentation.manual import PAGE, readme_file, replace_words, steps_of
 from faults.machines import INSTALLATION, Machine, Machines, machines
 from paths import ROOT
@@ -264,88 +261,3 @@ def test_all_machines_get_new_addresses(world: Machines, cluster: list[Machine])
     start(moved, [replace_words(command, addresses) for command in commands])
 
     assert move(moved[0], PYTHON, -30, moved[1].address, "/app") == 70
-
-
-Container = tuple[dict[str, str], dict[str, Path], dict[str, Path], str]
-"""Its variables, its read-only mounts, its volumes and its user."""
-
-
-def of_compose(deploy: Path, number: int) -> Container:
-    service = yaml.safe_load((deploy / "compose.yaml").read_text())["services"][
-        f"bank-{number + 1}"
-    ]
-    mounts = [volume.split(":") for volume in service["volumes"]]
-    files = {target: deploy / source for source, target, *options in mounts if options}
-    volumes = {target: deploy / source for source, target, *options in mounts if not options}
-    return service["environment"], files, volumes, service["user"]
-
-
-def of_kubernetes(deploy: Path, number: int) -> Container:
-    *_, stateful_set = yaml.safe_load_all((deploy / "kubernetes.yaml").read_text())
-    generators = yaml.safe_load((deploy / "kustomization.yaml").read_text())
-    pod, name = stateful_set["spec"]["template"]["spec"], f"bank-{number}"
-    container, _ = pod["containers"]
-    variables = {
-        one["name"]: one.get("value", name).replace("$(POD)", name) for one in container["env"]
-    }
-    mounts = {one["name"]: one["mountPath"] for one in container["volumeMounts"]}
-    files = {}
-    for kind in ("configMapGenerator", "secretGenerator"):
-        for path in map(deploy.joinpath, generators[kind][0]["files"]):
-            os.chown(path, 0, pod["securityContext"]["fsGroup"])
-            path.chmod(pod["volumes"][0]["projected"]["defaultMode"])
-            files[f"{mounts['settings']}/{path.name}"] = path
-    user = "{runAsUser}:{runAsGroup}".format_map(pod["securityContext"])
-    return variables, files, {mounts["data"]: deploy / name}, user
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("platform", ["compose", "kubernetes"])
-def test_three_containers_as_their_files_describe_them(
-    platform: str, world: Machines, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """One loses its volume and gets the log again; then all start again, at new addresses."""
-    assert call(["deploy", platform, "bank:app", "--to", "deploy", "--json"]) == 0
-    hosts, deploy = json.loads(capsys.readouterr().out)["hosts"], tmp_path / "deploy"
-    describe = of_compose if platform == "compose" else of_kubernetes
-    for name in ("ca.pem", "token"):
-        (tmp_path / name).write_text((deploy / "certificates" / name).read_text())
-
-    def start_container(number: int, *more: str) -> Machine:
-        variables, files, volumes, user = describe(deploy, number)
-        for volume in volumes.values():
-            volume.mkdir(exist_ok=True)
-            volume.chmod(0o1777)
-        command = [
-            "env",
-            "-C",
-            "/app",
-            *map("=".join, variables.items()),
-            *more,
-            f"{sys.prefix}/bin/leftfold",
-            "run",
-        ]
-        files |= INSTALLATION | {"/app/bank.py": tmp_path / "bank.py"}
-        files |= {f"/client/{name}": tmp_path / name for name in ("ca.pem", "token")}
-        return world.boot(hosts[number], files, volumes, command, user)
-
-    python = f"cd /app; {sys.executable}"
-    running = [start_container(number) for number in range(3)]
-    wait_ready(*running)
-    assert move(running[0], python, 100, hosts[1], "/client") == 100
-
-    running[1].end()
-    shutil.rmtree(describe(deploy, 1)[2]["/data"])
-    running[1] = start_container(1)
-    wait_ready(*running)
-
-    assert [container.end(signal.SIGTERM) for container in running] == [0, 0, 0]
-    running = [
-        start_container(0),
-        start_container(1, "LEFTFOLD_BACKUP_EVERY=5s"),
-        start_container(2),
-    ]
-    wait_ready(*running)
-    assert move(running[0], python, -30, hosts[1], "/client") == 70
-    running[1].wait_for("Backup up to entry")
-    running[1].shell(f"until {sys.prefix}/bin/leftfold status /data/replica; do :; done")
