@@ -117,7 +117,7 @@ def _print_drops(console: Console, report: dict[str, Any]) -> None:
             console.print(f"It drops {drop}, as declared.")
         else:
             console.print(
-                f"warning: It drops {drop}, without a declaration. If you intend that, write "
+                f"warning: It drops {drop}, without a declaration. If that is intended, write "
                 f"{drop.declaration}."
             )
     for problem in report["dropped"]:

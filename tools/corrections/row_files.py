@@ -193,8 +193,8 @@ def _header(names: tuple[str, ...]) -> _Header:
             raise _Mistake(f"remove the spaces around {name.strip()!r}, and around its values")
         if name and columns.setdefault(name, column) != column:
             raise _Mistake(f"there are two columns {name}")
-    # If the actor has a field called `key`, SQL puts an underscore before its own column.
-    key = columns.pop(f"_{KEY}" if f"_{KEY}" in columns else KEY, None)
+    # SQL's own column comes first, and has an underscore if the actor has a field called `key`.
+    key = columns.pop(next((name for name in columns if name in (KEY, f"_{KEY}")), KEY), None)
     if key is None:
         raise _Mistake(
             f"it must name the columns, one of them `{KEY}`, but has {', '.join(columns)}"

@@ -97,6 +97,12 @@ def test_a_dict_is_set_by_its_items_and_not_emptied_with_its_record(fold, plan):
         plan('[{"key": "a", "route": {"city": "Graz"}}]', overwrites=True)
 
 
+@pytest.mark.parametrize(("key", "field"), [("key", "_key"), ("_key", "key")])
+def test_a_field_may_have_the_name_of_the_key(tmp_path, key, field):
+    (row,) = RowFile(tmp_path, f"{key},{field}\na,b\n", is_json=False).rows()
+    assert (row.key, row.cells) == ("a", [(field, "b", None)])
+
+
 def test_an_app_can_forbid_it(tmp_path):
     fold = Folded(App(actors=[Parcel], corrections=False))
     with pytest.raises(Rejected, match="forbids corrections"):

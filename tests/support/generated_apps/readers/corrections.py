@@ -59,7 +59,8 @@ def _places(world, place, type_, value):
 def _check_row(world, actor, key, field, value):
     """`set --from` finds the actor, and reads the cell as the value that the field holds."""
     plain = to_state(world.evaluate(source(value)), _declared(world, field.type))
-    text = json.dumps([{"_key": key_text(key), field.name: plain}])
+    key_column = "_key" if field.name == "key" else "key"
+    text = json.dumps([{key_column: key_text(key), field.name: plain}])
     bulk = operating.plan_rows(world.scenario, actor.name, RowFile(Path("rows.json"), text, True))
     expect("outcomes", dict(bulk.planned), {"already_set": 1})
 

@@ -3,6 +3,11 @@
 import re
 from pathlib import Path
 
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.journal.kept_files import KeptState, create_kept, list_kept
+from leftfold.runtime.protocol.kept_slots import AppRelease
+from leftfold.tools.history.log_reader import open_history
+
 from ..app_source import app_source
 from ..findings import Wrong, expect, pair_in_any_order
 from ..formats import MESSAGES, STATE, parse_json
@@ -178,6 +183,27 @@ def _diff(world):
         leftfold(*arguments, codes=(0, EXIT_DIFFERENT))
     report = _replayed(*arguments, "--json", codes=(0, EXIT_DIFFERENT))["state"]
     _check_differences(model, version, (state, model.history[last][1]), report)
+    if model.version:
+        _check_kept_state(world)
+
+
+def _check_kept_state(world):
+    """The tools show the state from before the upgrade, and what it has done to the actors."""
+    model, directory = world.model, world.directory
+    if world.case.mode == "in-process":  # There is no journal process to keep it.
+        entries = (entry for entry, _ in open_history(directory).build_entries())
+        *_, entry = (entry for entry in entries if entry.kind == EntryKind.UPGRADE)
+        kept = KeptState(AppRelease(entry.index, entry.time_ns, "upgraded", 0), entry.time_ns)
+        create_kept(directory, kept, [*directory.glob("journal/*.log")])
+    if not list_kept(directory):
+        return
+    version, state = [each for each in model.history if each[0] < model.version][-1]
+    _show_state(world, version, state, "--before", "last")
+    report = _replayed("diff", directory, "--release", "last", "--json", codes=(0, EXIT_DIFFERENT))
+    for row in report["changes"]:
+        expect("a deletion", row["change"] == "deleted", False)
+        for example in row["examples"]:
+            expect("an example that differs", repr(example["a"]) != repr(example["b"]), True)
 
 
 @reader("upgrade --check", "upgrade", in_process=0.03, replicas=0.2)
