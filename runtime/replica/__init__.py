@@ -15,6 +15,7 @@ reporting.py        keeps an error in a report from ending its process
 identity.py         the replica's identity and the lock of its directory
 durable_files.py    writes small files atomically and durably
 placement.py        assigns the processes to cores
+cgroups.py          reads the limits on CPU time and memory
 memory_use.py       how much memory the replica uses, and how much it may
 cpu_time.py         tells from a process's CPU time whether it hangs
 clock.py            the wall clock, the monotonic clock and log time

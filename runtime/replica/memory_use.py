@@ -14,15 +14,14 @@ import mmap
 import os
 import re
 import resource
-from collections.abc import Callable, Iterator
-from itertools import product
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
 from attrs import define, field
 
+from .cgroups import CGROUPS, memory_limits, own_membership
 from .config import KIB, MIB
-from .placement import CGROUPS
 
 GIB = 1024 * MIB
 SMALL_LIMIT_BYTES, SHARING_REFRESHES = 4 * GIB, 30
@@ -66,24 +65,6 @@ def shared_bytes_of(pid: int | str) -> int:
     return max(0, sizes_of(pid).resident - int(private[1]) * KIB) if private else 0
 
 
-def cgroup_limits(membership: str, cgroups: Path) -> Iterator[int]:
-    """The memory limits of the cgroups that /proc/self/cgroup lists, and of their parents.
-    `memory.high` counts as one: above it, the kernel slows a process almost to a halt."""
-    for line in membership.splitlines():
-        _, controllers, path = line.split(":", 2)
-        if not controllers:
-            root, names = cgroups, ("memory.max", "memory.high")
-        elif "memory" in controllers.split(","):
-            root, names = cgroups / "memory", ("memory.limit_in_bytes",)
-        else:
-            continue
-        group = Path(path.lstrip("/"))
-        # In a container, only the top level may exist.
-        for level, name in product((group, *group.parents), names):
-            with contextlib.suppress(OSError, ValueError):  # It holds "max" if unlimited.
-                yield int((root / level / name).read_text())
-
-
 def _total(measure: Callable[[str], int], pids: set[str]) -> int:
     total = 0
     for pid in pids:
@@ -110,9 +91,8 @@ class MemoryGauge:
         other processes. Raises OSError if logic is gone."""
         machine = os.sysconf("SC_PHYS_PAGES") * mmap.PAGESIZE, "the machine's memory"
         limits = [(self.configured_bytes, "--memory-max-gib") if self.configured_bytes else machine]
-        with contextlib.suppress(OSError):
-            found = cgroup_limits(Path("/proc/self/cgroup").read_text(), CGROUPS)
-            limits += ((limit, "the cgroup's limit") for limit in found)
+        found = memory_limits(own_membership(), CGROUPS)
+        limits += ((limit, "the cgroup's limit") for limit in found)
         self._resident_limit = min(limits)
         self._rlimits = (
             resource.prlimit(logic, resource.RLIMIT_DATA)[0],

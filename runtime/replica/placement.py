@@ -52,7 +52,7 @@ Placement affects speed only. If the kernel refuses to move a process, it stays 
 
 import contextlib
 import os
-import sys
+import random
 import time
 from collections.abc import Collection, Mapping
 from operator import sub
@@ -62,6 +62,7 @@ from attrs import define, field, frozen
 
 from ...shm import Counters, request_slice
 from ..errors import OperatorError
+from .cgroups import CGROUPS, own_membership, quota_cores
 from .config import NS_PER_S, ReplicaConfig
 from .host_address import is_loopback
 from .topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
@@ -96,7 +97,6 @@ LOADED_POLLS = 3
 """Logic keeps its core for this many polls after it was last seen to be loaded."""
 TRICKLE_BYTES_MAX = 2048
 """Polls with up to this many client bytes are not counted: the next burst may come at any time."""
-CGROUPS = Path("/sys/fs/cgroup")
 CORE_TIMES = Path("/proc/stat")
 QUIET_POLLS = 2
 """The three processes share a core after batches were small for this many polls in a row."""
@@ -130,16 +130,9 @@ def profile_for(name: str, cores: int) -> str:
     return name
 
 
-def quota_cores(cgroups: Path) -> int:
-    """Return this container's CPU quota in cores, rounded up; sys.maxsize without a quota."""
-    with contextlib.suppress(OSError, ValueError):  # Version 2 says "max 100000" without one.
-        quota, period = (cgroups / "cpu.max").read_text().split()
-        return max(1, -(-int(quota) // int(period)))
-    with contextlib.suppress(OSError, ValueError):
-        quota = int((cgroups / "cpu/cpu.cfs_quota_us").read_text())
-        period = int((cgroups / "cpu/cpu.cfs_period_us").read_text())
-        return max(1, -(-quota // period)) if quota > 0 else sys.maxsize
-    return sys.maxsize
+def usable_cores() -> int:
+    """Return how many cores this process can keep busy. A CPU quota may allow fewer than it has."""
+    return min(len(os.sched_getaffinity(0)), quota_cores(own_membership(), CGROUPS))
 
 
 def is_local(config: ReplicaConfig) -> bool:
@@ -155,7 +148,7 @@ def has_local_peers(peer_address: str) -> bool:
 def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool = False) -> int:
     """Return how long a process spins before it sleeps, by the rules in the module docstring."""
     shares_machine = has_local_peers(peer_address)
-    has_quota = quota_cores(CGROUPS) < len(os.sched_getaffinity(0))
+    has_quota = usable_cores() < len(os.sched_getaffinity(0))
     if profile == DEDICATED:
         return SPIN_NS[DEDICATED]
     if profile == SPREAD:
@@ -215,10 +208,14 @@ class Traffic:
 
 @frozen
 class Division:
-    """The cores of logic, and those of the other three processes."""
+    """The cores on which each process may run."""
 
-    logic: Collection[int]
-    others: Collection[int]
+    gateway: frozenset[int]
+    log: frozenset[int]
+    """Those of consensus and the journal."""
+    logic: frozenset[int]
+    is_together: bool
+    """Whether it is for small batches, which the processes handle one after another."""
 
 
 @define
@@ -262,10 +259,10 @@ class Placement:
     """See `is_local`."""
     local_peers: bool = False
     """See `has_local_peers`."""
+    core_offset: int = 0
+    """Added to the replica's id to choose its core."""
     pids: dict[str, int] = field(factory=dict[str, int], init=False)
     metrics: dict[str, Counters] = field(factory=dict[str, Counters], init=False)
-    together: bool = field(default=False, init=False)
-    logic_alone: bool = field(default=False, init=False)
     _times_ns: tuple[int, ...] = field(default=(), init=False)
     """The clock, the CPU time of gateway and logic, and the spare time, at the last check."""
     _seen: tuple[int, ...] = field(default=(0, 0, 0, 0), init=False)
@@ -283,13 +280,19 @@ class Placement:
     ) -> "Placement":
         """Create the placement for a profile; see `profile_for`. Raises OperatorError."""
         cores = tuple(sorted(os.sched_getaffinity(0)))
-        usable = min(len(cores), quota_cores(CGROUPS))
-        return cls(profile_for(name, usable), cores, replica_id, local, local_peers)
+        usable = usable_cores()
+        # Under a quota, the host's cores may also run other clusters' replicas with the same id.
+        offset = random.randrange(len(cores)) if usable < len(cores) and not local_peers else 0
+        return cls(profile_for(name, usable), cores, replica_id, local, local_peers, offset)
+
+    @property
+    def together(self) -> bool:
+        """Whether the processes are placed for small batches."""
+        return self._division is not None and self._division.is_together
 
     def begin(self, pids: Mapping[str, int], metrics_file: Path) -> None:
         """Place the processes, once the replica is ready."""
         self.pids = dict(pids)
-        self.together = self.logic_alone = False
         self._times_ns = ()
         self._quiet = self._loaded = 0
         self._backoff = Backoff()
@@ -313,8 +316,7 @@ class Placement:
         cores = tuple(sorted(os.sched_getaffinity(0)))
         if cores != self.cores:  # A container can get different cores while it runs.
             self.cores = cores
-            self._division = None
-            self._bring_together() if self.together else self._spread_out()
+            self._divide(self._together(self._last) if self.together else self._spread())
         before = self._last
         traffic = self._last = self._traffic()
         if not traffic.bytes_in and not traffic.batches:
@@ -336,11 +338,7 @@ class Placement:
             return
         if together != self.together:
             self._backoff.shared() if together else self._backoff.left(traffic, before)
-        division = self._division_for(traffic) if together else None
-        if (together, alone, division) != (self.together, self.logic_alone, self._division):
-            self.together, self.logic_alone = together, alone
-            self._division = division
-            self._bring_together() if together else self._spread_out()
+        self._divide(self._together(traffic) if together else self._spread(logic_alone=alone))
 
     def end(self) -> None:
         """Forget the processes, which have ended."""
@@ -367,52 +365,56 @@ class Placement:
         elapsed, gateway, logic, spare = map(sub, self._times_ns, before)
         return gateway / elapsed, logic / elapsed, spare / elapsed
 
-    def _division_for(self, traffic: Traffic) -> Division | None:
-        """Return how to divide the cores among replicas on one machine, if logic has work that the
-        size of the batches does not show."""
-        if not self.local_peers or traffic.is_concurrent or len(self.cores) == 1:
-            return None
+    def _together(self, traffic: Traffic) -> Division:
+        """Return the division for small batches."""
+        cores, own = frozenset(self.cores), self._core(0)
+        if self.local_peers and not traffic.is_concurrent and (by_role := self._by_role()):
+            logic, others = by_role
+            return Division(others, others, logic, is_together=True)
+        return Division(own if self.local else cores - own, own, own, is_together=True)
+
+    def _spread(self, *, logic_alone: bool = False) -> Division:
+        """Return the division for large batches."""
+        cores = frozenset(self.cores)
+        logic = self._core(1) if logic_alone else cores
+        others = cores - logic if logic_alone else cores
+        return Division(others, others, logic, is_together=False)
+
+    def _by_role(self) -> tuple[frozenset[int], frozenset[int]] | None:
+        """Return the cores of logic and of the other three among replicas on one machine, if logic
+        has work that the size of the batches does not show."""
         consensus = self.metrics[CONSENSUS].counters
         logic = self.metrics[LOGIC].counters
         is_leader = consensus["leader"].value == self.replica_id
         lag_entries = consensus["commit_index"].value - logic["applied_index"].value
+        cores, first_core = frozenset(self.cores), frozenset(self.cores[:1])
 
         if not logic["jobs_running"].value:
             self._least_lag_entries = lag_entries
             if is_leader or lag_entries <= LAG_ENTRIES_MAX:
                 return None
-            return Division(logic={self._own_core}, others=set(self.cores) - {self._own_core})
+            return self._core(0), cores - self._core(0)
 
-        first_core = self.cores[:1]
         if is_leader:
-            return Division(logic=first_core, others=first_core)
+            return first_core, first_core
         self._least_lag_entries = min(self._least_lag_entries, lag_entries)
         if lag_entries > self._least_lag_entries + LAG_ENTRIES_MAX:
-            return Division(logic=self.cores, others=first_core)
-        return Division(logic=self.cores[1:], others=first_core)
+            return cores, first_core
+        return cores - first_core, first_core
 
-    @property
-    def _own_core(self) -> int:
-        return self.cores[self.replica_id % len(self.cores)]
+    def _core(self, distance: int) -> frozenset[int]:
+        """Return this replica's own core, or the one at this distance after it."""
+        at = self.core_offset + self.replica_id + distance
+        return frozenset({self.cores[at % len(self.cores)]})
 
-    def _bring_together(self) -> None:
-        if self._division is not None:
-            for process in (GATEWAY, CONSENSUS, JOURNAL):
-                self._move(process, set(self._division.others))
-            self._move(LOGIC, set(self._division.logic))
+    def _divide(self, division: Division) -> None:
+        if division == self._division:
             return
-        core = self._own_core
-        for process in (CONSENSUS, JOURNAL, LOGIC):
-            self._move(process, {core})
-        self._move(GATEWAY, {core} if self.local else set(self.cores) - {core})
-
-    def _spread_out(self) -> None:
-        cores = set(self.cores)
-        logic_cores = (
-            {self.cores[(self.replica_id + 1) % len(cores)]} if self.logic_alone else set[int]()
-        )
+        self._division = division
+        cores_by_process = {GATEWAY: division.gateway, LOGIC: division.logic}
         for process in PROCESSES:
-            self._move(process, (logic_cores if process == LOGIC else cores - logic_cores) or cores)
+            # With only one core left, "all the others" is empty.
+            self._move(process, set(cores_by_process.get(process, division.log) or self.cores))
 
     def _move(self, process: str, cores: set[int]) -> None:
         with contextlib.suppress(OSError, KeyError):

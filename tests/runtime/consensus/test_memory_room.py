@@ -17,8 +17,9 @@ from leftfold.runtime.consensus.memory_room import MemoryRoom
 from leftfold.runtime.logic.reusable_memory import reusable_bytes
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol.build_slots import ActiveBuild
+from leftfold.runtime.replica.cgroups import memory_limits
 from leftfold.runtime.replica.config import MIB
-from leftfold.runtime.replica.memory_use import MemoryGauge, Usage, cgroup_limits
+from leftfold.runtime.replica.memory_use import MemoryGauge, Usage
 from leftfold.runtime.replica.running_command import EVENT_BYTES, MAY_ARCHIVE, PID
 
 
@@ -140,7 +141,7 @@ def test_the_limit_of_any_enclosing_cgroup_is_found(tmp_path, membership, files)
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    assert list(cgroup_limits(membership, tmp_path)) == [7]
+    assert list(memory_limits(membership, tmp_path)) == [7]
 
 
 def test_the_option_is_the_limit_if_it_has_the_least_room():

@@ -14,6 +14,7 @@ from leftfold.actors.ledger import Deposit
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.metrics import definitions as metrics
+from leftfold.runtime.replica.cgroups import quota_cores
 from leftfold.runtime.replica.config import ReplicaConfig
 from leftfold.runtime.replica.placement import (
     DEDICATED,
@@ -23,7 +24,6 @@ from leftfold.runtime.replica.placement import (
     Placement,
     is_local,
     profile_for,
-    quota_cores,
     spare_time_ns,
     spin_ns,
 )
@@ -52,6 +52,7 @@ def test_an_unknown_or_impossible_profile_is_an_operator_error(name: str, expect
 def cgroups(tmp_path, monkeypatch):
     """Hides this machine's CPU quota, if it has one."""
     monkeypatch.setattr("leftfold.runtime.replica.placement.CGROUPS", tmp_path)
+    monkeypatch.setattr("leftfold.runtime.replica.placement.own_membership", lambda: "0::/")
     return tmp_path
 
 
@@ -193,17 +194,32 @@ def test_a_replica_with_one_client_runs_on_one_core(tmp_path: Path) -> None:
         assert len(os.sched_getaffinity(pids["supervisor"])) == len(CORES)
 
 
-def test_a_containers_cpu_quota_counts_as_cores(tmp_path: Path) -> None:
+@pytest.mark.parametrize("level", ["", "system.slice", "system.slice/bank.service"])
+def test_a_cpu_quota_at_any_level_counts_as_cores(tmp_path: Path, level: str) -> None:
     """This covers cgroups v1 and v2. Half a core rounds up to one."""
-    assert quota_cores(tmp_path) > 1000
-    (tmp_path / "cpu").mkdir()
-    (tmp_path / "cpu" / "cpu.cfs_period_us").write_text("100000\n")
-    for quota, cores in (("-1", None), ("250000", 3)):
-        (tmp_path / "cpu" / "cpu.cfs_quota_us").write_text(quota)
-        assert quota_cores(tmp_path) == (cores or sys.maxsize)
-    for quota, cores in (("50000 100000\n", 1), ("200000 100000\n", 2)):
-        (tmp_path / "cpu.max").write_text(quota)
-        assert quota_cores(tmp_path) == cores
+    version_1 = "4:cpu,cpuacct:/system.slice/bank.service"
+    assert quota_cores(version_1, tmp_path) == sys.maxsize
+    (group := tmp_path / "cpu" / level).mkdir(parents=True)
+    (group / "cpu.cfs_period_us").write_text("100000\n")
+    for quota, cores in (("-1", sys.maxsize), ("250000", 3)):
+        (group / "cpu.cfs_quota_us").write_text(quota)
+        assert quota_cores(version_1, tmp_path) == cores
+
+    (group := tmp_path / level).mkdir(parents=True, exist_ok=True)
+    for quota, cores in (("max", sys.maxsize), ("50000", 1), ("200000", 2)):
+        (group / "cpu.max").write_text(f"{quota} 100000\n")
+        assert quota_cores("0::/system.slice/bank.service", tmp_path) == cores
+
+
+def test_containers_on_a_large_host_do_not_all_choose_one_core(cgroups, monkeypatch):
+    def chosen(**options):
+        return {Placement.of(SHARED, 1, **options)._core(0) for _ in range(50)}
+
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(64)))
+    assert len(chosen()) == 1
+    (cgroups / "cpu.max").write_text("200000 100000")
+    assert len(chosen()) > 10
+    assert len(chosen(local_peers=True)) == 1, "their ids keep these apart"
 
 
 def test_spare_time_is_idle_or_of_low_priority(tmp_path, monkeypatch):

@@ -1,0 +1,57 @@
+"""The CPU and memory limits that cgroups of version 1 or 2 put on this process.
+
+A limit may be at any level: a container sees its own at the top, and systemd sets it on a service or
+on a slice above that.
+"""
+
+import contextlib
+import math
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+CGROUPS = Path("/sys/fs/cgroup")
+
+
+def own_membership() -> str:
+    """The content of /proc/self/cgroup, or an empty string if the kernel has no cgroups."""
+    with contextlib.suppress(OSError):
+        return Path("/proc/self/cgroup").read_text()
+    return ""
+
+
+def _levels(controller: str, membership: str, cgroups: Path) -> Iterator[Path]:
+    """The directories of a process's groups and of their parents, of which some may not exist."""
+    for line in membership.splitlines():
+        _, controllers, path = line.split(":", 2)
+        if controllers and controller not in controllers.split(","):
+            continue
+        root = cgroups / controller if controllers else cgroups
+        group = Path(path.lstrip("/"))
+        for level in (group, *group.parents):
+            yield root / level
+
+
+def memory_limits(membership: str, cgroups: Path) -> Iterator[int]:
+    """The limits in bytes. `memory.high` counts as one: above it, the kernel slows a process almost
+    to a halt."""
+    for level in _levels("memory", membership, cgroups):
+        for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
+            with contextlib.suppress(OSError, ValueError):  # It holds "max" if unlimited.
+                yield int((level / name).read_text())
+
+
+def quota_cores(membership: str, cgroups: Path) -> int:
+    """The lowest CPU quota in cores, rounded up; sys.maxsize without a quota."""
+    return min(map(_quota_at, _levels("cpu", membership, cgroups)), default=sys.maxsize)
+
+
+def _quota_at(level: Path) -> int:
+    with contextlib.suppress(OSError, ValueError):  # Version 2 says "max 100000" without one.
+        quota_us, period_us = map(int, (level / "cpu.max").read_text().split())
+        return math.ceil(quota_us / period_us)
+    with contextlib.suppress(OSError, ValueError):
+        quota_us = int((level / "cpu.cfs_quota_us").read_text())
+        if quota_us > 0:
+            return math.ceil(quota_us / int((level / "cpu.cfs_period_us").read_text()))
+    return sys.maxsize
