@@ -129,6 +129,14 @@ def warn(code: str, problem: str, remedy: str, *, at: object = None, about: obje
         listener.notes.append((code, f"{problem}. {remedy}.", at))
 
 
+def would_warn(code: str, *, at: object) -> bool:
+    """Whether `warn` would take note of this warning, for one whose text is costly."""
+    listener = Listener.current
+    if listener is None or len(listener.known) >= WARNINGS_MAX:
+        return False
+    return (code, at, None) not in listener.known
+
+
 def warn_in_client(code: str, problem: str, remedy: str) -> None:
     """Issue a Python warning for the caller's line. A client has threads, and so no listener."""
     warning = _warning(code, f"{problem}. {remedy}.", running_line())

@@ -45,6 +45,7 @@ from .machine.requests.system import QUERIES
 from .machine.upgrade.predicting.advice import advice_for, warn_of_broken_methods, warnings_in
 from .machine.upgrade.predicting.screening import objection_to
 from .machine.warnings.hidden_state import HiddenState
+from .machine.warnings.missed_runs import MISSED_RUNS
 from .machine.warnings.unanswered_effects import UNANSWERED, warn_of_unanswered
 from .machine_state.jobs import BATCH_STEPS_MAX, Job, encode_batch
 from .machine_state.pending_effects import PendingEffect, decode_effect
@@ -150,7 +151,7 @@ def _issue(listener: Listener) -> None:
         try:
             warnings.warn_explicit(warning, AppWarning, *place, registry=_shown)
         except AppWarning:
-            if warning.code not in (NEAR_LIMIT, UNANSWERED):
+            if warning.code not in (NEAR_LIMIT, UNANSWERED, MISSED_RUNS):
                 raise
             if place not in _shown:  # It need not be a bug, so it does not fail the test.
                 _shown[place] = True

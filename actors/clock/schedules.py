@@ -77,6 +77,15 @@ def take_run(state: State, timer: Timer, rules: Rules) -> None:
         timers.schedules[timer.id] = schedule
 
 
+def overdue_runs(state: State, timer: Timer, rules: Rules) -> Iterator[int]:
+    """The times of a schedule's runs that are due, from its pending one on."""
+    schedule = state.timers.schedules[timer.id]
+    run_ns: int | None = timer.deadline_ns
+    while run_ns is not None and run_ns <= state.time_ns:
+        yield run_ns
+        run_ns = _next_run_ns(schedule, run_ns, run_ns, state.build, rules)
+
+
 def changes_zones(former_build: bytes, build: bytes) -> bool:
     """Whether a build brings other time zone rules. Only then does it have to read the schedules."""
     zones = environment_of(build).zones

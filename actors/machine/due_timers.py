@@ -11,6 +11,7 @@ from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
 from .execution import SKIPPED_TEXT, Executor
 from .requests.effects import Effects
+from .warnings.missed_runs import warn_of_missed_runs
 
 
 @define(eq=False)
@@ -53,6 +54,8 @@ class DueTimers:
             return
         executor.witness.timer(position, timer, timer.id in state.timers.schedules)
         take_run(state, timer, self.rules)
+        if timer.id in state.timers.schedules:
+            warn_of_missed_runs(self.app, state, timer.id, self.rules)
         if is_skipped:
             executor.witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
         else:

@@ -19,6 +19,7 @@ from leftfold import (
 )
 from leftfold.actors.machine_state.timers import PARKED_RUNS_MAX
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.testing import AppWarning
 
 START = datetime(2023, 11, 14, 22, 13, 20, tzinfo=UTC)
 OPTIONS: dict[str, Any] = {}
@@ -148,6 +149,7 @@ def test_a_daily_run_happens_once_when_clocks_change(start: datetime, runs: list
     ("catch_up", "runs"),
     [(True, ["14 23:13", "15 00:13", "15 01:13", "15 02:13"]), (False, ["14 23:13", "15 02:13"])],
 )
+@pytest.mark.filterwarnings("ignore:W502")
 def test_catch_up_decides_whether_missed_runs_are_made_up(catch_up: bool, runs: list[str]) -> None:
     fold = scheduled(every=timedelta(hours=1), catch_up=catch_up)
     fold.time_ns += 10**9
@@ -155,6 +157,13 @@ def test_catch_up_decides_whether_missed_runs_are_made_up(catch_up: bool, runs: 
     fold.advance(seconds=3_600)
     assert fold.actor(Ticker, "a").runs == runs
     fold.check_replay()
+
+
+@pytest.mark.parametrize("when", [{"every": timedelta(hours=1)}, {"cron": "0 * * * *"}])
+def test_missed_runs_are_counted_in_a_warning(when) -> None:
+    with pytest.warns(AppWarning, match="W502 .*catch_up=False") as caught:
+        after_an_outage(scheduled(**when), hours=5)
+    assert "Ticker.tick missed 5 runs" in str(caught[0].message)
 
 
 def test_a_run_can_cancel_its_schedule() -> None:
@@ -173,6 +182,7 @@ def test_a_rejected_run_ends_and_the_schedule_continues() -> None:
 
 
 @pytest.mark.parametrize(("hours", "parked"), [(3, 3), (150, PARKED_RUNS_MAX + 1)])
+@pytest.mark.filterwarnings("ignore:W502")
 def test_failed_runs_are_parked_and_none_is_lost(hours: int, parked: int) -> None:
     fold = scheduled("broken", every=timedelta(hours=1))
     after_an_outage(fold, hours)
