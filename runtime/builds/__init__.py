@@ -2,6 +2,7 @@
 
 load_app.py           finds the application that `module:attribute` names
 source_finder.py      imports it from its sources, whatever bytecode is cached
+later_imports.py      keeps the modules that a long-running client has not imported yet
 environment_reads.py  finds the environment variables that it reads
 app_build.py          which version of the application's code this is
 code_hash.py          the hash of that code, which names the build

@@ -7,10 +7,13 @@ garbage collector. runtime/supervisor/child_main.py does that.
 import socket
 from collections.abc import Callable, Collection, Iterable
 
+import msgspec
+
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
 from ..builds.build_loader import BuildLoader
 from ..metrics import recording
+from ..metrics.handler_names import handler_names
 from ..protocol.build_names import Build
 from ..replica import acknowledged
 from ..replica.running_command import RunningCommand
@@ -47,8 +50,8 @@ def start_logic(
     def on_build(machine: Machine) -> None:
         names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
         report({"messages": names})
-        if machine.state.ids:
-            report({"ids": machine.app.ids})
+        handlers = msgspec.to_builtins(handler_names(machine.app))
+        report({"ids": machine.app.ids if machine.state.ids else {}, "handlers": handlers})
         if machine.build is not None and (changes := loader.changes(machine.build)):
             report({"notice": f"Build {machine.build.name} of the app is active. {changes}"})
 

@@ -166,6 +166,8 @@ class Supervisor:
     """The last report on quarantined actors (runtime/logic/quarantine_reports.py)."""
     ids: dict[str, int] = field(factory=dict[str, int], init=False)
     """The ids that the log has assigned to the active build, by which the metrics count calls."""
+    handlers: dict[str, Any] = field(factory=dict[str, Any], init=False)
+    """Their names (handler_names.py). The counters of earlier builds remain, and so do theirs."""
     details: dict[str, Any] = field(factory=dict[str, Any], init=False)
     """The details that were published with the state."""
     progress_rate: ProgressRate = field(factory=ProgressRate, init=False)
@@ -561,8 +563,9 @@ class Supervisor:
                 self.stalls.names = names
             case {"migrations": names}:
                 self.stalls.migrations = names
-            case {"ids": ids}:
+            case {"ids": ids, "handlers": handlers}:
                 self.ids = ids
+                self.handlers |= handlers
                 self._write_record()
             case {"variables": reads}:
                 for message in environment_warnings(reads):
@@ -649,6 +652,7 @@ class Supervisor:
             "jobs": self.jobs,
             "quarantined": self.quarantined,
             "ids": self.ids,
+            "handlers": self.handlers,
             "stuck": self.stalls.stuck,
             "gateway_spins": self.gateway_spins,
             "migration": self.stalls.migration,

@@ -74,8 +74,8 @@ class StaticFiles:
         parts = [part for part in unquote(path).split("/") if part]
         if any(part.startswith(".") or "\0" in part for part in parts):
             return not_found("There is no such page.")
-        root = self.directory.resolve()
         try:
+            root = self.directory.resolve()
             file = root.joinpath(*parts).resolve()
             is_directory = file.is_dir() and file.is_relative_to(root)
             if is_directory:

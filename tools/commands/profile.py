@@ -21,7 +21,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, PROCESSES
 from ...shm import HistogramSnapshot
 from ..metrics.flame_graph import MISSING, Flame, Flames, find
-from ..metrics.handler_times import HandlerNames, measure_handlers
+from ..metrics.handler_times import measure_handlers
 from ..metrics.sample import END_TO_END, HOPS, Reading, Window, summarize, take_reading
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
@@ -98,7 +98,6 @@ class Series:
 def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
     """Observe a running replica for `seconds`, and return the data for the page."""
     status = first.status
-    names = HandlerNames.of(status.get("app"), status.get("ids"))
     pids = {name: status["pids"][name] for name in PROCESSES}
     with tempfile.TemporaryDirectory(prefix="leftfold-profile-") as scratch:
         samplers = Flames.start(pids if flames else {}, seconds, Path(scratch))
@@ -118,7 +117,7 @@ def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
         "hops": [_hop(window, hop) for hop in HOPS],
         "curves": [_curve(window, *item) for item in _curves()],
         "series": asdict(series),
-        "handlers": [asdict(item) for item in measure_handlers(window, names)],
+        "handlers": [asdict(item) for item in measure_handlers(window)],
         "flames": {name: asdict(_flame(stacks, name, flames=flames)) for name in PROCESSES},
     }
 

@@ -14,7 +14,7 @@ from rich.console import Group
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.topology import PROCESSES
-from ..metrics.handler_times import HandlerNames, measure_handlers
+from ..metrics.handler_times import measure_handlers
 from ..metrics.hdr_histogram import Interval, write
 from ..metrics.sample import Window, report_of, take_reading
 from ..metrics.tables import handlers_table, headline, hops_table, processes_table, rings_table
@@ -49,11 +49,10 @@ def stat(
     """
     directory = find_cluster(directory).replica()
     window = observe(directory, seconds)
-    names = HandlerNames.of(window.after.status.get("app"), window.after.status.get("ids"))
     if hdr is not None:
         _write_hdr(hdr, window)
     if json:
-        handlers = [asdict(handler) for handler in measure_handlers(window, names)]
+        handlers = [asdict(handler) for handler in measure_handlers(window)]
         print(json_module.dumps(report_of(window) | {"handlers": handlers}, indent=2))
         return
     stdout_console().print(
@@ -62,7 +61,7 @@ def stat(
             processes_table(window),
             hops_table(window),
             rings_table(window),
-            handlers_table(window, names),
+            handlers_table(window),
         )
     )
 

@@ -25,7 +25,6 @@ from rich.text import Text
 
 from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
-from ..metrics.handler_times import HandlerNames
 from ..metrics.sample import Window, take_reading
 from ..metrics.tables import (
     handlers_table,
@@ -67,7 +66,6 @@ def top(
         raise OperatorError(
             "`leftfold top` needs a terminal: use `leftfold stat` in a pipe or a script."
         )
-    names = HandlerNames.of(before.status.get("app"), before.status.get("ids"))
     console = PlainConsole()
     live = Live(console=console, screen=True, auto_refresh=False, vertical_overflow="crop")
     window, chosen, build = Window(before, before), "", active_build(directory)
@@ -75,13 +73,13 @@ def top(
     next_poll_s = time.monotonic() + BUILD_POLL_S
     with _keys() as keys, live:
         while True:
-            live.update(render(console, window, names, chosen, build), refresh=True)
+            live.update(render(console, window, chosen, build), refresh=True)
             while pressed := _pressed(keys, next_s - time.monotonic()):
                 if any(key in QUIT for key in pressed):
                     return
                 if hotkeys := [key for key in pressed.decode(errors="replace") if key in TABLES]:
                     chosen = hotkeys[-1]
-                    live.update(render(console, window, names, chosen, build), refresh=True)
+                    live.update(render(console, window, chosen, build), refresh=True)
             next_s = time.monotonic() + interval
             after = take_reading(directory)
             # A dead replica has no window, so its totals since startup are shown.
@@ -100,9 +98,7 @@ def active_build(directory: Path) -> str:
     return f"build {reply['build']}" + (f", offers {other}" if other else "")
 
 
-def render(
-    console: Console, window: Window, names: HandlerNames, chosen: str = "", build: str = ""
-) -> Group:
+def render(console: Console, window: Window, chosen: str = "", build: str = "") -> Group:
     """One frame of the display: the table selected by its hotkey, and any others that fit."""
     head = headline(window)
     if build:
@@ -112,7 +108,7 @@ def render(
     shown: list[Table] = []
     for key in sorted(TABLES, key=lambda key: key != chosen):
         handlers = HANDLERS_SHOWN_SHORT if console.height < SHORT_LINES else HANDLERS_SHOWN
-        table = _table(console, window, names, key, free_lines - 1 if key == chosen else handlers)
+        table = _table(console, window, key, free_lines - 1 if key == chosen else handlers)
         if table.row_count < free_lines:
             free_lines -= table.row_count + 1
             shown.append(table)
@@ -125,10 +121,10 @@ def render(
     return Group(*parts, Text(f"{keys}  q: quit", style="dim", no_wrap=True))
 
 
-def _table(console: Console, window: Window, names: HandlerNames, key: str, handlers: int) -> Table:
+def _table(console: Console, window: Window, key: str, handlers: int) -> Table:
     """The table with this hotkey, in the widest form that fits the terminal."""
     builders: dict[str, Callable[[bool], Table]] = {
-        "h": lambda wide: handlers_table(window, names, max(1, handlers), wide=wide),
+        "h": lambda wide: handlers_table(window, max(1, handlers), wide=wide),
         "w": lambda wide: hops_table(window, wide=wide),
         "p": lambda wide: processes_table(window, wide=wide),
         "r": lambda wide: rings_table(window, wide=wide),

@@ -11,7 +11,7 @@ from attrs import define, field
 from ...runtime.errors import OperatorError
 from ...runtime.logic.jobs import job_lines
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, LOGIC, PROCESSES
-from ..metrics.handler_times import HandlerNames, handler_counts, measure_handlers
+from ..metrics.handler_times import handler_counts, measure_handlers
 from ..metrics.sample import HOPS, Reading, Window, take_reading
 from .values import Row
 
@@ -29,7 +29,6 @@ class Live:
 
     directory: Path
     _windows: dict[Path, Window] = field(factory=dict[Path, Window], init=False)
-    _names: HandlerNames | None = field(default=None, init=False)
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
     _history: deque[tuple[float, Row]] = field(
         factory=lambda: deque[tuple[float, Row]](maxlen=int(HISTORY_S / SAMPLE_S)), init=False
@@ -71,8 +70,7 @@ class Live:
             is_busy = handler_counts(window.before) != handler_counts(window.after)
             timed = window if is_busy else since_start
             status = window.after.status
-            self._names = self._names or HandlerNames.of(status.get("app"), status.get("ids"))
-            handlers = measure_handlers(timed, self._names)
+            handlers = measure_handlers(timed)
             handlers.sort(key=lambda handler: -(handler.each_ns or 0))
             return {
                 "replicas": [

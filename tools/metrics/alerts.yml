@@ -11,9 +11,9 @@ groups:
         annotations:
           summary: "The replica at {{ $labels.instance }} is not running."
           runbook: docs/operations/monitoring.md#leftfolddown
-      # Metrics die with their machine, so the next two look for those that were there within a day.
+      # Metrics die with their machine, so the next two look for jobs that had some within a day.
       - alert: LeftfoldMachineSilent
-        expr: up == 0 and on (job, instance) last_over_time(leftfold_up[1d])
+        expr: up == 0 and on (job) last_over_time(leftfold_up[1d])
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -26,6 +26,13 @@ groups:
         annotations:
           summary: "No replica of {{ $labels.job }} reports metrics any more."
           runbook: docs/operations/monitoring.md#leftfoldclustersilent
+      - alert: LeftfoldNoMetrics
+        expr: absent_over_time(leftfold_up[1d])
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus has leftfold's rules, but no metrics from any replica."
+          runbook: docs/operations/monitoring.md#leftfoldnometrics
       - alert: LeftfoldMemberUnreachable
         expr: count by (job, member) (leftfold_member_linked == 0)
         for: 2m
@@ -59,8 +66,17 @@ groups:
         annotations:
           summary: "The processes of {{ $labels.instance }} were started more than twice in 15 minutes."
           runbook: docs/operations/monitoring.md#leftfoldstartsagainandagain
+      # A release's new handler may fail before its first scrape, which `increase` would miss.
       - alert: LeftfoldHandlerFailing
-        expr: max by (job, handler) (increase(leftfold_handler_failures_total[10m])) > 0
+        expr: >-
+          max by (job, handler) (
+            increase(leftfold_handler_failures_total[10m]) > 0
+            or (
+              leftfold_handler_failures_total > 0
+              unless leftfold_handler_failures_total offset 10m
+              and on (job, instance) leftfold_up offset 10m
+            )
+          )
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.handler }} of {{ $labels.job }} has failed in the last 10 minutes."

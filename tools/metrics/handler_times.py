@@ -4,16 +4,20 @@ Logic counts every call. It times the first calls of each handler, and then abou
 (actors/machine/recording/handler_times.c). A timed call stands for those before it, so the total is an
 estimate with sampling error. It is the handler's self time, which excludes decoding, encoding,
 storing the reply, and the handlers that it calls, which have their own rows. The names come from
-the app; if it cannot be imported, ids are shown.
+the replica's status.
 """
 
-from attrs import define, frozen
+from collections.abc import Mapping
+from typing import Any
 
-from ...actors import App
+import msgspec
+from attrs import frozen
+
 from ...actors.errors import DefinitionError
 from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
+from ...runtime.metrics.handler_names import HandlerName, handler_names
 from ...runtime.replica.topology import LOGIC
 from .sample import Reading, Window
 
@@ -36,42 +40,40 @@ class HandlerTime:
     calls_per_s: float | None
 
 
-@define
+@frozen
 class HandlerNames:
     """The names of handlers, by message id."""
 
-    app: App | None
+    by_id: dict[int, list[HandlerName]]
 
     @classmethod
-    def of(cls, app_name: str | None, ids: dict[str, int] | None = None) -> "HandlerNames":
-        """The names of the app that a replica runs, given the ids in its status."""
+    def of(cls, status: Mapping[str, Any]) -> "HandlerNames":
+        """The names in a replica's status. Replicas of 0.4.0 and earlier record none, so their app
+        is imported."""
+        if "handlers" in status:
+            by_id = msgspec.convert(status["handlers"], dict[int, list[HandlerName]], str_keys=True)
+            return cls(by_id)
         try:
-            return cls(load_app(app_name).numbered(ids or {}) if app_name else None)
+            app = load_app(status.get("app") or "").numbered(status.get("ids") or {})
         except (OperatorError, DefinitionError):
-            return cls(None)
+            return cls({})
+        return cls(handler_names(app))
 
     def writers(self) -> list[str]:
         """The methods for commands, timers and results."""
-        app = self.app
-        tables = () if app is None else (app.commands, app.timers, app.results)
-        return [route.method.name for routes in tables for route in routes.values()]
+        return [name.method for names in self.by_id.values() for name in names if name.writes]
 
     def of_message(self, id: int) -> tuple[str, str, str]:
         """(message, actor type, method)."""
-        if not id:
-            return OTHERS, "-", "-"
-        if self.app is not None:
-            results = {route.message_id: route for route in self.app.results.values()}
-            for routes in (self.app.commands, self.app.queries, self.app.timers, results):
-                if id in routes:
-                    route = routes[id]
-                    actor = "-" if route.actor.is_keyless else route.actor.name
-                    return route.message.__name__, actor, route.method.name
-        return f"message {id}", "-", "-"
+        if id not in self.by_id:
+            return f"message {id}" if id else OTHERS, "-", "-"
+        name = self.by_id[id][-1]
+        return name.message, name.actor, name.method
 
 
-def measure_handlers(window: Window, names: HandlerNames) -> list[HandlerTime]:
+def measure_handlers(window: Window) -> list[HandlerTime]:
     """The handlers that were called, sorted by total time, longest first."""
+    names = HandlerNames.of(window.after.status)
     totals = handler_counts(window.after)
     before = {} if window.before is window.after else handler_counts(window.before)
     rows: list[tuple[int, int, float | None]] = []

@@ -383,7 +383,7 @@ def _handlers(reading: Reading) -> "Iterator[Metric]":
         "Time spent in handlers, estimated by sampling one call in 32.",
         labels=labels,
     )
-    names = HandlerNames.of(reading.status.get("app"), reading.status.get("ids"))
+    names = HandlerNames.of(reading.status)
     for id, (count, _, estimated_ns) in handler_counts(reading).items():
         message, actor, handler = names.of_message(id)
         calls.add_metric([actor, handler, message], count)

@@ -16,7 +16,7 @@ from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, 
 from ...shm import HistogramSnapshot
 from ..replicas.event_text import quarantine_lines
 from ..replicas.health import lag_line, memory_line
-from .handler_times import HandlerNames, HandlerTime, measure_handlers
+from .handler_times import HandlerTime, measure_handlers
 from .sample import END_TO_END, HOPS, Window
 
 RATES = (
@@ -141,14 +141,12 @@ def rings_table(window: Window, *, wide: bool = True) -> Table:
     return table
 
 
-def handlers_table(
-    window: Window, names: HandlerNames, limit: int | None = None, *, wide: bool = True
-) -> Table:
+def handlers_table(window: Window, limit: int | None = None, *, wide: bool = True) -> Table:
     """Each handler that was called; those that take the most time first."""
     share = "of the time" if window.seconds else "of all handlers"
     message = ["message"] if wide else []
     table = _table("handler", *message, numeric=("calls", "calls/s", "each", share))
-    for handler in measure_handlers(window, names)[:limit]:
+    for handler in measure_handlers(window)[:limit]:
         table.add_row(
             *((handler.handler, handler.message) if wide else (_shortened(handler),)),
             f"{handler.calls:,}",

@@ -4,8 +4,8 @@ The parent holds a file in memory, which each of the sidecar's processes inherit
 process records there the config file, each module of the app, and the data files that the app reads
 while it is imported. A later process prefers those records to the disk.
 
-Libraries, pages, certificates and lists of tokens or members are always read from disk. So is
-everything in a server that is nobody's sidecar.
+Libraries, pages, certificates and lists of tokens or members are always read from disk. A server that
+is nobody's sidecar keeps nothing for a later process.
 """
 
 import io
@@ -26,6 +26,7 @@ from ...actors import App
 from ...actors.protocol.file_paths import is_installed
 from ...runtime.builds.app_build import build_of
 from ...runtime.builds.data_files import files_read
+from ...runtime.builds.later_imports import pin_later_imports
 from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.builds.source_finder import PinnedFinder, SourceLoader, UncachedFinder
 from ...runtime.replica.settings_file import SettingsFile
@@ -71,7 +72,10 @@ class SidecarCode:
     def load_function(self, name: str, option: str) -> Any:
         """The function that an option names. Call `load_app` first. Raises OperatorError."""
         with files_read(self._kept_file):
-            return load_function(name, option, self.directory)
+            function = load_function(name, option, self.directory)
+        if self._file is None:
+            pin_later_imports()
+        return function
 
     def build_names(self, app: App, name: str) -> str:
         """The names of the loaded app's build, which its files on disk may no longer have."""

@@ -14,6 +14,7 @@ from math import inf
 from typing import Any, Self
 
 from ...actors.protocol.plain_text import one_line
+from ...runtime.builds.later_imports import pin_later_imports
 from ...runtime.client.service_client import ServiceClient
 from .background_output import BackgroundOutput
 from .log_lines import INFO, WARNING, LogLines, time_text
@@ -33,6 +34,7 @@ class Service:
         self.cluster = ServiceClient(addresses, self.report, ONCE_TIMEOUT_S if once else inf)
 
     def __enter__(self) -> Self:
+        pin_later_imports()
         self._output = BackgroundOutput(self._show)
         return self
 

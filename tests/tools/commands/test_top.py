@@ -34,7 +34,6 @@ from leftfold.shm import Counters
 from leftfold.tools.benchmarks.load import frames_load as load
 from leftfold.tools.cli import call
 from leftfold.tools.commands.top import TABLES, render
-from leftfold.tools.metrics.handler_times import HandlerNames
 from leftfold.tools.metrics.sample import Reading, Window, take_reading
 
 LEDGER = "leftfold.actors.ledger:app"
@@ -315,7 +314,7 @@ def test_top_truncates_no_number_and_keeps_the_handlers_visible(
     columns, rows = size
     console = Console(width=columns, height=rows, highlight=False)
     with console.capture() as captured:
-        console.print(render(console, Window(busy, busy), HandlerNames(None), chosen))
+        console.print(render(console, Window(busy, busy), chosen))
     lines = captured.get().splitlines()
     first = {"h": "handler ", "w": "hop ", "p": "process ", "r": "ring "}
     headings = [line for line in lines if line.startswith(tuple(first.values()))]

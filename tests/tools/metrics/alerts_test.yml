@@ -107,3 +107,32 @@ tests:
           - {labels: '{alertname="LeftfoldClusterSilent", job="all dead"}', value: 1}
           - {labels: '{alertname="LeftfoldMemberUnreachable", job="cut off"}', value: 1}
           - {labels: '{alertname="LeftfoldFrequentElections", job="unsteady"}', value: 1}
+  - name: a target that has never answered fires, and so does a handler whose first sample is a failure
+    interval: 1m
+    input_series:
+      - {series: 'leftfold_up{job="bank", instance="1"}', values: "1x40"}
+      - {series: 'up{job="bank", instance="2"}', values: "0x40"}
+      - {series: 'leftfold_handler_failures_total{job="bank", instance="1", handler="old"}', values: "3x40"}
+      - {series: 'leftfold_handler_failures_total{job="bank", instance="1", handler="new"}', values: "_x15 1x25"}
+    promql_expr_test:
+      - expr: count by (alertname, handler) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: &only_silent
+          - {labels: '{alertname="LeftfoldMachineSilent"}', value: 1}
+      - expr: count by (alertname, handler) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="LeftfoldMachineSilent"}', value: 1}
+          - {labels: '{alertname="LeftfoldHandlerFailing", handler="new"}', value: 1}
+      - expr: count by (alertname, handler) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: *only_silent
+  - name: it fires if no target has ever answered
+    interval: 1m
+    input_series:
+      - {series: 'up{job="bank", instance="1"}', values: "0x20"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="LeftfoldNoMetrics"}', value: 1}

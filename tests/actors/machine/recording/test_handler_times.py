@@ -27,7 +27,9 @@ from leftfold.tools.metrics.handler_times import (
 from leftfold.tools.metrics.sample import Reading, Window
 
 A = b"a" * 16
-BANK = HandlerNames(sample_bank.app)
+STATUS = {"app": f"{sample_bank.__name__}:app"}
+"""That of a replica of 0.4.0, which records no names."""
+BANK = HandlerNames.of(STATUS)
 
 
 def new_metrics(rows: int = 32) -> memoryview:
@@ -36,7 +38,7 @@ def new_metrics(rows: int = 32) -> memoryview:
 
 def reading(metrics: memoryview | list[int], at_ns: int = 0) -> Reading:
     roles = {LOGIC: Snapshot({}, {}, {"handlers": tuple(metrics)})}
-    return Reading(Path("nowhere"), at_ns, {}, roles)
+    return Reading(Path("nowhere"), at_ns, STATUS, roles)
 
 
 def calls_of(metrics: memoryview) -> dict[str, int]:
@@ -216,12 +218,12 @@ def test_a_window_reports_only_its_own_calls() -> None:
     before = reading([1, 100, 40, 4_000, 4, 8, 8, 800], 1_000_000_000)
     after = reading([1, 300, 50, 5_000, 4, 12, 8, 800, 5, 0, 0, 0, 99, 2, 0, 0], 1_000_100_000)
 
-    assert measure_handlers(Window(before, after), BANK) == [
+    assert measure_handlers(Window(before, after)) == [
         HandlerTime("Deposit", "Account", "Account.deposit", 200, 100.0, 0.2, 2_000_000.0),
         HandlerTime("Transfer", "Account", "Account.transfer", 4, 100.0, 0.004, 40_000.0),
         HandlerTime("message 99", "-", "-", 2, None, 0.0, 20_000.0),
     ]
-    totals = measure_handlers(Window(after, after), BANK)
+    totals = measure_handlers(Window(after, after))
     assert totals[0].calls == 300 and totals[0].calls_per_s is None
     assert sum(row.share for row in totals) == pytest.approx(1)
-    assert measure_handlers(Window(reading([]), reading([])), HandlerNames(None)) == []
+    assert measure_handlers(Window(reading([]), reading([]))) == []
