@@ -29,5 +29,5 @@ upgrade/          hands the state to another build of the App
 warnings/         finds code that would not do what its author expects
 recording/        what web servers and tools observe
 requests/         requests that the machine answers itself
-legacy/           the executor for logs of cluster versions 1 to 5
+legacy/           the executor for logs of cluster versions 1 to 5, and the frozen verdicts on builds
 """
