@@ -126,6 +126,27 @@ def test_a_build_that_cannot_read_the_state_waits_for_an_operator():
         cluster.converge()
 
 
+def test_a_strict_release_counts_what_it_drops_at_the_switch():
+    noting = FIRST.replace("# fields", "note: int = 0").replace("self.count += 1", "self.note = 1")
+    named = FIRST.replace("[int])", "[int], removed=['note'])")
+    first = build_of(noting)
+    second = build_of(named.replace("[Tally]", "[Tally], strict_releases=True"))
+    with Cluster(first) as cluster:
+        cluster.ask(0, first.Tally.fill(ACTORS))
+        cluster.ask(0, first.Tally.add())
+        for replica in [*cluster.followers(), cluster.leader()]:
+            cluster.restart(replica, second)
+        cluster.run_until(lambda: all(replica.machine.preparation for replica in cluster))
+        cluster.ask(0, first.Tally.leave())
+        cluster.ask(1, first.Tally.add())
+        cluster.ask(2, first.Tally.add())
+
+        cluster.run_until(lambda: is_active(cluster, second))
+
+        cluster.converge()
+        assert all(replica.said("drops Tally.note, in 2 Tally actors") for replica in cluster)
+
+
 @pytest.mark.campaign
 def test_the_copy_is_freed_when_a_voter_goes_back():
     first = build_of(FIRST)
