@@ -240,7 +240,7 @@ class Lookup:
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None
     ) -> list[bytes] | None:
         if limit is None:
-            limit = min(COUNT_MAX, self.scan_max) + 1
+            limit = self.scan_max + 1 if self.scan_max < COUNT_MAX else COUNT_MAX
         elif type(limit) is not int or not 0 < limit <= self.scan_max:
             return None
         if order_by is not None and type(order_by) is not str:
@@ -249,10 +249,13 @@ class Lookup:
             order_by = tuple(order_by)
         form = (order_by, *filters)
         shortcut = self._shortcuts.get(form) or self._choose_shortcut(form)
-        if shortcut is None or (span := shortcut.span(filters)) is None:
+        if shortcut is None:
             return None
-        start, end = span
-        keys = shortcut.entries.keys(start, end, shortcut.is_backward, limit)
+        keys = shortcut.entries.keys_of(shortcut.fixed, filters, shortcut.is_backward, limit)
+        if keys is None:
+            if (span := shortcut.span(filters)) is None:
+                return None
+            keys = shortcut.entries.keys(*span, shortcut.is_backward, limit)
         if not keys:
             self._check_domains(filters)
         return keys
@@ -281,9 +284,10 @@ class Lookup:
         return self._shortcuts[form]
 
     def _check_domains(self, filters: dict[str, Any]) -> None:
-        for name, value in filters.items():
-            if domain := self.actor.domains.get(name):
-                domain.check(value)
+        for name in filters:
+            domain = self.actor.domains.get(name)
+            if domain and type(filters[name]) not in domain.classes:
+                domain.check(filters[name])
 
     # Plans
 

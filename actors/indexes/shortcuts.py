@@ -6,7 +6,9 @@ A shortcut finds what the plan would find, and leaves every unusual value to it.
 """
 
 from collections.abc import Collection
-from typing import Any, NamedTuple
+from typing import Any
+
+from attrs import frozen
 
 from .. import _native
 from .criteria import Order, comparable
@@ -15,7 +17,8 @@ from .keys import Span
 from .sortable import prefix_end
 
 
-class Shortcut(NamedTuple):
+@frozen
+class Shortcut:
     """How the lookups of one form read their index."""
 
     declared: DeclaredIndex

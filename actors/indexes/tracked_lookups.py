@@ -51,6 +51,13 @@ class TrackedIndex:
         self.ranges.append((self.actor_type, self.name, start, end))
         return keys
 
+    def keys_of(
+        self, names: tuple[str, ...], values: dict[str, Any], is_backward: bool, count: int
+    ) -> list[bytes] | None:
+        """Return the first keys with these values, or None if the index cannot encode them itself."""
+        span = self.index.span(names, values)
+        return None if span is None else self.keys(*span, is_backward, count)
+
     def span(self, names: tuple[str, ...], values: dict[str, Any]) -> Span | None:
         """Return the bounds of a range, which reads nothing."""
         return self.index.span(names, values)
