@@ -80,7 +80,7 @@ from .segments import (
     read_segment,
     segment_name,
 )
-from .vote_copy import Vote
+from .vote_copy import Copy, Vote
 
 
 class Owner(Protocol):
@@ -122,9 +122,9 @@ class Journal:
     """The record of damage that the peers have not repaired yet (salvage.py)."""
     doubt: LogEnd | None = field(default=None, init=False)
     """Where a dropped batch may have ended, until the peers have decided it."""
-    _recovered_copy: Vote = field(default=Vote(), init=False)
+    _recovered_copy: Copy = field(default=Copy(), init=False)
     """The second copy of term and vote, as recovery found it."""
-    _repeated_vote: Vote | None = field(default=None, init=False)
+    _written_copy: Copy | None = field(default=None, init=False)
     """That copy, once this process has synced it."""
     _read_error: OSError | None = field(default=None, init=False)
     """Why a block of the last segment that recovery has scanned was unreadable."""
@@ -249,9 +249,11 @@ class Journal:
     def repeat_vote(self) -> None:
         """Store term and vote a second time, unless this process has done so (vote_copy.py)."""
         assert not self._unsynced, "the copy must never be newer than the log"
-        if self._vote != self._repeated_vote:
-            vote_copy.write(self.directory, self._vote, self.disk)
-            self._repeated_vote = self._vote
+        changes = self.log_index.configurations
+        copy = Copy(self._vote, members_index=changes[-1][0] if changes else 0)
+        if copy != self._written_copy:
+            vote_copy.write(self.directory, copy, self.disk)
+            self._written_copy = copy
 
     @property
     def _vote(self) -> Vote:
@@ -548,7 +550,7 @@ class Journal:
         if note is None or not self._has_peers(_newest_members(salvaged.configurations, covered)):
             raise damage
         if salvaged.is_torn and self.note is None:  # Under repair, it has acknowledged nothing.
-            self._record_doubt(LogEnd(max(note.term, self._recovered_copy.term), ANY_INDEX))
+            self._record_doubt(LogEnd(max(note.term, self._recovered_copy.vote.term), ANY_INDEX))
         self.note = note
         self.note.write(self.directory)
         self._remove([path for path, _ in reversed(segments[salvaged.at + 1 :])])
@@ -611,7 +613,7 @@ class Journal:
     def _drop_torn_end(self, path: Path, scan: Scan, covered: SnapshotHeader | None) -> None:
         """Record that the log ends where the scan has stopped, in case a commit depends on more."""
         if self._has_peers(_newest_members(self.log_index.configurations, covered)):
-            term = max(self.log_index.term, self._recovered_copy.term)
+            term = max(self.log_index.term, self._recovered_copy.vote.term)
             if end := dropped_batch.doubted_end(scan, term):
                 self._record_doubt(end)
         elif self._read_error is not None:
@@ -620,7 +622,7 @@ class Journal:
 
     def _restore_vote(self) -> None:
         """If the log has lost the newest term or vote, it may have lost entries of that term too."""
-        copy, log_index = self._recovered_copy, self.log_index
+        copy, log_index = self._recovered_copy.vote, self.log_index
         if copy > self._vote:
             self._record_doubt(LogEnd(copy.term, ANY_INDEX))
             self.write(slots.pack_hard_state(copy.term, copy.voted_for, log_index.commit))
@@ -686,6 +688,10 @@ class Journal:
                 f"the log ends here with entry {last}, but this replica took a snapshot of entry "
                 f"{covered.index}: entries that were durable are missing",
             )
+        members = _newest_members(self.log_index.configurations, covered)
+        if last < self._recovered_copy.members_index and not self._has_peers(members):
+            reason = "the log ends here, but a later entry has changed the members"
+            raise CorruptJournal(path, scan.bad_offset or scan.length, reason)
         length = path.stat().st_size
         if length % BLOCK_BYTES and length == (rest[-1].end if rest else scan.synced):
             # The current segment has whole blocks. When it is complete, it is truncated after its

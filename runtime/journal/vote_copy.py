@@ -4,7 +4,10 @@ One damaged block at the end of the log can take many batches with it, and a rep
 vote could vote twice. So a new term or vote is synced to the log, then to this file, and only then
 reported. A copy that is newer than the log therefore proves that the log has lost its end.
 
-    0 u64 term     8 u64 voted for     16 u32 crc32 of bytes 0..16
+The index of the newest change of members is kept in the same way. A founder that forgot that others
+have joined would lead a cluster of its own.
+
+    0 u64 term     8 u64 voted for     16 u64 that index     24 u32 crc32 of bytes 0..24
 
 The file is overwritten in place, which takes one sync and works on a full disk. If it is missing or
 damaged, the log decides, and the next start writes it again.
@@ -22,7 +25,7 @@ from .records import BLOCK_BYTES
 from .segments import Disk, failed
 
 FILE_NAME = "vote"
-_FIELDS = struct.Struct("<QQ")
+_FIELDS = struct.Struct("<QQQ")
 
 
 class Vote(NamedTuple):
@@ -32,27 +35,35 @@ class Vote(NamedTuple):
     voted_for: int = 0
 
 
-def _encode(vote: Vote) -> bytes:
+class Copy(NamedTuple):
+    """The content of the file."""
+
+    vote: Vote = Vote()
+    members_index: int = 0
+
+
+def _encode(copy: Copy) -> bytes:
     """A whole block, so that the kernel need not read a bad one in order to overwrite it."""
-    fields = _FIELDS.pack(*vote)
+    fields = _FIELDS.pack(*copy.vote, copy.members_index)
     return (fields + zlib.crc32(fields).to_bytes(4, "little")).ljust(BLOCK_BYTES, b"\0")
 
 
-def read(directory: Path) -> Vote:
+def read(directory: Path) -> Copy:
     """Return the copy, or term 0 if there is no intact one."""
     try:
         block = (directory / FILE_NAME).read_bytes()
     except OSError as error:
         if error.errno in (errno.ENOENT, errno.EIO):
-            return Vote()
+            return Copy()
         raise
     if len(block) != BLOCK_BYTES:
-        return Vote()
-    vote = Vote(*_FIELDS.unpack_from(block))
-    return vote if block == _encode(vote) else Vote()
+        return Copy()
+    term, voted_for, members_index = _FIELDS.unpack_from(block)
+    copy = Copy(Vote(term, voted_for), members_index)
+    return copy if block == _encode(copy) else Copy()
 
 
-def write(directory: Path, vote: Vote, disk: Disk) -> None:
+def write(directory: Path, copy: Copy, disk: Disk) -> None:
     """Store the copy durably. Raises JournalFailed."""
     path = directory / FILE_NAME
     is_new = not path.exists()
@@ -61,7 +72,7 @@ def write(directory: Path, vote: Vote, disk: Disk) -> None:
     except OSError as error:
         raise failed(path, OTHER_FAILURE, "open", error) from error
     try:
-        disk.write_all(file, path, [_encode(vote)], 0)
+        disk.write_all(file, path, [_encode(copy)], 0)
         disk.sync_file(file, path)
     finally:
         os.close(file)

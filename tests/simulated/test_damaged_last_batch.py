@@ -193,6 +193,22 @@ def test_the_operator_learns_whom_the_cluster_waits_for_and_which_survivor_is_be
         assert f"Use {intact.directory} " in capsys.readouterr().out
 
 
+def test_a_founder_that_has_lost_the_joining_of_others_does_not_lead_alone():
+    with Cluster("counting:app", size=1, idle_digest_ms=0) as cluster:
+        (founder,) = cluster
+        cluster.ask("a", Add(1))
+        while founder.log_end[1] % BLOCK_BYTES > 256:
+            cluster.ask("a", Add(1))
+        cluster.wait_until_ready(cluster.join())
+        cluster.run(1)
+        founder.cut_power()
+        path, end = founder.log_end
+        founder.damage_block(BadBlock.draw(cluster.rng, path, "garbled", BLOCK_BYTES, end))
+        founder.start()
+        cluster.run_until(lambda: founder.state == "failed", "it refuses to start")
+        assert "has changed the members" in founder.failure
+
+
 def test_a_member_that_has_the_batch_is_elected_while_the_leader_is_down():
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
         leader = cluster.leader()

@@ -124,10 +124,10 @@ def test_the_log_decides_after_a_release_that_kept_no_copy_of_the_vote(tmp_path,
     written(tmp_path, 9)
     (tmp_path / vote_copy.FILE_NAME).unlink()
     if has_older_copy:
-        vote_copy.write(tmp_path, vote_copy.Vote(1, 2), DISK)
+        vote_copy.write(tmp_path, vote_copy.Copy(vote_copy.Vote(1, 2)), DISK)
     journal = recovered(tmp_path)
     journal.repeat_vote()
-    assert journal.doubt is None and vote_copy.read(tmp_path) == (2, 3)
+    assert journal.doubt is None and vote_copy.read(tmp_path).vote == (2, 3)
 
 
 @pytest.mark.parametrize("batch", [0, -1])

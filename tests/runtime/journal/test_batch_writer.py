@@ -68,7 +68,7 @@ def test_a_new_vote_is_written_twice(rings, journal, monkeypatch):
     rings.process.repeats_votes = True
     rings.persist.write(vote := slots.pack_hard_state(2, 3, 1))
     assert rings.process.work()
-    assert by_python == [vote] and vote_copy.read(journal.directory) == (2, 3)
+    assert by_python == [vote] and vote_copy.read(journal.directory).vote == (2, 3)
 
 
 def test_c_writes_the_same_record_as_python(rings, journal, monkeypatch):

@@ -281,8 +281,8 @@ async def lost_disk(chaos):
 
 
 def _is_founder(replica):
-    """Only such a member can start again with an empty disk."""
-    return replica.identity.founders and not replica.identity.joining
+    """Only such a member can start again with an empty disk. A sole founder would begin a new log."""
+    return len(replica.identity.founders) > 1 and not replica.identity.joining
 
 
 @fault

@@ -127,7 +127,7 @@ def block_taken_for_one_batch():
 
 
 def vote_lost_with_its_block():
-    return mock.patch.object(vote_copy, "read", lambda _: vote_copy.Vote())
+    return mock.patch.object(vote_copy, "read", lambda _: vote_copy.Copy())
 
 
 PLANTED = {
