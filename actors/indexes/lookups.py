@@ -284,10 +284,10 @@ class Lookup:
         return self._shortcuts[form]
 
     def _check_domains(self, filters: dict[str, Any]) -> None:
-        for name in filters:
+        for name, value in filters.items():
             domain = self.actor.domains.get(name)
-            if domain and type(filters[name]) not in domain.classes:
-                domain.check(filters[name])
+            if domain and type(value) not in domain.classes:
+                domain.check(value)
 
     # Plans
 
