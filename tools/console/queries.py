@@ -60,10 +60,14 @@ class Queries:
     """All requests to one index share it."""
 
     def overview(self) -> Row:
-        """The indexer's progress, and the actor types."""
+        """The indexer's progress, the actor types, and the one with the most to show."""
         metadata = dict(self.database.execute("select name, value from metadata").fetchall())
-        types = self._column("select distinct actor from fields order by actor")
-        return metadata | {"steps": self._last_step(), "types": types}
+        types = sorted({*self._types(), *self._column("select actor from fields")})
+        steps = self._last_step()
+        counts = self.counts(steps)["counts"]
+        cells = {name: counts.get(name, 0) * len(self._field_names(name)) for name in types}
+        largest = max(types, key=cells.__getitem__, default=None)
+        return metadata | {"steps": steps, "types": types, "largest_type": largest}
 
     def locate(self, position: str = "", time_ms: int | None = None) -> Row:
         """The last step up to INDEX, INDEX.ORDINAL or a time."""
@@ -112,10 +116,12 @@ class Queries:
         else:
             matches = self._listed(grid, at, "id, actor, key", f"where {IS_ALIVE}")
             first = [*islice(matches, max(0, skip), wanted)]
-        names = self._field_names(actor)
+        page = [(name, key, self._texts(id, name, at)) for id, name, key in first[:PAGE_ROWS]]
+        # The index also knows the fields of other builds.
+        present = {label for _, _, texts in page for label in texts}
+        names = [label for label in self._field_names(actor) if label in present]
         rows: list[Row] = []
-        for id, name, key in first[:PAGE_ROWS]:
-            texts = self._texts(id, name, at)
+        for name, key, texts in page:
             preview = ", ".join(f"{label}={text}" for label, text in texts.items())
             cells = {"cells": [*map(texts.get, names)]} if actor else {}
             rows.append({"actor": name, "key": key, "text": preview} | cells)

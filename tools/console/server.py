@@ -44,6 +44,7 @@ FILES = {
     "/palette.css": ("palette.css", "text/css"),
     "/console.css": ("console.css", "text/css"),
     "/dom.js": ("dom.js", "text/javascript"),
+    "/live.js": ("live.js", "text/javascript"),
     "/console.js": ("console.js", "text/javascript"),
 }
 HEADERS = {

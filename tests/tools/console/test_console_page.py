@@ -11,6 +11,7 @@ from browsers.chromium import Page, browser
 from kanban import Board
 from kanban import app as kanban_app
 from planted import rounding
+from processes.command import leftfold
 from processes.console_server import console, save_log
 from processes.replica import DEADLINE_S, replica, wait_until
 from processes.web_server import plain_browser, web_server
@@ -342,3 +343,43 @@ def test_a_job_is_one_row_that_opens_into_its_visits(page: Page, tmp_path: Path)
         shows(page, "#steps .visits", "settle(winner=")
         click(page, "#steps .visits .row", "REJECTED")
         shows(page, "#detail", "this bet is void")
+
+
+LIBRARY = """
+from typing import Annotated
+from leftfold import Actor, App, Was, command
+
+class Bell(Actor[str]):
+    @command
+    def ring(self) -> None: ...
+
+class Book(Actor[str]):
+    {field} = ""
+
+    @command
+    def add(self) -> None:
+        Bell.at(self.key).ring()
+
+app = App(actors=[Bell, Book])
+"""
+
+
+@pytest.mark.campaign
+def test_it_opens_on_one_class_with_the_columns_of_that_time(page: Page, tmp_path: Path):
+    headings = "[...document.querySelectorAll('#actors th')].map((each) => each.textContent).join()"
+    for key, field in (("old", "name: str"), ("new", 'title: Annotated[str, Was("name")]')):
+        (code := tmp_path / key).mkdir()
+        (code / "library.py").write_text(LIBRARY.format(field=field))
+        with replica(tmp_path / "data", "library:app", app_directory=str(code)):
+            done = leftfold("call", "Book", key, "add", "--dir", tmp_path / "data", cwd=code)
+            assert done.returncode == 0, done.stderr
+
+    with console(tmp_path / "data", code) as running:
+        running.indexed()
+        page.go(running.url)
+        shows(page, "#types", "All 4Bell 2Book 2")
+        page.wait(f"{headings} === 'key,title'")
+        for _ in range(2):
+            press(page, "[")
+        page.wait(f"{headings} === 'key,name'")
+        assert page.errors == []

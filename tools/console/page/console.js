@@ -1,20 +1,24 @@
 // The console's page. The view is a function of `state`, which is kept in the URL, so Back and links
 // work.
 
-import { badge, chart, count, duration, empty, h, link, table, time } from "./dom.js";
+import { badge, count, empty, h, link, table, time } from "./dom.js";
+import { liveCards } from "./live.js";
 
 const $ = (selector) => document.querySelector(selector);
+const tabButtons = $("nav").children;
 const POLL_MS = 1000;
 const TABS = ["actors", "commands", "sql", "live"];
 
 // at: a step, or null to follow the end of the log. step: the command that is shown in detail.
 // field: the label, below `path`, whose last change that command is.
-// type, order, descending: the grid of actors. An order is a field's name, or "" for the key.
+// type, order, descending: the grid of actors. The type is "" for all, or null for `defaultType`.
+// An order is a field's name, or "" for the key.
 // job: the id of the job whose row is open.
 const INITIAL = { tab: "actors", at: null, actor: null, key: null, path: [], field: null, step: null,
-  type: "", order: "", descending: false, job: null };
+  type: null, order: "", descending: false, job: null };
 let state = { ...INITIAL };
 let overview = { steps: 0, types: [] };
+let defaultType = null; // It is set once the log is indexed, so that new commands do not switch the grid.
 const ARRIVALS = {
   idempotency_key: "with an idempotency key", on_leave: "on leaving", import: "imported", post: "posted",
   timer: "timer", schedule: "schedule", effect: "effect result", returned_post: "returned post", job: "job",
@@ -22,11 +26,19 @@ const ARRIVALS = {
 };
 const now = () => Math.min(state.at ?? Infinity, overview.steps);
 
+class ApiError extends Error {}
+
+// Any other error is a bug of this page, so it is also reported as uncaught.
+function messageOf(error) {
+  if (!(error instanceof ApiError)) reportError(error);
+  return error.message;
+}
+
 async function api(route, parameters = {}) {
   const response = await fetch(`/api/${route}`, { method: "POST", body: JSON.stringify(parameters) })
-    .catch(() => Promise.reject(new Error("The console is not running: start `leftfold console` again.")));
+    .catch(() => Promise.reject(new ApiError("The console is not running: start `leftfold console` again.")));
   const answer = await response.json();
-  if (!response.ok) throw new Error(answer.error);
+  if (!response.ok) throw new ApiError(answer.error);
   return answer;
 }
 
@@ -44,7 +56,7 @@ function pane(selector, make) {
       if (element.matches("section")) element.ariaBusy = selector !== "#live";
       const current = drawn;
       const content = await make(JSON.parse(drawn)[1], () => current === wanted)
-        .catch((error) => h("p.empty.status", {}, error.message));
+        .catch((error) => h("p.empty.status", {}, messageOf(error)));
       const buttons = () => [...element.querySelectorAll("button")];
       const focused = buttons().indexOf(document.activeElement);
       element.replaceChildren(...[content].flat(2).filter(Boolean));
@@ -102,7 +114,10 @@ const drawTypes = pane("#types", async ({ at, type }) => {
     ariaPressed: name === type, onclick: () => go({ type: name, order: "", descending: false }),
   }, label, " ", h("span.dim", {}, count(number)));
   const total = Object.values(counts).reduce((sum, number) => sum + number, 0);
-  return [overview.types.length > 1 && choice("", "All", total), overview.types.map((name) => choice(name, name, counts[name] ?? 0))];
+  return [
+    overview.types.length > 1 && choice("", "All", total),
+    overview.types.map((name) => choice(name, name, counts[name] ?? 0)),
+  ];
 });
 
 const drawActors = pane("#actors", async (query) => {
@@ -112,14 +127,23 @@ const drawActors = pane("#actors", async (query) => {
   const heading = (order, label) => {
     const isSorted = order === query.order, descending = isSorted && !query.descending;
     return h("th", { ariaSort: isSorted ? (query.descending ? "descending" : "ascending") : "none" },
-      link(label, () => go({ order, descending })));
+      link(label, () => go({ type: query.actor, order, descending })));
   };
   const draw = ({ actor, key, text, cells }) => {
-    const open = h("button.row", { title: key }, h("span", {}, !query.actor && h("span.dim", {}, `${actor} `), h("b", {}, key)));
+    const open = h(
+      "button.row",
+      { title: key },
+      h("span", {}, !query.actor && h("span.dim", {}, `${actor} `), h("b", {}, key)),
+    );
     open.dataset.actor = JSON.stringify([actor, key]);
     queueMicrotask(() => markChosen(open));
     const cell = (content) => h("td", { title: content ?? "" }, content);
-    return h("tr", { onclick: () => openActor(actor, key, { step: null }) }, h("td", {}, open), (cells ?? [text]).map(cell));
+    return h(
+      "tr",
+      { onclick: () => openActor(actor, key, { step: null }) },
+      h("td", {}, open),
+      (cells ?? [text]).map(cell),
+    );
   };
   const body = h("tbody", {}, first.rows.map(draw));
   const more = link("Show more", async () => {
@@ -128,7 +152,10 @@ const drawActors = pane("#actors", async (query) => {
     more.hidden = !page.more;
   });
   const columns = query.actor ? first.fields.map((name) => heading(name, name)) : h("th", {}, "state");
-  return [h("table.grid.values.actors", {}, h("thead", {}, h("tr", {}, heading("", "key"), columns)), body), first.more && more];
+  return [
+    h("table.grid.values.actors", {}, h("thead", {}, h("tr", {}, heading("", "key"), columns)), body),
+    first.more && more,
+  ];
 });
 
 function markChosen(row) {
@@ -139,7 +166,11 @@ function markChosen(row) {
 const drawTitle = pane("#actor-title", async ({ actor, key, path }) => {
   if (actor === null) return [];
   const crumb = (text, length) => link(text, () => openActor(actor, key, { path: path.slice(0, length) }));
-  const close = h("button.close", { title: "Back to the grid", ariaLabel: "Close", onclick: () => openActor(null, null, { step: null }) }, "×");
+  const close = h(
+    "button.close",
+    { title: "Back to the grid", ariaLabel: "Close", onclick: () => openActor(null, null, { step: null }) },
+    "×",
+  );
   return [close, h("h2", {}, crumb(`${actor} ${key}`, 0), path.map((label, at) => [" › ", crumb(label, at + 1)]))];
 });
 
@@ -156,17 +187,22 @@ const drawFields = pane("#fields", async ({ field, ...query }) => {
   const value = ({ text, changed, was, items, more_items }) => (items
     ? [items.map(item), more_items && h("span.item.dim", {}, "and more changes"), h("span.item", {}, text)].flat()
     : changed ? marked(text, was) : text);
-  const row = ({ label, size, ...content }) => h("div.field", {},
-    h("button.row.mono", {
-      title: "Find the command that last changed this",
-      ariaCurrent: label === field,
-      onclick: () => findChange(label, query.at),
-    }, h("span.dim", {}, label), h("span.grow", {}, value(content))),
-    size > 0 && link(`${count(size)} ›`, () => openActor(query.actor, query.key, { path: [...query.path, label] })));
+  const row = (content) => {
+    const { label } = content;
+    const openInside = () => openActor(query.actor, query.key, { path: [...query.path, label] });
+    return h("div.field", {},
+      h("button.row.mono", {
+        title: "Find the command that last changed this",
+        ariaCurrent: label === field,
+        onclick: () => findChange(label, query.at),
+      }, h("span.dim", {}, label), h("span.grow", {}, value(content))),
+      content.size > 0 && link(`${count(content.size)} ›`, openInside));
+  };
   return [
     rows.map(row),
     size > rows.length && h("p.dim", {}, `${count(rows.length)} of ${count(size)} items; search for others.`),
-    step && h("p.dim", {}, `Marked: what ${step.position} changed. Click a field to find the command that last changed it.`),
+    h("p.dim", {}, step && `Marked: what ${step.position} changed. `,
+      "Click a field to find the command that last changed it."),
   ];
 });
 
@@ -180,7 +216,8 @@ function stepRow(step, isWide) {
     isWide && h("span.caller", { title: step.caller ?? "" }, step.caller ?? h("span.dim", {}, "–")),
     (isWide || step.key !== state.key) && h("span.actor", {},
       (isWide || step.actor !== state.actor) && h("span.dim", {}, `${step.actor} `), step.key),
-    h("span.grow.mono", {}, step.text.startsWith(`${step.actor}.`) ? step.text.slice(step.actor.length + 1) : step.text),
+    h("span.grow.mono", {},
+      step.text.startsWith(`${step.actor}.`) ? step.text.slice(step.actor.length + 1) : step.text),
     !isWide && step.caller && h("span.caller.dim", { title: step.caller }, step.caller),
     ARRIVALS[step.via] && h("span.fixed.dim", {}, ARRIVALS[step.via]),
     step.status !== "OK" && badge(step.status));
@@ -189,7 +226,8 @@ function stepRow(step, isWide) {
   return row;
 }
 
-const olderSteps = (route, query) => (before) => api(route, { ...query, at: before.length ? before.at(-1).step - 1 : query.at });
+const olderSteps = (route, query) => (before) =>
+  api(route, { ...query, at: before.length ? before.at(-1).step - 1 : query.at });
 
 async function jobDetails({ id, started_by: starter }, at) {
   const list = (failed) => paged(olderSteps("visits", { at, job: id, failed }), (step) => stepRow(step, true), "None.");
@@ -215,7 +253,7 @@ async function jobRow({ job, position, time_ms }, at) {
   const show = async (isOpen) => {
     row.ariaExpanded = isOpen;
     details.hidden = !isOpen;
-    if (isOpen) details.replaceChildren(...await jobDetails(job, at).catch((error) => [empty(error.message)]));
+    if (isOpen) details.replaceChildren(...await jobDetails(job, at).catch((error) => [empty(messageOf(error))]));
   };
   row.onclick = () => {
     go({ job: details.hidden ? job.id : null }, { replace: true });
@@ -237,7 +275,7 @@ const drawHistory = pane("#history", async (query) =>
 // One command
 
 const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isWanted) => {
-  if (step === null) return empty("Click a field or a command to see what happened.");
+  if (step === null) return [];
   let note;
   if (field !== null) {
     const name = [...path, field].join(" › ");
@@ -252,7 +290,8 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
       h("button.link", { id: "earlier", onclick: () => findChange(field, step - 1) }, "Previous change"));
   }
   const detail = await api("explain", { step });
-  const actorLink = (target) => link(`${target.actor} ${target.key}`, () => openActor(target.actor, target.key, { at: step, step }));
+  const actorLink = (target) =>
+    link(`${target.actor} ${target.key}`, () => openActor(target.actor, target.key, { at: step, step }));
   const part = (title, rows) => rows.length > 0 && [h("h3", {}, title), table("table.values", null, rows)];
   const scheduled = (kind, verbs) => detail.timers.filter((timer) => timer.kind === kind)
     .map((timer) => [actorLink(timer), timer.text, h("span.dim", {}, verbs[timer.change](timer))]);
@@ -260,10 +299,13 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
   return [
     note,
     h("h2", {}, detail.text),
-    h("p.dim", {}, `${["timer", "effect"].includes(detail.kind) ? ARRIVALS[detail.via] : detail.kind} ${detail.position}`,
-      detail.kind === "command" && ARRIVALS[detail.via] && ` (${ARRIVALS[detail.via]})`, detail.key && [" to ", actorLink(detail)],
+    h("p.dim", {},
+      `${["timer", "effect"].includes(detail.kind) ? ARRIVALS[detail.via] : detail.kind} ${detail.position}`,
+      detail.kind === "command" && ARRIVALS[detail.via] && ` (${ARRIVALS[detail.via]})`,
+      detail.key && [" to ", actorLink(detail)],
       detail.caller && ` from ${detail.caller}`, ` at ${time(detail.time_ms)}`),
-    detail.result && h("p", {}, detail.via === "operator" ? detail.result : ["It was given ", h("code", {}, detail.result)]),
+    detail.result && h("p", {},
+      detail.via === "operator" ? detail.result : ["It was given ", h("code", {}, detail.result)]),
     h("p", {}, badge(detail.status), " ", h("code", {}, detail.outcome)),
     h("div.actions", {},
       h("button", { id: "copy", onclick: (event) => copyTest(step, event.target, test) }, "Copy as pytest"),
@@ -290,7 +332,8 @@ function drawCall(call, at) {
       h("span.number", {}, number), h("code", {}, text.slice(indent)),
       h("span.locals", {}, hits > 1 && `×${hits} `, assignments(values)));
   const element = h("details.call", { open: at < 8 },
-    h("summary.mono", {}, h("b", {}, call.name), call.key !== null && [" on ", h("span.target", {}, `${call.actor} ${call.key}`)],
+    h("summary.mono", {}, h("b", {}, call.name),
+      call.key !== null && [" on ", h("span.target", {}, `${call.actor} ${call.key}`)],
       h("span.dim", {}, ` ${assignments(call.arguments)}`),
       call.raised ? h("span.status", {}, ` raised ${call.raised}`) : call.result !== "None" && ` → ${call.result}`),
     h("div.source", {}, call.lines.map(line)));
@@ -305,14 +348,15 @@ async function copyTest(step, button, container) {
     const copied = navigator.clipboard.writeText(source);
     button.textContent = await copied.then(() => "Copied", () => "Copy it from below");
   } catch (error) {
-    container.replaceChildren(h("p.status", {}, error.message));
+    container.replaceChildren(h("p.status", {}, messageOf(error)));
   }
 }
 
 // SQL
 
 const drawResult = pane("#result", async ({ statement, step }) => {
-  const at = step === null ? null : step ? (await api("summary", { step })).position : String(overview.first_entry || 1);
+  const at =
+    step === null ? null : step ? (await api("summary", { step })).position : String(overview.first_entry || 1);
   const { columns, rows, truncated, position, notes } = await api("sql", { statement, at });
   const cell = (text) => (text === null ? h("span.dim", {}, "null") : text);
   const size = `${truncated ? "The first " : ""}${count(rows.length)} ${rows.length === 1 ? "row" : "rows"}`;
@@ -327,10 +371,27 @@ const drawTables = pane("#tables", async () => {
     runStatement();
   };
   const names = [...new Set(rows.map(([name]) => name))];
-  const columns = (name) => rows.filter((row) => row[0] === name)
-    .map(([, column, type]) => h("div.row.mono", { title: type }, h("span", {}, column), h("span.grow.dim", {}, type.toLowerCase())));
-  return [h("h3", {}, "Tables"),
-    names.map((name) => h("details", {}, h("summary", {}, link(name, (event) => (event.preventDefault(), select(name)))), columns(name)))];
+  const columns = (name) =>
+    rows
+      .filter((row) => row[0] === name)
+      .map(([, column, type]) =>
+        h("div.row.mono", { title: type }, h("span", {}, column), h("span.grow.dim", {}, type.toLowerCase())),
+      );
+  return [
+    h("h3", {}, "Tables"),
+    names.map((name) =>
+      h(
+        "details",
+        {},
+        h(
+          "summary",
+          {},
+          link(name, (event) => (event.preventDefault(), select(name))),
+        ),
+        columns(name),
+      ),
+    ),
+  ];
 });
 
 async function runStatement() {
@@ -344,51 +405,8 @@ async function runStatement() {
 
 const drawLive = pane("#live", async () => {
   const [live, failures] = await Promise.all([api("live"), api("steps", { at: overview.steps, failed: true })]);
-  const since = live.recent ? "last second" : "since the start";
-  const total = live.hops.reduce((sum, hop) => sum + hop.wait_p50_ns + hop.work_p50_ns, 0) || 1;
-  let elapsed = 0;
-  const bar = (hop) => {
-    const [wait, work] = [h("span.wait"), h("span.work")];
-    wait.style.marginLeft = `${(100 * elapsed) / total}%`;
-    wait.style.width = `${(100 * hop.wait_p50_ns) / total}%`;
-    work.style.width = `${(100 * hop.work_p50_ns) / total}%`;
-    elapsed += hop.wait_p50_ns + hop.work_p50_ns;
-    return h("div.track", {}, wait, work);
-  };
-  const card = (title, content) => h("div.card", {}, h("h3", {}, title), content);
-  const percent = (value) => (value === null ? "–" : `${Number(value.toFixed(1))} %`);
-  const failure = (step) => [link(step.position, () => go({ tab: "commands", step: step.step, field: null })),
-    `${step.actor} ${step.key}`, [badge(step.status), " ", step.outcome]];
-  const spanS = Math.min(live.history_s, 60 * Math.ceil((live.history[0]?.age_s ?? 1) / 60));
-  const trend = (title, name, format, fullScale) => chart(title, live.history, name, format, spanS, fullScale);
-  return [
-    h("div.charts", {}, trend("Commands per second", "commands_per_s", count), trend("Latency of a batch", "latency_ns", duration),
-      trend("CPU of logic", "logic_percent", percent, 100), trend("Connections", "connections", count),
-      live.history.some(({ pages }) => pages) && [trend("Pages", "pages", count), trend("Live queries", "live_queries", count)]),
-    card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections", "Pages", "Live queries"],
-      live.replicas.map((replica) => [replica.name, replica.state, replica.role || "–", replica.term,
-        count(replica.commands_per_s), count(replica.entries_per_s), count(replica.connections), count(replica.pages), count(replica.live_queries)]))),
-    ...(live.members.length > 1 ? [membersCard(live.members)] : []),
-    ...(live.jobs.length ? [card("Jobs", live.jobs.map((line) => h("p", {}, line)))] : []),
-    card(`Latency of a batch, median, ${since}`, table("table.grid", ["Process", "Step", "", "Queued", "Working", "p99"],
-      live.hops.map((hop) => [hop.process, hop.name, bar(hop), duration(hop.wait_p50_ns), duration(hop.work_p50_ns), duration(hop.work_p99_ns)]))),
-    card(`Slowest handlers, ${since}`, table("table.grid", ["Handler", "Calls", "Mean"],
-      live.handlers.map((handler) => [h("code", {}, handler.handler === "-" ? handler.message : handler.handler), count(handler.calls), duration(handler.each_ns)]))),
-    card("CPU", table("table.grid", ["Process", "Share of a core"], live.processes.map((process) => [process.name, percent(process.cpu_percent)]))),
-    card("Recent failures and rejections", failures.rows.length
-      ? table("table.grid", ["Position", "Actor", "Error"], failures.rows.slice(0, 8).map(failure)) : empty("None.")),
-  ];
+  return liveCards(live, failures.rows, (step) => go({ tab: "commands", step, field: null }));
 });
-
-function membersCard(members) {
-  const measured = (ns) => (ns ? duration(ns) : "–");
-  const rows = members.map((member) => [
-    member.id,
-    member.is_linked ? measured(member.round_trip_ns) : "unreachable",
-    measured(member.sync_ns),
-  ]);
-  return card("Members, as this replica sees them", table("table.grid", ["Replica", "Round trip", "Sync"], rows));
-}
 
 // The frame
 
@@ -403,12 +421,13 @@ function render() {
   const { tab, actor, key, path, field, step } = state;
   const at = now();
   document.body.dataset.tab = tab;
-  for (const button of document.querySelectorAll("nav button")) button.ariaCurrent = button.dataset.tab === tab;
-  for (const section of document.querySelectorAll("section")) section.hidden = !section.dataset.tabs.split(" ").includes(tab);
+  for (const button of tabButtons) button.ariaCurrent = button.dataset.tab === tab;
+  for (const section of document.querySelectorAll("section")) {
+    section.hidden = !section.dataset.tabs.split(" ").includes(tab);
+  }
   // A list has the whole width until one of its rows is chosen.
-  if (tab === "commands") $("#detail").hidden = step === null;
-  if (tab === "actors") $("#inspector").hidden = actor === null;
-  if (tab === "actors") $("#detail").hidden = actor === null && step === null;
+  if (step === null) $("#detail").hidden = true;
+  if (actor === null) $("#inspector").hidden = true;
   document.querySelectorAll(".row[data-actor], .row[data-step]").forEach(markChosen);
   $("#timeline").hidden = tab === "live";
   Object.assign($("#slider"), { max: overview.steps, value: at });
@@ -417,7 +436,7 @@ function render() {
   drawMoment(at);
   if (tab === "actors") {
     const { order, descending } = state;
-    const type = overview.types.length === 1 ? overview.types[0] : state.type;
+    const type = state.type ?? defaultType ?? overview.largest_type ?? "";
     drawTypes({ at, type });
     drawActors({ at, actor: type, order, descending, ...filters($("#actor-filters")) });
     drawTitle({ actor, key, path });
@@ -425,7 +444,9 @@ function render() {
     drawHistory({ at, actor, key });
   }
   if (tab === "commands") drawSteps({ at, ...filters($("#step-filters")) });
-  if (tab === "actors" || tab === "commands") drawDetail(field === null ? { step, field } : { step, field, actor, key, path });
+  if (tab === "actors" || tab === "commands") {
+    drawDetail(field === null ? { step, field } : { step, field, actor, key, path });
+  }
   if (tab === "sql") drawTables(overview.build);
   if (tab === "live") drawLive(Math.floor(Date.now() / POLL_MS));
 }
@@ -438,7 +459,9 @@ async function poll() {
   try {
     const before = overview;
     overview = await api("overview");
-    const { app, directory, types, error, warning, first_entry: first = 0, indexed_entry: done = 0, last_entry: last } = overview;
+    const { app, directory, types, error, warning } = overview;
+    const { first_entry: first = 0, indexed_entry: done = 0, last_entry: last } = overview;
+    if (!types.includes(defaultType)) defaultType = done === last ? overview.largest_type : null;
     showProblem(error ?? warning);
     document.title = `${app} · leftfold console`;
     $("#app").textContent = app;
@@ -449,14 +472,17 @@ async function poll() {
     if (String(types) !== String(before.types)) {
       for (const select of document.querySelectorAll("select")) {
         const chosen = select.value;
-        select.replaceChildren(new Option("All types", ""), ...types.map((type) => new Option(type, type, false, type === chosen)));
+        select.replaceChildren(
+          new Option("All types", ""),
+          ...types.map((type) => new Option(type, type, false, type === chosen)),
+        );
       }
-      $("#statement").value ||= `select * from "${types[0]}" limit 20`;
+      $("#statement").value ||= `select * from "${overview.largest_type}" limit 20`;
     }
     if (before.generation && before.generation !== overview.generation) go({ at: null, step: null, field: null });
     render();
   } catch (error) {
-    showProblem(error.message);
+    showProblem(messageOf(error));
   }
   setTimeout(poll, $("#indexing").hidden ? POLL_MS : POLL_MS / 4);
 }
@@ -472,7 +498,7 @@ function moveBy(forward) {
     const { internal } = filters($("#step-filters"));
     moveTo((await api("neighbor", { step: now(), forward, internal })).step);
   };
-  moving = moving.then(move).catch((error) => showProblem(error.message));
+  moving = moving.then(move).catch((error) => showProblem(messageOf(error)));
 }
 
 async function jump(text) {
@@ -505,8 +531,10 @@ function onKey(event) {
   event.preventDefault();
 }
 
-for (const button of document.querySelectorAll("nav button")) button.onclick = () => go({ tab: button.dataset.tab });
-for (const form of document.forms) Object.assign(form, { oninput: render, onsubmit: (event) => event.preventDefault() });
+for (const button of tabButtons) button.onclick = () => go({ tab: button.dataset.tab });
+for (const form of document.forms) {
+  Object.assign(form, { oninput: render, onsubmit: (event) => event.preventDefault() });
+}
 $("#item-search").oninput = render;
 // Browsers limit how often the URL may change, so it follows only when the slider is released.
 $("#slider").oninput = ({ target }) => {

@@ -40,7 +40,7 @@ export function time(ms) {
 
 export function duration(ns) {
   if (!ns) return "–";
-  const [unit, size] = [["s", 1e9], ["ms", 1e6], ["µs", 1e3], ["ns", 0]].find(([, factor]) => ns >= factor);
+  const [unit, size] = Object.entries({ s: 1e9, ms: 1e6, µs: 1e3, ns: 0 }).find(([, factor]) => ns >= factor);
   return `${Number((ns / (size || 1)).toPrecision(3))} ${unit}`;
 }
 
@@ -74,5 +74,8 @@ export function chart(title, samples, name, format, spanS, fullScale) {
     h("figcaption", {}, h("h3", {}, title), h("b", {}, latest === null ? "–" : format(latest))),
     h("div.scale.dim", {}, [format(top), format(top / 2), "0"].map((label) => h("span", {}, label))),
     svg("svg", attributes, svg("line", { x1: 0, x2: spanS, y1: 50, y2: 50 }), svg("path", { d: path.join("") })),
-    h("div.axis.dim", {}, h("span", {}, `${spanS / 60} min ago`), peak > 0 && h("span", {}, `peak ${format(peak)}`), h("span", {}, "now")));
+    h("div.axis.dim", {},
+      h("span", {}, `${spanS / 60} min ago`),
+      peak > 0 && h("span", {}, `peak ${format(peak)}`),
+      h("span", {}, "now")));
 }
