@@ -27,7 +27,7 @@ Some files are parts of a command: run_membership.py bootstraps or joins a clust
 shows a replica's events, dev_files.py and dev_processes.py are what `leftfold dev` watches and runs,
 dev_check.py checks a save, upgrade_report.py prints the result of `leftfold upgrade --check`,
 log_stat.py is `leftfold log stat`, demo_cluster.py is the three-replica
-demo, demo_web.py and demo_fx.py are the browser demos, which share demo.css, and
+demo, demo_web.py and demo_fx.py are the browser demos, which share demo.css and demo.js, and
 profile.html is the page that `leftfold profile` fills in.
 
 To add a command, write its file and add a line to TASKS in tools/cli.py. The function's signature

@@ -25,7 +25,11 @@ from .up import ClusterRunner
 
 APP = "leftfold.tools.orders.live_exchange:app"
 PAGE = Path(__file__).with_name("demo_web.html")
-STYLES = (PAGE.parent.with_name("console") / "page" / "palette.css", PAGE.with_name("demo.css"))
+SHARED_FILES = (
+    PAGE.parent.with_name("console") / "page" / "palette.css",
+    PAGE.with_name("demo.css"),
+    PAGE.with_name("demo.js"),
+)
 SYMBOL = "BTC"
 """The book that the page shows."""
 RESTART_S = 2.0
@@ -40,13 +44,18 @@ def demo_web(directory: Path, host: str, port: int) -> int:
     return serve_page(layout, PAGE, "An exchange for browsers", host, port, trade)
 
 
+def write_pages(page: Path, directory: Path) -> None:
+    """Create the directory that the web server serves."""
+    directory.mkdir()
+    (directory / "index.html").write_bytes(page.read_bytes())
+    for file in SHARED_FILES:
+        (directory / file.name).write_bytes(file.read_bytes())
+
+
 def serve_page(layout: Layout, page: Path, title: str, host: str, port: int, work: Work) -> int:
     """Run a cluster whose app has the actor `Cluster`, with this page and this client's work."""
     pages = layout.directory.with_name("pages")
-    pages.mkdir()
-    (pages / "index.html").write_bytes(page.read_bytes())
-    for style in STYLES:
-        (pages / style.name).write_bytes(style.read_bytes())
+    write_pages(page, pages)
     addresses = ",".join(map(address_text, layout.addresses))
     options = ["--static", str(pages), "--host", host, "--config", os.devnull]
     if not is_loopback(host):

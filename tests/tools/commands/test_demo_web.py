@@ -49,6 +49,7 @@ def test_a_user_trades_and_kills_the_leader(tmp_path: Path) -> None:
             page.run("document.activeElement.blur()")
             page.call("Input.dispatchKeyEvent", type="keyDown", key="b", text="b")
             page.wait("answer.textContent.startsWith('Bought')")
+            page.wait("!kill.disabled")
             term = page.run("replicas.textContent")
             page.run("kill.click()")
             page.run("document.querySelector('button[value=sell]').click()")
